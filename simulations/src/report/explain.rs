@@ -130,11 +130,11 @@ fn waited(record: &RunRecord, out: &mut String) {
 /// The longest waits of all, and beside them the longest of each fault, so that one fault hides no other.
 fn shown(waits: &[Waited]) -> Vec<Waited> {
     let mut faults = BTreeSet::new();
-    let firsts: Vec<bool> = waits.iter().map(|waited| faults.insert(waited.fault)).collect();
-    let first = waits.iter().zip(&firsts).filter(|(_, first)| **first).take(WAITS_MAX);
-    let room = WAITS_MAX.saturating_sub(first.clone().count());
-    let others = waits.iter().zip(&firsts).filter(|(_, first)| !**first).take(room);
-    let mut shown: Vec<Waited> = first.chain(others).map(|(waited, _)| *waited).collect();
+    // Not `filter(…).take(WAITS_MAX).count()`: LLVM 22 unrolls that, and analyses the loops in exponential time.
+    let (mut shown, others): (Vec<Waited>, Vec<Waited>) =
+        waits.iter().partition(|waited| faults.insert(waited.fault));
+    shown.extend(others);
+    shown.truncate(WAITS_MAX);
     shown.sort_by_key(|waited| (Reverse(waited.longest_us), waited.node));
     shown
 }
