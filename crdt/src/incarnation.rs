@@ -44,6 +44,11 @@ pub enum IncarnationFault {
 }
 
 impl Incarnation {
+    /// The actor it would stand for, if it is signed.
+    pub(crate) fn claimed_actor(&self) -> Actor {
+        actor_of(&Self::signable(self.space, self.author, &self.nonce, &self.tips))
+    }
+
     fn signable(space: SpaceId, author: AuthorKey, nonce: &[u8; 16], tips: &[StatementId]) -> Signable {
         let start = Signable::new("starling/incarnation").bytes(&space.0).bytes(&author.0).bytes(nonce);
         tips.iter().fold(start.number(tips.len() as u64), |signable, tip| signable.bytes(&tip.0))

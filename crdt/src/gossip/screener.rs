@@ -15,7 +15,7 @@ use crate::codec;
 use crate::delta::{Delta, VerifiedAnnouncement};
 use crate::exchange::{MessageError, Request, Response, decode_message};
 use crate::id::{Actor, SpaceId, Topic};
-use crate::incarnation::VerifiedIncarnation;
+use crate::incarnation::{Incarnation, IncarnationFault, VerifiedIncarnation};
 use crate::presence::VerifiedBeacon;
 use crate::seal::{self, EpochKey};
 
@@ -70,6 +70,14 @@ impl Screener {
         known.incarnations.get(&actor).cloned()
     }
 
+    /// Checks a certificate, unless the very same is remembered: a young one comes with each of its deltas.
+    fn verified(&self, brought: Incarnation) -> Result<VerifiedIncarnation, IncarnationFault> {
+        match self.incarnation(brought.claimed_actor()) {
+            Some(known) if *known.certificate() == brought => Ok(known),
+            _ => VerifiedIncarnation::verify(brought),
+        }
+    }
+
     fn space(&self, topic: Topic) -> Option<(SpaceId, EpochKey)> {
         self.known.read().unwrap_or_else(PoisonError::into_inner).topics.get(&topic).cloned()
     }
@@ -87,14 +95,14 @@ impl Screener {
         let plain = seal::open(key, payload)?;
         match codec::decode(&plain, "gossip frame")? {
             Frame::Delta { incarnation, delta } => {
-                let incarnation = incarnation.map(VerifiedIncarnation::verify).transpose()?;
+                let incarnation = incarnation.map(|brought| self.verified(brought)).transpose()?;
                 if delta.space != space {
                     return Err(Refused::ForeignSpace);
                 }
                 Ok(ScreenedFrame::Delta(self.screen_delta(delta, incarnation)))
             }
             Frame::Announcement { incarnation, announcement } => {
-                let brought = incarnation.map(VerifiedIncarnation::verify).transpose()?;
+                let brought = incarnation.map(|brought| self.verified(brought)).transpose()?;
                 let known = brought.clone().or_else(|| self.incarnation(announcement.actor));
                 Ok(ScreenedFrame::Announcement(match known {
                     None => ScreenedAnnouncement::Unverified(announcement),
@@ -138,7 +146,7 @@ impl Screener {
             Ok(Response::Deltas { incarnations, deltas, more }) => {
                 let incarnations: BTreeMap<Actor, VerifiedIncarnation> = incarnations
                     .into_iter()
-                    .filter_map(|incarnation| VerifiedIncarnation::verify(incarnation).ok())
+                    .filter_map(|incarnation| self.verified(incarnation).ok())
                     .map(|incarnation| (incarnation.actor(), incarnation))
                     .collect();
                 let deltas = deltas.iter().map(|bytes| match screen_encoded_delta(bytes) {
@@ -188,4 +196,23 @@ impl Screener {
 
 fn screened(statements: &[ByteVec]) -> Vec<ScreenedStatement> {
     statements.iter().map(|bytes| VerifiedStatement::from_bytes(bytes)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::identity::{BadSignature, Identity};
+
+    #[test]
+    fn a_remembered_certificate_vouches_for_no_other_signature() {
+        let known =
+            VerifiedIncarnation::sign(&Identity::from_seed(&[1; 32]), SpaceId([1; 32]), [1; 16], Vec::new());
+        let screener = Screener::default();
+        screener.learn_incarnation(known.clone());
+        let mut brought = known.certificate().clone();
+        assert_eq!(brought.claimed_actor(), known.actor());
+        assert_eq!(screener.verified(brought.clone()), Ok(known));
+        brought.signature.0[0] ^= 1;
+        assert_eq!(screener.verified(brought), Err(BadSignature.into()));
+    }
 }

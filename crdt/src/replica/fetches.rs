@@ -142,13 +142,13 @@ impl Chunk {
         delta: Vec<u8>,
     ) -> Result<(), StoreError> {
         if after == 0
+            && !self.told.contains(&actor)
             && let Some(incarnation) = space.incarnation(&step.transaction, actor)?
         {
             let certificate = incarnation.certificate();
-            if self.told.insert(actor) {
-                self.bytes += codec::encode(certificate).len();
-                self.incarnations.push(certificate.clone());
-            }
+            self.told.insert(actor);
+            self.bytes += codec::encode(certificate).len();
+            self.incarnations.push(certificate.clone());
         }
         self.bytes += delta.len();
         self.deltas.push(ByteVec::from(delta));

@@ -152,7 +152,7 @@ impl Core {
         let store = &step.transaction;
         let incarnation = |actor| match self.screener.incarnation(actor) {
             Some(known) => Ok(Some(known)),
-            None => space.incarnation(store, actor),
+            None => self.stored_incarnation(step, space_id, actor),
         };
         let loaded = load_verified(store, space.index, space_id, document, &incarnation);
         // Whoever reads of the damage wants to know where it is.
