@@ -8,6 +8,7 @@
 mod effects;
 mod inbox;
 mod lanes;
+mod precedence;
 mod screening;
 mod tell;
 mod timed;

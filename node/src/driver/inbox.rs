@@ -15,6 +15,7 @@ use starling_crdt::replica::{Input, LocalRequest, Refusal, Reply, RequestTicket}
 use tokio::sync::oneshot;
 
 use super::lanes::Lanes;
+use super::precedence::Precedence;
 use crate::handle::AskError;
 
 type ReplySender = oneshot::Sender<Result<Reply, Refusal>>;
@@ -31,6 +32,7 @@ pub(crate) struct Inbox {
 struct State {
     local: Lanes,
     remote: Lanes,
+    precedence: Precedence,
     replies: BTreeMap<RequestTicket, ReplySender>,
     tickets: u64,
     /// How many wait for room.
@@ -45,13 +47,44 @@ impl State {
         self.local.is_empty() && self.remote.is_empty()
     }
 
-    fn push(&mut self, request: LocalRequest, bytes: usize, reply: ReplySender) -> RequestTicket {
+    fn push(
+        &mut self,
+        request: LocalRequest,
+        bytes: usize,
+        reply: ReplySender,
+        now: Instant,
+    ) -> RequestTicket {
         self.tickets += 1;
         let ticket = RequestTicket(self.tickets);
         self.replies.insert(ticket, reply);
-        let space = request.space();
-        self.local.push(space, Input::Local { ticket, request }, bytes, Instant::now());
+        let (space, writes) = (request.space(), matches!(request, LocalRequest::Write(_)));
+        self.local.push(space, Input::Local { ticket, request }, bytes, now);
+        match space {
+            Some(space) if self.local.floods(space) => self.precedence.flooded(space),
+            Some(space) if writes => self.precedence.wrote(space, now),
+            _ => {}
+        }
         ticket
+    }
+
+    /// Up to `most` inputs whose turn it is at `now`, from both sides in turns.
+    fn due(&mut self, most: usize, now: Instant) -> Vec<Input> {
+        let Self { local, remote, precedence, .. } = self;
+        precedence.advance(now);
+        let (mut inputs, mut taken) = (Vec::new(), 0);
+        let (mut local_round, mut remote_round) = (local.round(now), remote.round(now));
+        while inputs.len() < most && taken < STEP_BYTES_MAX {
+            let next = [local.pop(&mut local_round, precedence), remote.pop(&mut remote_round, precedence)];
+            let before = inputs.len();
+            for (input, bytes) in next.into_iter().flatten() {
+                taken += bytes;
+                inputs.push(input);
+            }
+            if inputs.len() == before {
+                break;
+            }
+        }
+        inputs
     }
 }
 
@@ -71,7 +104,7 @@ impl Inbox {
         if !state.local.has_room(request.space(), bytes) {
             return Err(AskError::Busy);
         }
-        let ticket = state.push(request, bytes, reply);
+        let ticket = state.push(request, bytes, reply, Instant::now());
         self.wake(state);
         Ok(ticket)
     }
@@ -124,35 +157,22 @@ impl Inbox {
         self.wake(state);
     }
 
-    /// Waits until something is there, the time is up or the inbox is closed; then takes up to `most`
+    /// Waits until something is due, the time is up or the inbox is closed; then takes up to `most`
     /// inputs, from both sides in turns. The flag tells whether the inbox is closed.
     pub(crate) fn take(&self, most: usize, wait: Duration) -> (Vec<Input>, bool) {
         let until = Instant::now() + wait;
         let mut state = self.state();
-        while state.is_empty() && !state.closed {
-            let left = until.saturating_duration_since(Instant::now());
-            if left.is_zero() {
-                break;
+        let inputs = loop {
+            let now = Instant::now();
+            let inputs = state.due(most, now);
+            if !inputs.is_empty() || state.closed || now >= until {
+                break inputs;
             }
+            let left = state.precedence.rest_ends().map_or(until, |end| end.min(until)) - now;
             state.rests = true;
             state = self.filled.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0;
             state.rests = false;
-        }
-        let mut inputs = Vec::with_capacity(most.min(state.local.len() + state.remote.len()));
-        let mut taken = 0;
-        let now = Instant::now();
-        let (mut local, mut remote) = (state.local.round(now), state.remote.round(now));
-        while inputs.len() < most && taken < STEP_BYTES_MAX {
-            let next = [state.local.pop(&mut local), state.remote.pop(&mut remote)];
-            let before = inputs.len();
-            for (input, bytes) in next.into_iter().flatten() {
-                taken += bytes;
-                inputs.push(input);
-            }
-            if inputs.len() == before {
-                break;
-            }
-        }
+        };
         let (crowd, closed) = (state.crowd, state.closed);
         drop(state);
         if crowd > 0 {
@@ -208,7 +228,67 @@ impl Inbox {
 
 #[cfg(test)]
 mod tests {
+    use starling_crdt::document::Edit;
+    use starling_crdt::gossip::{Refused, ScreenedFrame};
+    use starling_crdt::id::AuthorKey;
+    use starling_crdt::replica::{Condition, MessageToken, Write};
+
     use super::*;
+    use crate::driver::lanes::SHARE;
+    use crate::driver::precedence::{ACTIVE, REST_MAX};
+
+    const FLOODED: SpaceId = SpaceId([1; 32]);
+    const OTHER: SpaceId = SpaceId([2; 32]);
+    const FLOOD: usize = 200;
+    const STEP: Duration = Duration::from_millis(1);
+
+    fn write(state: &mut State, space: SpaceId, now: Instant) {
+        let (document, condition) = ("d".parse().unwrap(), Condition::default());
+        let write = Write { space, document, edit: Edit::Remove, condition, request_id: None };
+        state.push(LocalRequest::Write(Box::new(write)), 0, oneshot::channel().0, now);
+    }
+
+    fn gossip(state: &mut State, space: SpaceId, now: Instant) {
+        let (from, frame) = (AuthorKey([1; 32]), ScreenedFrame::Refused(Refused::ForeignSpace));
+        let input = Input::Gossip { from, token: MessageToken(0), space: Some(space), frame };
+        state.remote.push(Some(space), input, 0, now);
+    }
+
+    /// How many inputs of each space a step takes.
+    fn step(state: &mut State, now: Instant) -> [usize; 2] {
+        let inputs = state.due(usize::MAX, now);
+        [FLOODED, OTHER].map(|space| inputs.iter().filter(|input| input.space() == Some(space)).count())
+    }
+
+    #[test]
+    fn a_flood_from_either_side_rests_while_a_client_writes_to_another_space() {
+        for flood in [write, gossip] {
+            let (mut state, now) = (State::default(), Instant::now());
+            (0..FLOOD).for_each(|_| flood(&mut state, FLOODED, now));
+            write(&mut state, OTHER, now);
+            assert_eq!(step(&mut state, now), [SHARE, 1]);
+            assert_eq!(step(&mut state, now + STEP), [0, 0]);
+            write(&mut state, OTHER, now + 2 * STEP);
+            assert_eq!(step(&mut state, now + 2 * STEP), [0, 1], "the client does not wait for the rest");
+            assert_eq!(step(&mut state, now + 4 * STEP), [SHARE, 0], "nor makes it longer");
+            let hung = now + ACTIVE / 2;
+            assert_eq!(step(&mut state, hung), [0, 0]);
+            assert_eq!(step(&mut state, hung + REST_MAX), [SHARE, 0]);
+            assert_eq!(step(&mut state, now + 2 * ACTIVE), [FLOOD - 3 * SHARE, 0], "alone it takes all");
+        }
+    }
+
+    #[test]
+    fn a_flood_rests_neither_for_another_flood_nor_for_its_own_space() {
+        let (mut state, now) = (State::default(), Instant::now());
+        (0..FLOOD).for_each(|_| gossip(&mut state, FLOODED, now));
+        write(&mut state, FLOODED, now);
+        assert_eq!(step(&mut state, now), [FLOOD + 1, 0]);
+        for space in [FLOODED, OTHER] {
+            (0..FLOOD).for_each(|_| write(&mut state, space, now));
+        }
+        assert_eq!([1, 2].map(|steps| step(&mut state, now + steps * STEP)), [[SHARE; 2]; 2]);
+    }
 
     #[test]
     fn a_full_inbox_refuses_and_takes_again_after_a_drain() {

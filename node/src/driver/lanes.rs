@@ -4,23 +4,23 @@
 //! questions about the node) comes first in each round, up to [`COMMON_BYTES`]; while several spaces have
 //! something waiting, or had a moment ago, one step takes only [`SHARE`] inputs of each, so that nobody's
 //! step becomes long through the flood of another; and the last eighth of the room is for spaces that hold
-//! little of it.
+//! little of it. A flood that [`Precedence`] holds back has its share too, and nothing while it rests.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use starling_crdt::id::SpaceId;
 use starling_crdt::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};
 use starling_crdt::replica::Input;
 
+use super::precedence::{ACTIVE, Precedence};
+
 /// Inputs of one space in a step while others wait too: few enough that the step takes about as long as
-/// two single writes do, and enough that a flood still shares its commits.
-const SHARE: usize = 8;
+/// two or three single writes do, and enough that a flood still shares its commits.
+pub(super) const SHARE: usize = 16;
 /// Bytes of what belongs to no space in a step, the last input not counted: one large answer of repair. Each holds up to a
 /// thousand documents, and after a heal several wait.
 const COMMON_BYTES: usize = 64 * 1024;
-/// For how long after its last input a space counts as one that others must leave room for.
-const ACTIVE: Duration = Duration::from_secs(1);
 /// Room that only spaces with little waiting may take.
 const RESERVED_INPUTS: usize = INBOX_INPUTS_MAX / 8;
 const RESERVED_BYTES: usize = INBOX_BYTES_MAX / 8;
@@ -32,6 +32,8 @@ const LITTLE_BYTES: usize = 1024 * 1024;
 struct Lane {
     waiting: VecDeque<(Input, usize)>,
     bytes: usize,
+    /// More than its share has waited since it was last empty.
+    floods: bool,
 }
 
 /// See the module.
@@ -77,11 +79,17 @@ impl Lanes {
         let lane = self.lanes.entry(space).or_default();
         lane.waiting.push_back((input, bytes));
         lane.bytes += bytes;
+        lane.floods |= lane.waiting.len() > SHARE;
         self.inputs += 1;
         self.bytes += bytes;
         if let Some(space) = space {
             self.active.insert(space, now);
         }
+    }
+
+    /// Whether more of the space came than one step takes beside others, and some of it still waits.
+    pub(super) fn floods(&self, space: SpaceId) -> bool {
+        self.lanes.get(&Some(space)).is_some_and(|lane| lane.floods)
     }
 
     /// Begins a step at `now`.
@@ -90,19 +98,28 @@ impl Lanes {
             now.saturating_duration_since(*last) < ACTIVE || self.lanes.contains_key(&Some(*space))
         });
         let share = if self.active.len() > 1 { SHARE } else { usize::MAX };
-        Round { share, taken: BTreeMap::new(), common: 0 }
+        Round { now, share, taken: BTreeMap::new(), common: 0 }
     }
 
     /// The next input in turn, with its bytes; none when nothing waits whose share is not used up.
-    pub(super) fn pop(&mut self, round: &mut Round) -> Option<(Input, usize)> {
+    pub(super) fn pop(&mut self, round: &mut Round, precedence: &mut Precedence) -> Option<(Input, usize)> {
+        let is_held_back = |space| self.floods(space) && precedence.holds_back(space);
+        let share = |space| match (is_held_back(space), precedence.rest_ends()) {
+            (false, _) => round.share,
+            (true, None) => SHARE,
+            (true, Some(_)) => 0,
+        };
         let open = |space: &Option<SpaceId>| match space {
-            Some(space) => round.taken.get(space).is_none_or(|taken| *taken < round.share),
+            Some(space) => round.taken.get(space).copied().unwrap_or(0) < share(*space),
             None => round.common < COMMON_BYTES,
         };
         let common = self.lanes.get_key_value(&None).into_iter();
         let after = self.lanes.range((std::ops::Bound::Excluded(self.served), std::ops::Bound::Unbounded));
         let mut in_turn = common.chain(after).chain(self.lanes.iter()).map(|(space, _)| *space);
         let space = in_turn.find(open)?;
+        if space.is_some_and(is_held_back) {
+            precedence.serves_flood(round.now);
+        }
         let lane = self.lanes.get_mut(&space)?;
         let (input, bytes) = lane.waiting.pop_front()?;
         lane.bytes -= bytes;
@@ -124,6 +141,7 @@ impl Lanes {
 
 /// What one step has taken.
 pub(super) struct Round {
+    now: Instant,
     share: usize,
     taken: BTreeMap<SpaceId, usize>,
     /// Bytes of what belongs to no space.
@@ -152,7 +170,7 @@ mod tests {
         let mut round = lanes.round(now);
         let mut numbers = Vec::new();
         while numbers.len() < most
-            && let Some((Input::Local { ticket, .. }, _)) = lanes.pop(&mut round)
+            && let Some((Input::Local { ticket, .. }, _)) = lanes.pop(&mut round, &mut Precedence::default())
         {
             numbers.push(ticket.0);
         }
