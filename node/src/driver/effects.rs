@@ -48,8 +48,8 @@ pub(crate) struct Outlet {
 }
 
 impl Outlet {
-    /// Releases the effects of a step: replies first, since somebody waits for them, then the others
-    /// in order, then the documents' changes. Before those come none where there may be some that only the
+    /// Releases the effects of a step: replies and the documents' changes first, since somebody here waits for
+    /// them, then the others in order. Before the changes come none where there may be some that only the
     /// store tells: whoever heard of later ones first would pass over them.
     pub(crate) fn release(&self, effects: Vec<Effect>) {
         let (mut replies, mut others, mut changes) = (Vec::new(), Vec::new(), Vec::new());
@@ -62,13 +62,13 @@ impl Outlet {
             }
         }
         self.inbox.reply(replies);
-        others.into_iter().for_each(|effect| self.release_one(effect));
         if in_doubt {
             self.handle.announce_changes(Vec::new());
         }
         if !changes.is_empty() {
             self.handle.announce_changes(changes);
         }
+        others.into_iter().for_each(|effect| self.release_one(effect));
     }
 
     fn metrics(&self) -> &Metrics {
