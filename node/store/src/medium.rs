@@ -8,6 +8,7 @@
 use std::fmt;
 use std::fs::File;
 use std::io::{Error as IoError, ErrorKind, Result as IoResult, Write};
+use std::num::NonZeroU64;
 use std::ops::Bound;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
@@ -104,6 +105,16 @@ impl Medium {
         if let Some(on_file) = &self.file {
             // Advice: where it is not taken, the next sync still reports what it can.
             let _ = rustix::fs::fadvise(&on_file.file, 0, None, rustix::fs::Advice::DontNeed);
+        }
+    }
+
+    /// Drops the log from the operating system's memory. Read or written in one piece it lies there in folios of up to
+    /// 2 MiB, and ext4 goes through all blocks of a folio for each one that a commit writes.
+    fn uncache_log(&self, layout: Layout) {
+        if let Some(on_file) = &self.file {
+            let bytes = NonZeroU64::new(layout.pages_start());
+            // Advice: where it is not taken, commits take a little longer.
+            let _ = rustix::fs::fadvise(&on_file.file, 0, bytes, rustix::fs::Advice::DontNeed);
         }
     }
 }
@@ -279,7 +290,11 @@ impl Handle {
             for (at, bytes) in pieces {
                 self.medium.backend.write(Layout::LOG_START + *at as u64, bytes)?;
             }
-            if pieces.is_empty() { Ok(()) } else { self.medium.backend.sync_data() }
+            if !pieces.is_empty() {
+                self.medium.backend.sync_data()?;
+                self.medium.uncache_log(self.layout);
+            }
+            Ok(())
         })
     }
 
