@@ -6,9 +6,14 @@
 
 use std::process::ExitCode;
 
+use mimalloc::MiMalloc;
 use starling_node::config::{Config, ConfigError, ConfigOverrides, Explained, Origin};
 use starling_node::node::Node;
 use starling_node::{shutdown, telemetry};
+
+/// As in `starling`, so that what is measured of that holds for this one.
+#[global_allocator]
+static GLOBAL: MiMalloc = MiMalloc;
 
 /// What other exit codes mean is said in SURFACE: 1 failed, 2 wrong usage or configuration.
 const USAGE: u8 = 2;
