@@ -12,6 +12,8 @@
 mod bulk;
 #[path = "figures/catch_up.rs"]
 mod catch_up;
+#[path = "figures/fairness.rs"]
+mod fairness;
 #[path = "../../crdt/benches/support/history.rs"]
 mod history;
 #[path = "figures/idle.rs"]
@@ -27,6 +29,7 @@ mod support;
 #[path = "figures/watch.rs"]
 mod watch;
 
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -40,7 +43,6 @@ use starling_api::client::WriteOptions;
 use starling_api::document::BatchLine;
 use starling_api::space::{CreateInvite, JoinState, Role};
 use starling_api::{Client, NodeAddress};
-use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
@@ -56,10 +58,6 @@ const WRITES: u64 = 5_000;
 const TURN: u64 = 50;
 /// How long many clients write.
 const LOAD: Duration = Duration::from_secs(5);
-/// Writes to a space beside which another is flooded, their spacing, and lines of one batch of the flood.
-const QUIET_WRITES: u64 = 500;
-const QUIET_PERIOD: Duration = Duration::from_millis(20);
-const FLOOD_BATCH: u64 = 5_000;
 /// Nodes of the cluster.
 const NODES: usize = 5;
 /// Nothing takes this long unless it never comes.
@@ -126,6 +124,23 @@ impl Node {
         let fields = stat.rsplit(") ").next().ok_or("no fields")?.split(' ').skip(11).take(2);
         let ticks: f64 = fields.filter_map(|ticks| ticks.parse::<f64>().ok()).sum();
         Ok(ticks / TICKS_PER_SECOND)
+    }
+
+    /// Processor time of its threads so far, by their names.
+    fn threads(&self) -> Outcome<BTreeMap<String, Duration>> {
+        let mut threads = BTreeMap::<String, Duration>::new();
+        for thread in fs::read_dir(format!("/proc/{}/task", self.process.id()))? {
+            let thread = thread?.path();
+            // One may end meanwhile.
+            let [Ok(name), Ok(times)] =
+                ["comm", "schedstat"].map(|file| fs::read_to_string(thread.join(file)))
+            else {
+                continue;
+            };
+            let ran = times.split(' ').next().unwrap_or_default().parse()?;
+            *threads.entry(name.trim().to_owned()).or_default() += Duration::from_nanos(ran);
+        }
+        Ok(threads)
     }
 
     fn resident_kib(&self) -> Outcome<u64> {
@@ -200,7 +215,7 @@ async fn main() -> Outcome<()> {
         held &= bulk::bulk(&program, &directory).await?;
     }
     if wanted("fairness") {
-        held &= fairness(&program, &directory).await?;
+        held &= fairness::fairness(&program, &directory).await?;
     }
     if wanted("watch") {
         held &= watch::watch(&program, &directory).await?;
@@ -260,10 +275,16 @@ async fn writes(program: &Path, directory: &Path) -> Outcome<bool> {
     let aim = 2 * append + Duration::from_micros(100);
     println!("  aimed at: {:.3} ms", aim.as_secs_f64() * 1e3);
     for clients in [16, 64] {
-        let done = load(&node, clients).await?;
+        let before = node.threads()?;
+        let mut done = load(&node, clients).await?;
         let per_second = done.len() as f64 / LOAD.as_secs_f64();
-        let mut done = done;
         shown(&format!("{clients} clients, {per_second:.0} writes/s"), &mut done);
+        let each = node.threads()?.into_iter().filter_map(|(name, ran)| {
+            let ran = ran.saturating_sub(before.get(&name).copied().unwrap_or_default());
+            let micros = ran.as_micros() / done.len() as u128;
+            (micros > 0).then(|| format!("{name} {micros} µs"))
+        });
+        println!("  processor for a write, by thread: {}", each.collect::<Vec<_>>().join(", "));
     }
     Ok(held)
 }
@@ -306,57 +327,6 @@ async fn spent(node: &Node) -> Outcome<Spent> {
         steps: node.figure("starling_step_seconds_sum", "").await?,
         commits: node.figure("starling_commit_seconds_sum", "").await?,
         processor: node.processor_seconds()?,
-    })
-}
-
-/// What a flood of writes in one space costs the writes of another.
-async fn fairness(program: &Path, directory: &Path) -> Outcome<bool> {
-    const QUIET: &str = "quiet";
-    println!("one client, a write each {QUIET_PERIOD:?}, beside batches in another space");
-    let node = Node::start(program, directory.join("fair")).await?;
-    let client = node.client();
-    client.create_space(SPACE).await?;
-    client.create_space(QUIET).await?;
-    let quiet = async |label: &str| {
-        let mut samples = Vec::new();
-        for sample in 0..QUIET_WRITES {
-            let began = Instant::now();
-            client.put(QUIET, &format!("q/{}", sample % 50), value(sample), &WriteOptions::default()).await?;
-            samples.push(began.elapsed());
-            sleep(QUIET_PERIOD.saturating_sub(began.elapsed())).await;
-        }
-        shown(label, &mut samples);
-        Ok::<_, Box<dyn Error>>(percentile(&samples, 99))
-    };
-    quiet("once to each document").await?;
-    let alone = quiet("alone").await?;
-    let (enough, until) = oneshot::channel();
-    let flooding = node.client();
-    let flood = std::thread::spawn(move || flood(&flooding, until));
-    let beside = quiet("beside the flood").await?;
-    // A flood that ended early has dropped its end; its thread tells why.
-    enough.send(()).ok();
-    flood.join().map_err(|_| "the flood panicked")??;
-    Ok(judged("p99 beside the flood", beside, 2 * alone))
-}
-
-/// Batch after batch until told to stop, on a thread with nothing else to do: whoever floods is another program than
-/// whoever waits, and what it does itself must not be counted as waiting for the node.
-fn flood(client: &Client, until: oneshot::Receiver<()>) -> Result<(), String> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(|error| error.to_string())?.block_on(async {
-        let batches = async {
-            loop {
-                let lines = (0..FLOOD_BATCH).map(|n| (format!("d/{}", n % DOCUMENTS), value(n)));
-                if let Err(error) = fill(client, lines).await {
-                    break error.to_string();
-                }
-            }
-        };
-        tokio::select! {
-            error = batches => Err(error),
-            _ = until => Ok(()),
-        }
     })
 }
 

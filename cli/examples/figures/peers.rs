@@ -12,6 +12,8 @@
 mod etcd;
 #[path = "peers/redis.rs"]
 mod redis;
+#[path = "peers/starling.rs"]
+mod starling;
 
 use std::fs::File;
 use std::path::Path;
@@ -19,8 +21,6 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use futures::future::{try_join, try_join_all};
-use starling_api::Client;
-use starling_api::client::WriteOptions;
 use starling_api::document::WatchQuery;
 use tokio::time::{interval, sleep, timeout};
 
@@ -60,7 +60,7 @@ impl Drop for Server {
 
 /// Where a client's writes go.
 enum Connection {
-    Starling(Client),
+    Starling(starling::Connection),
     Etcd(etcd::Connection),
     Redis(redis::Connection),
 }
@@ -68,10 +68,7 @@ enum Connection {
 impl Connection {
     async fn put(&mut self, key: &str, value: String) -> Outcome<()> {
         match self {
-            Self::Starling(client) => {
-                client.put(SPACE, key, value, &WriteOptions::default()).await?;
-                Ok(())
-            }
+            Self::Starling(starling) => starling.put(key, &value).await,
             Self::Etcd(etcd) => etcd.put(key, &value).await,
             Self::Redis(redis) => redis.put(key, &value).await,
         }
@@ -90,7 +87,7 @@ const NAMES: [&str; 3] = ["Starling", "etcd", "Redis"];
 impl Stage {
     async fn connection(&self, name: &str) -> Outcome<Connection> {
         Ok(match name {
-            "Starling" => Connection::Starling(self.node.client()),
+            "Starling" => Connection::Starling(starling::Connection::to(&self.node).await?),
             "etcd" => Connection::Etcd(self.etcd.connect().await?),
             _ => Connection::Redis(self.redis.connect().await?),
         })

@@ -9,7 +9,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 
 use super::{Outcome, Server, once_ready};
@@ -65,13 +65,13 @@ impl Etcd {
         frame(&mut hello, SETTINGS, 0, 0, &[]);
         frame(&mut hello, WINDOW_UPDATE, 0, 0, &WINDOW_MORE.to_be_bytes());
         stream.write_all(&hello).await?;
-        Ok(Connection { stream, next: 1 })
+        Ok(Connection { stream: BufReader::new(stream), next: 1 })
     }
 }
 
 /// One client's connection.
 pub(super) struct Connection {
-    stream: TcpStream,
+    stream: BufReader<TcpStream>,
     /// The number of the next stream; a client's are odd.
     next: u32,
 }

@@ -1,0 +1,81 @@
+//! What a flood of writes in one space costs the writes of another, and what that leaves of the flood.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use starling_api::Client;
+use starling_api::client::WriteOptions;
+use tokio::sync::oneshot;
+use tokio::time::sleep;
+
+use super::{DOCUMENTS, Node, Outcome, SPACE, fill, judged, percentile, shown, value};
+
+const QUIET: &str = "quiet";
+/// Turns alone and beside the flood, so that a machine that is slow for a while slows both.
+const TURNS: u64 = 4;
+/// Writes to the quiet space at one turn, their spacing, and its documents.
+const WRITES: u64 = 500;
+const PERIOD: Duration = Duration::from_millis(20);
+const QUIET_DOCUMENTS: u64 = 50;
+/// Writes before a turn alone that do not count: meanwhile ends what the flood set going.
+const UNCOUNTED: u64 = 100;
+/// Lines of one batch of the flood.
+const FLOOD_BATCH: u64 = 5_000;
+
+pub(super) async fn fairness(program: &Path, directory: &Path) -> Outcome<bool> {
+    println!("one client, a write each {PERIOD:?}, beside batches in another space");
+    let node = Node::start(program, directory.join("fair")).await?;
+    let client = node.client();
+    client.create_space(SPACE).await?;
+    client.create_space(QUIET).await?;
+    let (mut alone, mut beside) = (Vec::new(), Vec::new());
+    let (mut flooded, mut flooding) = (0.0, Duration::ZERO);
+    for _ in 0..TURNS {
+        quietly(&client, UNCOUNTED).await?;
+        alone.extend(quietly(&client, WRITES).await?);
+        let (before, began) = (node.figure("starling_writes_total", "").await?, Instant::now());
+        let ((enough, until), flooder) = (oneshot::channel(), node.client());
+        let flood = std::thread::spawn(move || flood(&flooder, until));
+        beside.extend(quietly(&client, WRITES).await?);
+        flooded += node.figure("starling_writes_total", "").await? - before - WRITES as f64;
+        flooding += began.elapsed();
+        // A flood that ended early has dropped its end; its thread tells why.
+        enough.send(()).ok();
+        flood.join().map_err(|_| "the flood panicked")??;
+    }
+    shown("alone", &mut alone);
+    shown(&format!("beside a flood of {:.0} writes/s", flooded / flooding.as_secs_f64()), &mut beside);
+    Ok(judged("p99 beside the flood", percentile(&beside, 99), 2 * percentile(&alone, 99)))
+}
+
+/// What each of so many writes to the quiet space took.
+async fn quietly(client: &Client, writes: u64) -> Outcome<Vec<Duration>> {
+    let mut samples = Vec::new();
+    for sample in 0..writes {
+        let (name, began) = (format!("q/{}", sample % QUIET_DOCUMENTS), Instant::now());
+        client.put(QUIET, &name, value(sample), &WriteOptions::default()).await?;
+        samples.push(began.elapsed());
+        sleep(PERIOD.saturating_sub(began.elapsed())).await;
+    }
+    Ok(samples)
+}
+
+/// Batch after batch until told to stop, on a thread with nothing else to do: whoever floods is another program than
+/// whoever waits, and what it does itself must not be counted as waiting for the node.
+fn flood(client: &Client, until: oneshot::Receiver<()>) -> Result<(), String> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.map_err(|error| error.to_string())?.block_on(async {
+        let batches = async {
+            loop {
+                let lines = (0..FLOOD_BATCH).map(|n| (format!("d/{}", n % DOCUMENTS), value(n)));
+                if let Err(error) = fill(client, lines).await {
+                    break error.to_string();
+                }
+            }
+        };
+        tokio::select! {
+            error = batches => Err(error),
+            _ = until => Ok(()),
+        }
+    })
+}
