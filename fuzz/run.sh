@@ -24,7 +24,7 @@ if (($#)); then targets=("$@"); else mapfile -t targets < <(cargo fuzz list); fi
 fuzz() { # TARGET ARGUMENT...
     local target=$1
     shift
-    cargo fuzz run -s none --no-trace-compares "$target" "$@"
+    cargo fuzz run -O -s none --no-trace-compares "$target" "$@"
 }
 
 run() { # TARGET
