@@ -126,9 +126,9 @@ impl Node {
         Ok(ticks / TICKS_PER_SECOND)
     }
 
-    /// Processor time of its threads so far, by their names.
-    fn threads(&self) -> Outcome<BTreeMap<String, Duration>> {
-        let mut threads = BTreeMap::<String, Duration>::new();
+    /// Processor time of each of its threads so far, by name and place in `/proc`.
+    fn threads(&self) -> Outcome<BTreeMap<(String, PathBuf), Duration>> {
+        let mut threads = BTreeMap::new();
         for thread in fs::read_dir(format!("/proc/{}/task", self.process.id()))? {
             let thread = thread?.path();
             // One may end meanwhile.
@@ -138,7 +138,7 @@ impl Node {
                 continue;
             };
             let ran = times.split(' ').next().unwrap_or_default().parse()?;
-            *threads.entry(name.trim().to_owned()).or_default() += Duration::from_nanos(ran);
+            threads.insert((name.trim().to_owned(), thread), Duration::from_nanos(ran));
         }
         Ok(threads)
     }
@@ -279,10 +279,10 @@ async fn writes(program: &Path, directory: &Path) -> Outcome<bool> {
         let mut done = load(&node, clients).await?;
         let per_second = done.len() as f64 / LOAD.as_secs_f64();
         shown(&format!("{clients} clients, {per_second:.0} writes/s"), &mut done);
-        let each = node.threads()?.into_iter().filter_map(|(name, ran)| {
-            let ran = ran.saturating_sub(before.get(&name).copied().unwrap_or_default());
+        let each = node.threads()?.into_iter().filter_map(|(thread, ran)| {
+            let ran = ran.saturating_sub(before.get(&thread).copied().unwrap_or_default());
             let micros = ran.as_micros() / done.len() as u128;
-            (micros > 0).then(|| format!("{name} {micros} µs"))
+            (micros > 0).then(|| format!("{} {micros} µs", thread.0))
         });
         println!("  processor for a write, by thread: {}", each.collect::<Vec<_>>().join(", "));
     }

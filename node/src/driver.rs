@@ -2,8 +2,7 @@
 //!
 //! The replica runs on a thread of its own. Everything that waits, up to a bound, goes into one
 //! step, so under load group commit and batches come by themselves. Signatures are checked before,
-//! on the threads of `screening`. Effects are released in the order in which the step gave them, and
-//! only after its commit.
+//! on the threads of `screening`. Effects are released only after the step's commit.
 
 mod effects;
 mod inbox;

@@ -15,7 +15,7 @@ use starling_crdt::replica::{Input, LocalRequest, Refusal, Reply, RequestTicket}
 use tokio::sync::oneshot;
 
 use super::lanes::Lanes;
-use super::precedence::Precedence;
+use super::precedence::{Precedence, Restraint};
 use crate::handle::AskError;
 
 type ReplySender = oneshot::Sender<Result<Reply, Refusal>>;
@@ -72,7 +72,8 @@ impl State {
         let Self { local, remote, precedence, .. } = self;
         precedence.advance(now);
         let (mut inputs, mut taken) = (Vec::new(), 0);
-        let (mut local_round, mut remote_round) = (local.round(now), remote.round(now));
+        let mut local_round = local.round(now, Restraint::Rests);
+        let mut remote_round = remote.round(now, Restraint::ShortSteps);
         while inputs.len() < most && taken < STEP_BYTES_MAX {
             let next = [local.pop(&mut local_round, precedence), remote.pop(&mut remote_round, precedence)];
             let before = inputs.len();
@@ -204,7 +205,10 @@ impl Inbox {
 
     /// Takes nothing in any more.
     pub(crate) fn close(&self) {
-        self.state().closed = true;
+        let mut state = self.state();
+        // No client comes any more for whom what is left should rest.
+        (state.closed, state.precedence) = (true, Precedence::default());
+        drop(state);
         self.filled.notify_all();
         self.drained.notify_all();
     }
@@ -261,21 +265,37 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_from_either_side_rests_while_a_client_writes_to_another_space() {
-        for flood in [write, gossip] {
-            let (mut state, now) = (State::default(), Instant::now());
-            (0..FLOOD).for_each(|_| flood(&mut state, FLOODED, now));
-            write(&mut state, OTHER, now);
-            assert_eq!(step(&mut state, now), [SHARE, 1]);
-            assert_eq!(step(&mut state, now + STEP), [0, 0]);
-            write(&mut state, OTHER, now + 2 * STEP);
-            assert_eq!(step(&mut state, now + 2 * STEP), [0, 1], "the client does not wait for the rest");
-            assert_eq!(step(&mut state, now + 4 * STEP), [SHARE, 0], "nor makes it longer");
-            let hung = now + ACTIVE / 2;
-            assert_eq!(step(&mut state, hung), [0, 0]);
-            assert_eq!(step(&mut state, hung + REST_MAX), [SHARE, 0]);
-            assert_eq!(step(&mut state, now + 2 * ACTIVE), [FLOOD - 3 * SHARE, 0], "alone it takes all");
-        }
+    fn a_flood_of_clients_rests_while_a_client_writes_to_another_space() {
+        let (mut state, now) = (State::default(), Instant::now());
+        (0..FLOOD).for_each(|_| write(&mut state, FLOODED, now));
+        write(&mut state, OTHER, now);
+        assert_eq!(step(&mut state, now), [SHARE, 1]);
+        assert_eq!(step(&mut state, now + STEP), [0, 0]);
+        write(&mut state, OTHER, now + 2 * STEP);
+        assert_eq!(step(&mut state, now + 2 * STEP), [0, 1], "the client does not wait for the rest");
+        assert_eq!(step(&mut state, now + 4 * STEP), [SHARE, 0], "nor makes it longer");
+        let hung = now + ACTIVE / 2;
+        assert_eq!(step(&mut state, hung), [0, 0]);
+        assert_eq!(step(&mut state, hung + REST_MAX), [SHARE, 0]);
+        assert_eq!(step(&mut state, now + 2 * ACTIVE), [FLOOD - 3 * SHARE, 0], "alone it takes all");
+    }
+
+    #[test]
+    fn a_flood_of_gossip_has_short_steps_and_no_rest_while_a_client_writes_to_another_space() {
+        let (mut state, now) = (State::default(), Instant::now());
+        (0..FLOOD).for_each(|_| gossip(&mut state, FLOODED, now));
+        write(&mut state, OTHER, now);
+        assert_eq!([0, 1].map(|steps| step(&mut state, now + steps * STEP)), [[SHARE, 1], [SHARE, 0]]);
+    }
+
+    #[test]
+    fn nothing_rests_in_a_closed_inbox() {
+        let (inbox, now) = (Inbox::default(), Instant::now());
+        (0..FLOOD).for_each(|_| write(&mut inbox.state(), FLOODED, now));
+        write(&mut inbox.state(), OTHER, now);
+        step(&mut inbox.state(), now);
+        inbox.close();
+        assert_eq!(step(&mut inbox.state(), now + STEP), [SHARE, 0]);
     }
 
     #[test]

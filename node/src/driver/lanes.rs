@@ -13,7 +13,7 @@ use starling_crdt::id::SpaceId;
 use starling_crdt::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};
 use starling_crdt::replica::Input;
 
-use super::precedence::{ACTIVE, Precedence};
+use super::precedence::{ACTIVE, Precedence, Restraint};
 
 /// Inputs of one space in a step while others wait too: few enough that the step takes about as long as
 /// two or three single writes do, and enough that a flood still shares its commits.
@@ -93,22 +93,20 @@ impl Lanes {
     }
 
     /// Begins a step at `now`.
-    pub(super) fn round(&mut self, now: Instant) -> Round {
+    pub(super) fn round(&mut self, now: Instant, restraint: Restraint) -> Round {
         self.active.retain(|space, last| {
             now.saturating_duration_since(*last) < ACTIVE || self.lanes.contains_key(&Some(*space))
         });
         let share = if self.active.len() > 1 { SHARE } else { usize::MAX };
-        Round { now, share, taken: BTreeMap::new(), common: 0 }
+        Round { now, restraint, share, taken: BTreeMap::new(), common: 0 }
     }
 
     /// The next input in turn, with its bytes; none when nothing waits whose share is not used up.
     pub(super) fn pop(&mut self, round: &mut Round, precedence: &mut Precedence) -> Option<(Input, usize)> {
         let is_held_back = |space| self.floods(space) && precedence.holds_back(space);
-        let share = |space| match (is_held_back(space), precedence.rest_ends()) {
-            (false, _) => round.share,
-            (true, None) => SHARE,
-            (true, Some(_)) => 0,
-        };
+        let may_rest = round.restraint == Restraint::Rests;
+        let held_share = if may_rest && precedence.rest_ends().is_some() { 0 } else { SHARE };
+        let share = |space| if is_held_back(space) { held_share } else { round.share };
         let open = |space: &Option<SpaceId>| match space {
             Some(space) => round.taken.get(space).copied().unwrap_or(0) < share(*space),
             None => round.common < COMMON_BYTES,
@@ -117,7 +115,7 @@ impl Lanes {
         let after = self.lanes.range((std::ops::Bound::Excluded(self.served), std::ops::Bound::Unbounded));
         let mut in_turn = common.chain(after).chain(self.lanes.iter()).map(|(space, _)| *space);
         let space = in_turn.find(open)?;
-        if space.is_some_and(is_held_back) {
+        if may_rest && space.is_some_and(is_held_back) {
             precedence.serves_flood(round.now);
         }
         let lane = self.lanes.get_mut(&space)?;
@@ -142,6 +140,7 @@ impl Lanes {
 /// What one step has taken.
 pub(super) struct Round {
     now: Instant,
+    restraint: Restraint,
     share: usize,
     taken: BTreeMap<SpaceId, usize>,
     /// Bytes of what belongs to no space.
@@ -167,7 +166,7 @@ mod tests {
     }
 
     fn step(lanes: &mut Lanes, most: usize, now: Instant) -> Vec<u64> {
-        let mut round = lanes.round(now);
+        let mut round = lanes.round(now, Restraint::Rests);
         let mut numbers = Vec::new();
         while numbers.len() < most
             && let Some((Input::Local { ticket, .. }, _)) = lanes.pop(&mut round, &mut Precedence::default())

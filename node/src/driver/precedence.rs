@@ -2,7 +2,7 @@
 //!
 //! Turns alone do not protect it: while a flood keeps replica, disk and cores busy, each of its writes waits for a step
 //! under way, and now and then for all that the flood set going. So while there is such a client, floods of other
-//! spaces, local or by gossip, have short steps, and rest after each. Without one nothing is held back.
+//! spaces have short steps, and those of clients rest after each. Without one nothing is held back.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -16,12 +16,21 @@ const REST_PER_STEP: u32 = 3;
 /// Longest rest. A disk that hung for once is no reason to wait as long again.
 pub(super) const REST_MAX: Duration = Duration::from_millis(10);
 
+/// How a flood is held back.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Restraint {
+    /// By short steps alone. For peers: they do not slow down, and their beacons and questions wait behind their deltas.
+    ShortSteps,
+    /// By a rest after each as well. For clients, who wait for their answers.
+    Rests,
+}
+
 /// See the module.
 #[derive(Default)]
 pub(super) struct Precedence {
     /// Spaces that clients write without flooding them, and when they last did.
     quiet: BTreeMap<SpaceId, Instant>,
-    /// When the step under way began, if it serves a flood that is held back.
+    /// When the step under way began, if it serves a flood that is to rest.
     flood_step: Option<Instant>,
     rest_ends: Option<Instant>,
 }
@@ -51,7 +60,7 @@ impl Precedence {
         self.quiet.keys().any(|quiet| *quiet != space)
     }
 
-    /// The step that begins at `now` serves a flood that is held back.
+    /// The step that begins at `now` serves a flood that is to rest.
     pub(super) fn serves_flood(&mut self, now: Instant) {
         self.flood_step = Some(now);
     }
