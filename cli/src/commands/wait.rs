@@ -1,7 +1,7 @@
 //! `starling wait`
 
 use std::io;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Args;
 use starling_api::ExitCode as Exit;
@@ -34,15 +34,14 @@ pub(crate) struct WaitArgs {
 }
 
 pub(crate) async fn run(global: &Global, args: WaitArgs, out: &mut Output) -> Outcome {
-    let deadline = Instant::now() + args.timeout;
     let session = Session::open(global)?;
     let space = session.space().await?;
+    let (mut requests, timeout_ms) = divided(args.timeout);
+    let wait = Wait { doc: args.doc, nodes: args.nodes, timeout_ms };
     let waited = loop {
-        let left = deadline.saturating_duration_since(Instant::now());
-        let timeout_ms = u64::try_from(left.min(REQUEST_TIME_MAX).as_millis()).unwrap_or(u64::MAX);
-        let wait = Wait { doc: args.doc.clone(), nodes: args.nodes, timeout_ms };
         let waited = session.client.wait(&space, &wait).await?;
-        if waited.satisfied || Instant::now() >= deadline {
+        requests -= 1;
+        if waited.satisfied || requests == 0 {
             break waited;
         }
     };
@@ -53,6 +52,13 @@ pub(crate) async fn run(global: &Global, args: WaitArgs, out: &mut Output) -> Ou
     out.flush()?;
     let what = format!("too few nodes hold it: {}, asked for {}", waited.holders.len(), args.nodes);
     Err(unconfirmed(what, &waited.missing, &waited.not_waited_for))
+}
+
+/// In how many requests so long is waited, and how many milliseconds in each. All are equally long: each asks the
+/// members anew, and a short last one would call them missing before they can answer.
+fn divided(timeout: Duration) -> (u128, u64) {
+    let requests = timeout.as_millis().div_ceil(REQUEST_TIME_MAX.as_millis()).max(1);
+    (requests, u64::try_from(timeout.as_millis().div_ceil(requests)).unwrap_or(u64::MAX))
 }
 
 fn print(waited: &Waited, out: &mut Output) -> io::Result<()> {
@@ -73,4 +79,18 @@ fn print(waited: &Waited, out: &mut Output) -> io::Result<()> {
         }
     }
     out.rows(&["state", "name", "key"], rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_request_is_left_with_a_remainder_too_short_for_an_answer() {
+        let most = u64::try_from(REQUEST_TIME_MAX.as_millis()).expect("minutes");
+        let rows = [(0, (1, 0)), (1_000, (1, 1_000)), (most, (1, most)), (most + 1, (2, most / 2 + 1))];
+        for (timeout, expected) in rows {
+            assert_eq!(divided(Duration::from_millis(timeout)), expected, "{timeout} ms");
+        }
+    }
 }
