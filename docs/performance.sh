@@ -48,11 +48,11 @@ if [[ $kind != benches ]]; then
     install_peers
     redis-server --version
     etcd --version | head -1
-    cargo build --release --locked --workspace --bin starling --example figures
+    cargo build --release --locked --workspace --bin starling --bin figures -F starling-bench/drivers
     # A figure each, so that one that is missed keeps none of the others from being measured.
     for figure in writes peers bulk fairness watch catch_up idle traffic open inspect top; do
         printf '\n=== %s\n' "$figure"
-        target/release/examples/figures target/release/starling "$directory" "$figure" || missed=1
+        target/release/figures target/release/starling "$directory" "$figure" || missed=1
     done
 fi
 
@@ -60,8 +60,8 @@ if [[ $kind != figures ]]; then
     printf '\n=== benches\n'
     export STARLING_BENCH_DIR=$directory
     # As with the figures, one that misses a bound keeps none of the others from being measured.
-    cargo bench --locked --workspace --no-fail-fast --bench signatures --bench documents || missed=1
-    cargo bench --locked --workspace --no-fail-fast --bench commit --bench step --bench open --bench exchange \
+    cargo bench --locked -p starling-bench -F drivers --no-fail-fast --bench signatures --bench documents || missed=1
+    cargo bench --locked -p starling-bench -F drivers --no-fail-fast --bench commit --bench step --bench open --bench exchange \
         --bench catch_up --bench sizes || missed=1
 fi
 exit "$missed"

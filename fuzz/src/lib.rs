@@ -1,15 +1,7 @@
-//! The fuzz targets of the tests, run by libFuzzer. What each of them does stands in `crdt/tests/fuzzed` and
-//! `simulations/tests/fuzzed`, where the ordinary tests run it on what is kept in `fuzz/corpus`.
+//! The fuzz targets of the tests, run by libFuzzer. What each of them does stands in `crdt/testkit/src/fuzzed` and
+//! `simulations/tests/simulations/fuzzed`, where the ordinary tests run it on what is kept in `fuzz/corpus`.
 
-#[path = "../../crdt/tests/draws/mod.rs"]
-mod draws;
-#[path = "../../crdt/tests/fuzzed/mod.rs"]
-mod fuzzed;
-#[path = "../../crdt/tests/mesh/mod.rs"]
-mod mesh;
-#[path = "../../crdt/tests/messages/mod.rs"]
-mod messages;
-#[path = "../../simulations/tests/fuzzed/mod.rs"]
+#[path = "../../simulations/tests/simulations/fuzzed/mod.rs"]
 mod scenarios;
 
 use std::cell::RefCell;
@@ -18,6 +10,7 @@ use std::sync::Once;
 
 pub use libfuzzer_sys;
 use mimalloc::MiMalloc;
+use starling_testkit::fuzzed;
 
 /// As in the node.
 #[global_allocator]

@@ -149,8 +149,7 @@ fn kinds(inputs: &[Input]) -> [(&'static str, u64); 4] {
 
 #[cfg(test)]
 #[allow(dead_code, reason = "other tests use the rest")]
-#[path = "../../crdt/tests/mesh/failing.rs"]
-mod failing;
+use starling_testkit::mesh::failing;
 
 #[cfg(test)]
 mod tests {

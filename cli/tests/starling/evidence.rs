@@ -15,10 +15,10 @@ use starling_crdt::time::{Moment, Now, WallTime};
 use starling_node::identity;
 use starling_store::{RedbStore, StoreOptions};
 
-use crate::rogue::{Made, Rogue, poison, put};
 use crate::schema::fits;
 use crate::support::{Node, Ran, run};
 use crate::terminal::on_terminal;
+use starling_testkit::mesh::rogue::{Made, Rogue, poison, put};
 
 const EPOCH: [u8; 32] = [9; 32];
 

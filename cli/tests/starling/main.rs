@@ -1,18 +1,12 @@
 //! The command line against the built program: without a node, and against real nodes.
 
-#[path = "../support/mod.rs"]
 mod support;
 
-#[path = "../support/skip.rs"]
 mod skip;
 
-#[path = "../support/schema.rs"]
 mod schema;
 
-#[path = "../../../crdt/tests/mesh/rogue.rs"]
-mod rogue;
-
-#[path = "../../../node/tests/hostile/member.rs"]
+#[path = "../../../node/tests/node/hostile/member.rs"]
 #[allow(dead_code, reason = "each test uses the part it needs")]
 mod member;
 
@@ -30,6 +24,8 @@ mod hooks;
 mod inspecting;
 mod keep;
 mod names;
+mod nodes;
+mod operating;
 mod past;
 mod refusals;
 mod repairing;

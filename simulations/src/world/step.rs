@@ -225,8 +225,7 @@ impl World {
 
 #[cfg(test)]
 #[allow(dead_code, reason = "other tests use the rest")]
-#[path = "../../../crdt/tests/mesh/failing.rs"]
-mod failing;
+use starling_testkit::mesh::failing;
 
 #[cfg(test)]
 mod tests {

@@ -14,8 +14,8 @@ use starling_api::space::Role;
 use starling_api::{Client, NodeAddress};
 
 use crate::member::{Hostile, Member, address};
-use crate::rogue::{no_signature, poison, put};
 use crate::support::{Node, run_with_input, until, wait_for};
+use starling_testkit::mesh::rogue::{no_signature, poison, put};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 

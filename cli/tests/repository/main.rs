@@ -1,0 +1,6 @@
+//! Checks of the repository itself: import rules, and docs against sources.
+
+mod events;
+mod import_rules;
+mod prose;
+mod tree;

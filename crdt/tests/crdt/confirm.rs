@@ -1,0 +1,200 @@
+//! Waiting for other nodes, by many at once: what it costs in questions and in time.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use starling_crdt::document::{Edit, Json};
+use starling_crdt::exchange::{Request, Response, encode_message};
+use starling_crdt::id::SpaceId;
+use starling_crdt::limits::WAITERS_MAX;
+use starling_crdt::replica::{
+    Condition, Input, LocalRequest, Nodes, Refusal, Reply, RequestTicket, Waited, Write,
+};
+use starling_testkit::mesh::Mesh;
+use starling_testkit::mesh::failing::How;
+
+/// Far above the tickets that the mesh gives out itself.
+const FIRST_TICKET: u64 = 1_000_000;
+
+fn write(space: SpaceId, name: &str) -> LocalRequest {
+    let edit = Edit::Put { value: Json::parse("{}").unwrap(), base: None };
+    let (document, condition) = (name.parse().unwrap(), Condition::default());
+    LocalRequest::Write(Box::new(Write { space, document, edit, condition, request_id: None }))
+}
+
+fn wait(space: SpaceId, name: Option<&str>, timeout: Duration) -> LocalRequest {
+    let document = name.map(|name| name.parse().unwrap());
+    LocalRequest::Wait { space, document, nodes: Nodes::Count(1), timeout }
+}
+
+/// Hands a node requests in one step; their replies come later.
+fn begin(mesh: &mut Mesh, index: usize, requests: Vec<LocalRequest>) -> Vec<u64> {
+    let tickets: Vec<u64> = (FIRST_TICKET..).take(requests.len()).collect();
+    for (ticket, request) in tickets.iter().zip(requests) {
+        mesh.send_now(index, Input::Local { ticket: RequestTicket(*ticket), request });
+    }
+    mesh.step(index);
+    tickets
+}
+
+/// Lets time pass until all have their reply.
+fn finish(mesh: &mut Mesh, index: usize, tickets: &[u64]) -> Vec<Result<Reply, Refusal>> {
+    let begun = mesh.now;
+    while !tickets.iter().all(|ticket| mesh.nodes[index].replies.contains_key(ticket)) {
+        assert!(mesh.now < begun + 60_000_000, "no reply within a minute");
+        mesh.run(Duration::from_millis(1));
+    }
+    tickets.iter().filter_map(|ticket| mesh.nodes[index].replies.remove(ticket)).collect()
+}
+
+fn waited(reply: Result<Reply, Refusal>) -> Waited {
+    match reply {
+        Ok(Reply::Waited(waited)) => waited,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn writes_that_many_wait_for_at_once_are_confirmed_by_few_questions_and_at_once() {
+    const CLIENTS: usize = 64;
+    const ROUNDS: usize = 20;
+    let mut mesh = Mesh::new(2, 1);
+    let space = mesh.shared_space();
+    let (begun, asked) = (mesh.now, mesh.nodes[0].exchanged.questions);
+    for round in 0..ROUNDS {
+        let names: Vec<String> = (0..CLIENTS).map(|client| format!("{client}/{round}")).collect();
+        mesh.batch(0, names.iter().map(|name| write(space, name)).collect());
+        let waits = names.iter().map(|name| wait(space, Some(name), Duration::from_secs(30)));
+        let tickets = begin(&mut mesh, 0, waits.collect());
+        let replies = finish(&mut mesh, 0, &tickets);
+        assert!(replies.into_iter().all(|reply| waited(reply).satisfied));
+    }
+    let (took, asked) = (mesh.now - begun, mesh.nodes[0].exchanged.questions - asked);
+    println!("{} writes, {asked} questions, {} ms", CLIENTS * ROUNDS, took / 1_000);
+    // All fit into one question. Some of it may come before what it asks about, and is asked again.
+    assert!(asked <= CLIENTS * ROUNDS / 16, "{asked} questions");
+    assert!(took <= 2_000_000, "{took} microseconds");
+}
+
+/// Puts a peer that is no replica in place of the last node, a member; it gives its answers to questions what it
+/// holds one after the other, and then none. The number counts those questions.
+fn replaced(mesh: &mut Mesh, answers: Vec<Response>) -> Rc<Cell<usize>> {
+    let last = mesh.nodes.len() - 1;
+    let key = mesh.nodes[last].key;
+    mesh.partition(&[last], &(0..last).collect::<Vec<_>>());
+    mesh.run(Duration::from_millis(100));
+    let asked = Rc::new(Cell::new(0));
+    let count = asked.clone();
+    let answering = move |request| match request {
+        Ok(Request::Confirm { .. }) => {
+            count.set(count.get() + 1);
+            answers.get(count.get() - 1).map(encode_message)
+        }
+        _ => Some(encode_message(&Response::Hello(vec![]))),
+    };
+    mesh.rogue_up(0, key, Box::new(answering));
+    asked
+}
+
+#[test]
+fn a_member_that_does_not_answer_has_one_question_however_many_wait() {
+    let mut mesh = Mesh::new(3, 2);
+    let space = mesh.shared_space();
+    let asked = replaced(&mut mesh, vec![]);
+    mesh.put(0, space, "doc", "{}");
+    let waits = (0..100).map(|_| wait(space, Some("doc"), Duration::from_secs(5))).collect();
+    let tickets = begin(&mut mesh, 0, waits);
+    assert!(finish(&mut mesh, 0, &tickets).into_iter().all(|reply| waited(reply).satisfied));
+    assert_eq!(asked.get(), 1);
+}
+
+#[test]
+fn a_busy_member_is_left_alone_for_as_long_as_it_says() {
+    let mut mesh = Mesh::new(2, 3);
+    let space = mesh.shared_space();
+    let answers = vec![Response::Busy { retry_after_ms: 300 }, Response::Confirmed(vec![true, true, true])];
+    let asked = replaced(&mut mesh, answers);
+    mesh.put(0, space, "doc", "{}");
+    let begun = mesh.now;
+    let waits = (0..2).map(|_| wait(space, Some("doc"), Duration::from_secs(5))).collect();
+    let tickets = begin(&mut mesh, 0, waits);
+    assert!(finish(&mut mesh, 0, &tickets).into_iter().all(|reply| waited(reply).satisfied));
+    assert_eq!(asked.get(), 2);
+    assert!((300_000..400_000).contains(&(mesh.now - begun)), "{}", mesh.now - begun);
+}
+
+#[test]
+fn waits_are_bounded_and_end_when_nobody_waits_for_them() {
+    let mut mesh = Mesh::new(1, 4);
+    let space = mesh.shared_space();
+    let long = || wait(space, None, Duration::from_secs(600));
+    let tickets = begin(&mut mesh, 0, (0..=WAITERS_MAX).map(|_| long()).collect());
+    let (last, waiting) = tickets.split_last().expect("some");
+    let refused = mesh.nodes[0].replies.remove(last);
+    assert!(matches!(refused, Some(Err(Refusal::TooMany { .. }))), "{refused:?}");
+    for ticket in waiting {
+        mesh.give(0, Input::GivenUp { ticket: RequestTicket(*ticket), space: Some(space) });
+    }
+    let short = mesh.request_later(0, wait(space, None, Duration::from_secs(1)), Duration::from_secs(2));
+    assert!(!waited(short).satisfied);
+    assert!(mesh.nodes[0].replies.is_empty(), "somebody was answered who does not wait");
+}
+
+#[test]
+fn what_is_written_while_a_member_confirms_all_is_to_be_confirmed_before_this_node_leaves() {
+    const LEAVING: u64 = FIRST_TICKET;
+    let mut mesh = Mesh::new(2, 5);
+    let space = mesh.shared_space();
+    mesh.put(0, space, "early", "{}");
+    let asked = replaced(&mut mesh, vec![Response::Confirmed(vec![true]); 2]);
+    let leave = LocalRequest::LeaveSpace { space, confirm: Some(Duration::from_secs(5)) };
+    begin(&mut mesh, 0, vec![leave]);
+    // The answer is on its way, and comes to the same step.
+    let written = Input::Local { ticket: RequestTicket(LEAVING + 1), request: write(space, "late") };
+    mesh.send_now(0, written);
+    mesh.run(Duration::from_millis(3));
+    assert!(mesh.nodes[0].replies.contains_key(&(LEAVING + 1)));
+    assert!(!mesh.nodes[0].replies.contains_key(&LEAVING), "nobody holds the second document");
+    assert_eq!(asked.get(), 1);
+    let left = finish(&mut mesh, 0, &[LEAVING]);
+    assert!(matches!(left[..], [Ok(Reply::Left(_))]), "{left:?}");
+    assert_eq!(asked.get(), 2);
+}
+
+#[test]
+fn nobody_vouches_for_what_a_failed_commit_left_in_doubt() {
+    let mut mesh = Mesh::new(2, 6);
+    let space = mesh.shared_space();
+    mesh.nodes[1].store_now(How::Keeps);
+    mesh.put(0, space, "doc", "{}");
+    mesh.run(Duration::from_millis(20));
+    assert!(mesh.document(1, space, "doc").is_some(), "its store shows it, and may lose it yet");
+    // Long enough for a beacon, too.
+    let tickets = begin(&mut mesh, 0, vec![wait(space, Some("doc"), Duration::from_secs(15))]);
+    assert!(finish(&mut mesh, 0, &tickets).into_iter().all(|reply| !waited(reply).satisfied));
+    mesh.nodes[1].store_now(How::Works);
+    let tickets = begin(&mut mesh, 0, vec![wait(space, Some("doc"), Duration::from_secs(2))]);
+    assert!(finish(&mut mesh, 0, &tickets).into_iter().all(|reply| waited(reply).satisfied));
+}
+
+#[test]
+fn a_store_in_doubt_is_tried_rarely_however_often_others_ask() {
+    let mut mesh = Mesh::new(2, 7);
+    let space = mesh.shared_space();
+    let asker = mesh.nodes[0].key;
+    mesh.nodes[1].store_now(How::Loses);
+    let edit = Edit::Put { value: Json::parse("{}").unwrap(), base: None };
+    mesh.write(1, space, "own", edit).expect_err("it takes nothing");
+    let confirms = |mesh: &mut Mesh| {
+        let request = Request::Confirm { space, documents: vec![], items: None };
+        let confirmed = format!("body: {:?}", encode_message(&Response::Confirmed(vec![true])));
+        mesh.ask_node(1, asker, 1, request).join("\n").contains(&confirmed)
+    };
+    assert!(!confirms(&mut mesh));
+    mesh.nodes[1].store_now(How::Works);
+    assert!(!(0..3).any(|_| confirms(&mut mesh)), "it was tried just before");
+    mesh.run(Duration::from_secs(1));
+    // The first has it tried.
+    assert!(confirms(&mut mesh) || confirms(&mut mesh));
+}

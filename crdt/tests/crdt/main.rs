@@ -1,0 +1,33 @@
+//! Integration tests of the core.
+
+mod changed;
+mod charter_golden;
+mod charters;
+mod codec;
+mod compaction;
+mod compare;
+mod confirm;
+mod convergence;
+mod document_convergence;
+mod document_edits;
+mod document_fuzz;
+mod document_hostile;
+mod document_json;
+mod document_past;
+mod document_patch;
+mod fuzz;
+mod heal;
+mod hostile;
+mod leave;
+mod liars;
+mod mend;
+mod no_room;
+mod old_rules;
+mod protocol_golden;
+mod relayed;
+mod replicas;
+mod rights;
+mod stored_bytes;
+mod verify;
+mod witness;
+mod writes;

@@ -1,0 +1,269 @@
+//! A running node's store put right: whatever row is harmed, while everybody writes, and without a fork.
+
+use std::cell::RefCell;
+
+use starling_crdt::id::{DocumentName, SpaceId};
+use starling_crdt::replica::{LocalRequest, Refusal, Reply};
+use starling_crdt::store::tables::{DeltaRecord, FrontierRecord, delta_key, record, space_record};
+use starling_crdt::store::{StoreError, Table};
+use starling_crdt::verify::{Aside, Damage, Report, Running, repair_running};
+use starling_testkit::harm::{busy, check, plant, rows, seconds};
+use starling_testkit::mesh::Mesh;
+use starling_testkit::mesh::failing::How;
+
+/// What became of a repair: what was found, and what left the store.
+struct Repair {
+    report: Report,
+    aside: Vec<Aside>,
+}
+
+/// Repairs node 1 while it runs; `meanwhile` happens before everything it is asked.
+fn repair(mesh: &mut Mesh, space: SpaceId, meanwhile: &dyn Fn(&mut Mesh, usize)) -> Repair {
+    let store = mesh.nodes[1].replica.store_reader();
+    let (asked, aside, mesh) = (RefCell::new(0), RefCell::new(Vec::new()), RefCell::new(mesh));
+    let report = repair_running(
+        &[space],
+        Running {
+            snapshot: &|| store.snapshot(),
+            keep: &mut |rows: &[Aside]| {
+                for row in rows {
+                    let held = store.value(row.table, &row.key)?;
+                    assert_eq!(held.as_ref(), Some(&row.value), "it left the store before it was kept");
+                }
+                aside.borrow_mut().extend_from_slice(rows);
+                Ok(())
+            },
+            mend: &mut |damage, kept| {
+                let mut mesh = mesh.borrow_mut();
+                *asked.borrow_mut() += 1;
+                meanwhile(&mut mesh, *asked.borrow());
+                match mesh.request(1, LocalRequest::Mend { damage, kept }) {
+                    Ok(Reply::Mended(mended)) => Ok(*mended),
+                    Err(Refusal::Store(error)) => Err(error),
+                    other => panic!("{other:?}"),
+                }
+            },
+        },
+    );
+    Repair { report: report.unwrap(), aside: aside.into_inner() }
+}
+
+fn nothing(_: &mut Mesh, _: usize) {}
+
+/// Writes of all nodes between any two steps of the repair.
+fn writes(space: SpaceId) -> impl Fn(&mut Mesh, usize) {
+    move |mesh, round| {
+        for index in 0..3 {
+            mesh.put(index, space, &format!("d/{}", round % 7), &format!("{{\"meanwhile\": {round}}}"));
+        }
+        mesh.run(std::time::Duration::from_millis(3));
+    }
+}
+
+/// The node is sound and shows what the others show, also after a restart, and nobody forked.
+fn assert_healed(mesh: &mut Mesh, space: SpaceId, what: &str) {
+    mesh.run(seconds(120));
+    mesh.put(1, space, "d/1", r#"{"written": "after"}"#);
+    mesh.run(seconds(60));
+    for restarted in [false, true] {
+        mesh.assert_converged(space);
+        let report = check(mesh, 1);
+        assert!(report.is_sound(), "{what}, restarted: {restarted}: {:?}", report.findings);
+        for index in 0..3 {
+            assert!(rows(mesh.nodes[index].store(), Table::Forks).is_empty(), "{what}: node {index}");
+        }
+        if !restarted {
+            mesh.restart(1);
+            mesh.connect_all();
+            mesh.run(seconds(60));
+        }
+    }
+}
+
+#[test]
+fn every_harmed_row_of_a_running_node_is_put_right_while_everybody_writes() {
+    let tables = [
+        Table::Meta,
+        Table::Spaces,
+        Table::Statements,
+        Table::Incarnations,
+        Table::Deltas,
+        Table::Frontiers,
+        Table::Documents,
+        Table::Changed,
+        Table::Peers,
+        Table::Sightings,
+    ];
+    for table in tables {
+        for harm in [Some(vec![0xff; 9]), None] {
+            let (mut mesh, space) = busy(20);
+            let found = rows(mesh.nodes[1].store(), table);
+            let what = format!("{table:?} {harm:?}");
+            let at = found.len().checked_sub(1).unwrap_or_else(|| panic!("{what}: no row")) / 2;
+            // Bytes in the order of changes mean nothing; these keys are enough to be found by.
+            let harmless = harm.is_some() && table == Table::Changed;
+            let forgotten = harm.is_none() && matches!(table, Table::Peers | Table::Sightings);
+            plant(&mut mesh, 1, table, found[at].0.clone(), harm);
+            let is_sound = check(&mesh, 1).is_sound();
+            assert_eq!(is_sound, harmless || forgotten, "{what}");
+            let Repair { report, .. } = repair(&mut mesh, space, &writes(space));
+            // The counters are written anew by whatever is written next.
+            let is_gone = harmless || forgotten || table == Table::Meta;
+            assert!(is_gone || report.wrong > 0, "{what}: {report:?}");
+            assert!(report.findings.iter().all(|finding| finding.mendable), "{what}: {:?}", report.findings);
+            assert_healed(&mut mesh, space, &what);
+        }
+    }
+}
+
+#[test]
+fn what_only_memory_still_knows_is_written_anew_and_nothing_is_lost() {
+    for table in [Table::Spaces, Table::Statements, Table::Incarnations] {
+        let (mut mesh, space) = busy(21);
+        // Its own actor of this run of its process is nowhere else but in its memory.
+        mesh.partition(&[1], &[0, 2]);
+        mesh.put(1, space, "alone", r#"{"a": 1}"#);
+        let before = mesh.contents(1, space);
+        for (key, _) in rows(mesh.nodes[1].store(), table) {
+            plant(&mut mesh, 1, table, key, Some(vec![0xff]));
+        }
+        let Repair { report, .. } = repair(&mut mesh, space, &nothing);
+        assert!(report.wrong > 0 && report.lost == 0, "{table:?}: {report:?}");
+        assert!(check(&mesh, 1).is_sound(), "{table:?}");
+        mesh.restart(1);
+        assert_eq!(mesh.contents(1, space), before, "{table:?}");
+        mesh.heal();
+        mesh.connect_all();
+        assert_healed(&mut mesh, space, &format!("{table:?}"));
+    }
+}
+
+#[test]
+fn a_lost_delta_comes_back_from_another_node_at_once() {
+    let (mut mesh, space) = busy(22);
+    let before = mesh.contents(1, space);
+    let (key, value) = rows(mesh.nodes[1].store(), Table::Deltas).swap_remove(2);
+    let mut stored: DeltaRecord = record(&value, "delta record").unwrap();
+    stored.signature[7] ^= 1;
+    let harmed = starling_crdt::codec::encode(&stored);
+    plant(&mut mesh, 1, Table::Deltas, key.clone(), Some(harmed.clone()));
+    let Repair { report, aside } = repair(&mut mesh, space, &nothing);
+    assert_eq!(aside, [Aside { table: Table::Deltas, key, value: harmed }]);
+    assert!(report.lost > 0 && report.losses[0].author.is_some(), "{report:?}");
+    assert_eq!(report.aside, 1);
+    // Readers that had built it do not go on showing what is gone.
+    assert_ne!(mesh.contents(1, space), before);
+    assert!(check(&mesh, 1).is_sound());
+    // Far less than the pause between two dialogues.
+    mesh.run(seconds(2));
+    assert_eq!(mesh.contents(1, space), before);
+    assert_healed(&mut mesh, space, "a lost delta");
+}
+
+#[test]
+fn whoever_lost_its_own_changes_goes_on_as_another_actor() {
+    let (mut mesh, space) = busy(23);
+    for n in 0..4 {
+        mesh.put(1, space, "own", &format!("{{\"n\": {n}}}"));
+    }
+    mesh.run(seconds(5));
+    let shown = mesh.document(0, space, "own").unwrap();
+    mesh.partition(&[1], &[0, 2]);
+    let index = space_record(mesh.nodes[1].store(), space).unwrap().unwrap().index;
+    let of_own = index.document_rows(&DocumentName::new("own").unwrap());
+    let last = rows(mesh.nodes[1].store(), Table::Deltas);
+    let (key, _) = last.into_iter().rfind(|(key, _)| key.starts_with(&of_own)).unwrap();
+    let (_, seq) = delta_key(&key).unwrap();
+    plant(&mut mesh, 1, Table::Deltas, key, Some(vec![1, 2, 3]));
+    let Repair { report, .. } = repair(&mut mesh, space, &nothing);
+    assert_eq!((report.losses[0].first, report.losses[0].last), (seq, 4));
+    // The number of the lost change is free in this store, but not in the world.
+    mesh.set(1, space, "own", "/more", "true");
+    mesh.heal();
+    mesh.run(seconds(60));
+    let (json, _) = mesh.document(1, space, "own").unwrap();
+    assert!(json.contains("\"n\":3") && json.contains("\"more\":true"), "{json}, before {shown:?}");
+    assert_healed(&mut mesh, space, "own changes");
+}
+
+#[test]
+fn a_document_of_which_nothing_is_left_is_gone_until_others_give_it_back() {
+    let (mut mesh, space) = busy(24);
+    let before = mesh.document(1, space, "d/2");
+    let index = space_record(mesh.nodes[1].store(), space).unwrap().unwrap().index;
+    let of_it = index.document_rows(&DocumentName::new("d/2").unwrap());
+    for (key, _) in rows(mesh.nodes[1].store(), Table::Deltas) {
+        if key.starts_with(&of_it) {
+            plant(&mut mesh, 1, Table::Deltas, key, Some(vec![9]));
+        }
+    }
+    let told = mesh.nodes[1].effects.len();
+    repair(&mut mesh, space, &nothing);
+    assert_eq!(mesh.document(1, space, "d/2"), None);
+    let told = &mesh.nodes[1].effects[told..];
+    assert!(told.iter().any(|effect| effect.starts_with("Changed") && effect.contains("deleted: true")));
+    mesh.run(seconds(2));
+    assert_eq!(mesh.document(1, space, "d/2"), before);
+    assert_healed(&mut mesh, space, "a whole document");
+}
+
+#[test]
+fn a_frontier_that_says_too_little_or_too_much_is_set_to_what_is_there() {
+    for by in [-1_i64, 1] {
+        let (mut mesh, space) = busy(25);
+        let (key, value) = rows(mesh.nodes[1].store(), Table::Frontiers).swap_remove(1);
+        let mut tip: FrontierRecord = record(&value, "frontier record").unwrap();
+        tip.seq = tip.seq.checked_add_signed(by).unwrap();
+        plant(&mut mesh, 1, Table::Frontiers, key.clone(), Some(starling_crdt::codec::encode(&tip)));
+        // What its memory knows better makes no difference to what is written.
+        if by > 0 {
+            mesh.restart(1);
+            mesh.connect_all();
+        }
+        let Repair { report, .. } = repair(&mut mesh, space, &writes(space));
+        assert!(report.findings.iter().any(|finding| finding.code == "frontier"), "{report:?}");
+        assert_healed(&mut mesh, space, &format!("a frontier off by {by}"));
+    }
+}
+
+#[test]
+fn a_sound_store_is_left_alone() {
+    let (mut mesh, space) = busy(26);
+    let before = rows(mesh.nodes[1].store(), Table::Meta);
+    let Repair { report, aside } = repair(&mut mesh, space, &nothing);
+    assert!(report.is_sound() && aside.is_empty(), "{report:?}");
+    for number in 0..7 {
+        let document = DocumentName::new(format!("d/{number}")).unwrap();
+        let damage = Damage::Document(space, document);
+        let reply = mesh.request(1, LocalRequest::Mend { damage, kept: Default::default() });
+        assert!(matches!(reply, Ok(Reply::Mended(mended)) if *mended == Default::default()));
+    }
+    assert_eq!(rows(mesh.nodes[1].store(), Table::Meta), before, "a commit of nothing");
+}
+
+#[test]
+fn rows_that_are_kept_nowhere_stay_and_a_disk_that_takes_nothing_loses_nothing() {
+    let (mut mesh, space) = busy(27);
+    let (key, value) = rows(mesh.nodes[1].store(), Table::Deltas).swap_remove(0);
+    plant(&mut mesh, 1, Table::Deltas, key.clone(), Some(vec![7]));
+    let (name, _) = starling_crdt::store::tables::named_key(&key).unwrap();
+    let damage = Damage::Document(space, DocumentName::new(name).unwrap());
+    let ask = |mesh: &mut Mesh, kept| mesh.request(1, LocalRequest::Mend { damage: damage.clone(), kept });
+    let Ok(Reply::Mended(mended)) = ask(&mut mesh, Default::default()) else { panic!("no reply") };
+    let [row] = mended.keep.as_slice() else { panic!("{mended:?}") };
+    assert_eq!((row.key.as_slice(), row.value.as_slice()), (key.as_slice(), [7].as_slice()));
+    assert!(mended.findings.is_empty());
+    let kept = std::collections::BTreeSet::from([row.digest()]);
+    let held = |mesh: &Mesh| mesh.nodes[1].store().value(Table::Deltas, &key).unwrap();
+    assert_eq!(held(&mesh), Some(vec![7]));
+    mesh.nodes[1].store_now(How::Loses);
+    assert!(matches!(ask(&mut mesh, kept.clone()), Err(Refusal::Store(StoreError::Full))));
+    assert_eq!(held(&mesh), Some(vec![7]));
+    mesh.nodes[1].store_now(How::Works);
+    // Bytes that came there since are others than those that are kept.
+    plant(&mut mesh, 1, Table::Deltas, key.clone(), Some(vec![8]));
+    assert!(matches!(ask(&mut mesh, kept.clone()), Ok(Reply::Mended(mended)) if mended.keep.len() == 1));
+    plant(&mut mesh, 1, Table::Deltas, key.clone(), Some(value));
+    assert!(matches!(ask(&mut mesh, kept), Ok(Reply::Mended(mended)) if *mended == Default::default()));
+    assert_healed(&mut mesh, space, "a full disk");
+}

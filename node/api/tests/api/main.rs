@@ -1,0 +1,5 @@
+//! Integration tests of the API types and the client.
+
+mod client;
+mod prose;
+mod types;

@@ -1,0 +1,13 @@
+//! Integration tests of the store.
+
+mod beside;
+mod contract;
+mod crash;
+mod failing_disk;
+mod gate;
+mod interrupted;
+mod life;
+mod mutated;
+mod open;
+mod rot;
+mod unreadable;

@@ -1,0 +1,11 @@
+//! Integration tests of the simulator and the charter model.
+
+mod charter_model;
+mod charter_model_random;
+mod command;
+mod faults;
+mod fuzz;
+mod fuzzed;
+mod guide;
+mod presence;
+mod regressions;
