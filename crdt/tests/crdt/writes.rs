@@ -327,7 +327,7 @@ fn a_kill_between_any_two_steps_loses_no_acknowledged_write() {
     let mut mesh = Mesh::new(2, 5);
     let space = mesh.shared_space();
     for round in 0..12 {
-        mesh.set_or_put(0, space, round);
+        set_or_put(&mut mesh, 0, space, round);
         mesh.restart(0);
         assert!(mesh.document(0, space, "doc").unwrap().0.contains(&format!(r#""k{round}":{round}"#)));
         mesh.connect_all();
@@ -349,7 +349,7 @@ fn a_document_by_very_many_incarnations_reaches_who_was_away() {
     let space = mesh.shared_space();
     mesh.partition(&[0], &[1]);
     for round in 0..150 {
-        mesh.set_or_put(0, space, round);
+        set_or_put(&mut mesh, 0, space, round);
         mesh.restart(0);
     }
     mesh.heal();
@@ -358,16 +358,6 @@ fn a_document_by_very_many_incarnations_reaches_who_was_away() {
     assert!(mesh.document(1, space, "doc").unwrap().0.contains(r#""k149":149"#));
     let incarnations = mesh.nodes[1].store().rows(Table::Incarnations, KeyRange::ALL, 1_000).unwrap();
     assert_eq!(incarnations.len(), 150);
-}
-
-impl Mesh {
-    fn set_or_put(&mut self, index: usize, space: SpaceId, round: usize) {
-        if round == 0 {
-            self.put(index, space, "doc", r#"{"k0": 0}"#);
-        } else {
-            self.set(index, space, "doc", &format!("/k{round}"), &round.to_string());
-        }
-    }
 }
 
 fn peers(mesh: &mut Mesh, index: usize) -> Vec<(AuthorKey, bool)> {
@@ -712,4 +702,12 @@ fn a_step_that_loads_more_than_memory_is_to_hold_puts_documents_away_in_between(
     mesh.run(seconds(30));
     mesh.assert_converged(space);
     assert_eq!(mesh.document(1, space, "d/0").unwrap().0, r#"{"n":1040}"#);
+}
+
+fn set_or_put(mesh: &mut Mesh, index: usize, space: SpaceId, round: usize) {
+    if round == 0 {
+        mesh.put(index, space, "doc", r#"{"k0": 0}"#);
+    } else {
+        mesh.set(index, space, "doc", &format!("/k{round}"), &round.to_string());
+    }
 }

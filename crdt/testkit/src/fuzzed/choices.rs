@@ -12,6 +12,7 @@ impl<'b> Choices<'b> {
         self.0.is_empty()
     }
 
+    #[expect(clippy::should_implement_trait, reason = "the sequence never ends")]
     pub fn next(&mut self) -> u8 {
         let Some((first, rest)) = self.0.split_first() else { return 0 };
         self.0 = rest;
