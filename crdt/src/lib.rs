@@ -1,9 +1,9 @@
 //! Starling's pure core: signed CRDT history, authority, repair. No async, no sockets, no files, no
 //! clock and no randomness of the operating system: inputs go in, effects come out.
 //!
-//! Modules import downward only, in this order: [`replica`]; [`gossip`], [`exchange`]; [`presence`],
-//! [`connect`], [`budget`]; [`verify`]; [`admission`]; [`view`]; [`charter`]; [`document`]; [`history`];
-//! [`proof`]; [`delta`], [`incarnation`], [`chunk`]; [`backup`]; [`store`]; and what everything rests on.
+//! Modules import downward only, in this order: [`replica`], [`backup`]; [`verify`]; [`gossip`], [`exchange`];
+//! [`presence`], [`connect`], [`budget`]; [`admission`]; [`view`]; [`charter`]; [`document`]; [`history`];
+//! [`proof`]; [`delta`], [`incarnation`], [`chunk`]; [`store`]; and the basic types.
 
 pub mod address;
 pub mod admission;
@@ -18,6 +18,7 @@ pub mod connect;
 pub mod delta;
 pub mod document;
 pub mod exchange;
+pub mod feature;
 pub mod gossip;
 pub mod history;
 pub mod id;

@@ -37,6 +37,7 @@ pub use voice::{
 use self::deadlines::Deadlines;
 use self::health::Health;
 use self::voice::{BEACONS, OwnVoice, REPORT_JITTER};
+use crate::feature::Feature;
 use crate::id::{AuthorKey, SpaceId};
 use crate::identity::{Identity, Signature};
 use crate::jitter::between;
@@ -298,6 +299,15 @@ impl Presence {
     /// Every member but this node, ordered by key.
     pub fn members(&self) -> impl Iterator<Item = (AuthorKey, &Sighting)> {
         self.members.iter().map(|(author, sighting)| (*author, sighting))
+    }
+
+    /// The other members that are not known to support a feature, whatever their state: one that is away or has
+    /// stopped may return.
+    pub fn lacking(&self, feature: Feature) -> impl Iterator<Item = AuthorKey> {
+        let supports = move |beacon: &VerifiedBeacon| feature.is_supported_by(beacon.facts.version.as_str());
+        self.members()
+            .filter(move |(_, seen)| !seen.beacon.as_ref().is_some_and(supports))
+            .map(|(key, _)| key)
     }
 
     /// One member.

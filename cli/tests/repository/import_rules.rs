@@ -259,7 +259,7 @@ const LAYERS: [&[&str]; 20] = [
     &["bounded", "codec"],
     &["id"],
     &["time"],
-    &["limits", "planted"],
+    &["limits", "planted", "feature"],
 ];
 
 fn layer(module: &str) -> Option<usize> {

@@ -1,0 +1,61 @@
+//! Which features a member supports, decided by the version label in its signed heartbeat.
+//!
+//! A feature that older nodes would misread stays off until every member supports it. A member that has never
+//! been heard from, or whose label is not a version, supports nothing newer than 0.1.0.
+
+/// The version of this crate: the label a node should put in its heartbeats.
+pub const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// Something that nodes understand from one release on.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Feature {
+    since: [u64; 3],
+}
+
+impl Feature {
+    /// Every feature of this release. A member without it is reported as too old.
+    pub const ALL: Self = Self { since: [0, 2, 0] };
+
+    /// Whether a node with this version label has the feature. A pre-release counts as older than its release.
+    pub fn is_supported_by(self, label: &str) -> bool {
+        let label = label.split_once('+').map_or(label, |(version, _build)| version);
+        match label.split_once('-') {
+            Some((release, _)) => parse(release).is_some_and(|version| version > self.since),
+            None => parse(label).is_some_and(|version| version >= self.since),
+        }
+    }
+
+    /// The first release that has the feature, such as `0.2.0`.
+    pub fn since(self) -> String {
+        let [major, minor, patch] = self.since;
+        format!("{major}.{minor}.{patch}")
+    }
+}
+
+fn parse(version: &str) -> Option<[u64; 3]> {
+    let numbers: Option<Vec<u64>> = version.split('.').map(|number| number.parse().ok()).collect();
+    numbers?.try_into().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn versions_compare_by_number_and_other_labels_support_nothing() {
+        let feature = Feature { since: [0, 2, 0] };
+        for label in ["0.2.0", "0.2.0+deb-1", "0.2.1-rc1", "0.10.0", "1.0.0"] {
+            assert!(feature.is_supported_by(label), "{label}");
+        }
+        for label in
+            ["0.1.0", "0.1.99", "0.2.0-rc1", "0.2", "0.2.0.0", "", "test", "99999999999999999999.0.0"]
+        {
+            assert!(!feature.is_supported_by(label), "{label}");
+        }
+    }
+
+    #[test]
+    fn this_release_supports_its_own_features() {
+        assert!(Feature::ALL.is_supported_by(VERSION));
+    }
+}
