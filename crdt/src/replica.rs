@@ -9,10 +9,13 @@
 //! Leaves out sockets, threads and the verification of signatures on what arrives, which
 //! [`Screener`] does before the step, on any thread.
 
+mod answers;
 mod check;
 mod compact;
 mod compare;
 mod core;
+mod dispatch;
+mod documents;
 mod doubt;
 mod effect;
 mod fetches;
@@ -20,6 +23,7 @@ mod gather;
 mod input;
 mod leave;
 mod mend;
+mod options;
 mod peers;
 mod quarantine;
 mod receive;
@@ -40,17 +44,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use core::NonceSource;
+pub use documents::Memory;
 pub use effect::*;
 pub use input::*;
+pub use options::Options;
 
 use self::core::Core;
 use self::step::Step;
-use crate::address::Address;
-use crate::charter::Label;
 use crate::gossip::Screener;
 use crate::id::AuthorKey;
 use crate::identity::Identity;
-use crate::limits::HISTORIES_BYTES_MAX;
 use crate::planted::is_planted;
 use crate::store::tables::{META_KEY, MetaRecord};
 use crate::store::{Store, StoreError, StoreRead, Table, WriteBatch};
@@ -59,30 +62,6 @@ use crate::time::{Moment, Now};
 /// Least time between two commits that only find out whether the store takes any again: peers may ask as often as
 /// they like.
 const STORE_TRIED_EVERY: Duration = Duration::from_secs(1);
-
-/// What a replica says about itself, and where it starts to look for others.
-#[derive(Clone, Debug)]
-pub struct Options {
-    /// What this node calls itself.
-    pub name: Label,
-    /// Version of the software.
-    pub version: Label,
-    /// Addresses the operator gave, dialled for ever.
-    pub seeds: Vec<Address>,
-    /// Bytes of changes kept of each space; absent for no bound. A step that reaches it is still taken whole.
-    pub space_bytes_max: Option<u64>,
-}
-
-/// Memory a replica holds beside its store, in bytes, as far as it is measured.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Memory {
-    /// Deltas that wait for something.
-    pub orphans: usize,
-    /// Indexes of documents' histories.
-    pub histories: usize,
-    /// Built documents.
-    pub views: usize,
-}
 
 /// One node's state machine over its store.
 pub struct Replica<S: Store> {
@@ -178,7 +157,7 @@ impl<S: Store> Replica<S> {
             let mut written = Ok(());
             for work in gather::gathered(inputs) {
                 core.work(step, work);
-                if core.holds_too_much() {
+                if core.documents.is_far_above_budget() {
                     written = written.and(core.put_away(step));
                 }
             }
@@ -215,7 +194,7 @@ impl<S: Store> Replica<S> {
         let finished = worked.and(self.core.finish(&mut step));
         let Step { mut transaction, effects, brought_by, tries_store, .. } = step;
         if !transaction.is_empty() {
-            let checked = self.core.unchecked.checked(commit);
+            let checked = self.core.documents.unchecked().checked(commit);
             let meta = MetaRecord { commit, arrival: self.core.arrival, checked };
             transaction.put(Table::Meta, META_KEY.to_vec(), &meta);
         }
@@ -226,7 +205,7 @@ impl<S: Store> Replica<S> {
                     self.core.try_at = now.monotonic + STORE_TRIED_EVERY;
                     self.core.doubted = self.commit(&batch).is_err();
                 }
-                self.core.trim();
+                self.core.documents.trim();
                 return Ok(effects);
             }
             Ok(()) => self.commit(&batch).err(),
@@ -243,7 +222,7 @@ impl<S: Store> Replica<S> {
             None => {
                 self.core.doubted = false;
                 if batch.is_empty() {
-                    self.core.trim();
+                    self.core.documents.trim();
                 } else {
                     self.core.committed(commit);
                 }
@@ -254,7 +233,7 @@ impl<S: Store> Replica<S> {
                 Ok(effects)
             }
             Some(error) => {
-                self.core.lose(brought_by);
+                self.core.repair.reload(brought_by.into_iter().chain(self.core.documents.orphans().peers()));
                 Ok(self.fail(now, effects, &error))
             }
         }
@@ -294,7 +273,7 @@ impl<S: Store> Replica<S> {
                 _ => {}
             }
         }
-        self.core.ask_after_rest(now.monotonic);
+        self.core.sessions().ask_after_rest(now.monotonic);
         let mut left: Vec<Effect> =
             effects.into_iter().filter_map(|effect| unless_durable(effect, error)).collect();
         if !self.stale {
@@ -314,19 +293,14 @@ impl<S: Store> Replica<S> {
 
     /// Memory this replica holds beside its store, in bytes.
     pub fn memory(&self) -> Memory {
-        Memory {
-            orphans: self.core.orphans.bytes(),
-            histories: self.core.histories.bytes(),
-            views: self.core.views.bytes(),
-        }
+        self.core.documents.memory()
     }
 
     /// Bounds the memory for documents that the writer keeps built, in bytes, which is half of
     /// [`crate::limits::DOCUMENTS_BYTES_MAX`] unless said. The indexes of their histories take about half as much, and have
-    /// as much or [`HISTORIES_BYTES_MAX`].
+    /// as much or [`crate::limits::HISTORIES_BYTES_MAX`].
     pub fn bound_documents(&mut self, bytes_max: usize) {
-        self.core.views.set_bytes_max(bytes_max);
-        self.core.histories.set_bytes_max(HISTORIES_BYTES_MAX.max(bytes_max / 2));
+        self.core.documents.set_budget(bytes_max);
     }
 
     /// Documents that exist and changes held, in all spaces together.

@@ -8,72 +8,31 @@
 //!
 //! Leaves out the pages of the disk: what is freed is used again by later writes.
 
+pub(super) mod state;
+
 use std::ops::Bound;
 use std::time::Duration;
 
-use minicbor::{Decode, Encode};
-
+use self::state::{COMPACTED_KEY, CompactedRecord, Pass};
 use super::core::Core;
-use super::effect::{Compacted, Note, Refusal, Reply};
+use super::effect::{Note, Refusal, Reply};
 use super::input::RequestTicket;
 use super::step::Step;
 use crate::delta::VerifiedDelta;
-use crate::id::{Actor, DocumentName, SpaceId};
+use crate::id::{Actor, DocumentName};
 use crate::limits::{DELTA_BYTES_MAX, DELTA_CHANGES_MAX, WAITERS_MAX};
 use crate::store::tables::{DeltaRecord, SpaceIndex, changed_key, delta_key, record};
 use crate::store::{KeyRange, StoreError, StoreRead, Table, after_prefix};
 use crate::time::Moment;
 
-/// Key in [`Table::Meta`] of how far compaction has come.
-const COMPACTED_KEY: &[u8] = b"compacted";
-/// Between two passes that nobody asked for.
-const PASS_EVERY: Duration = Duration::from_secs(600);
 /// How long nothing was written or received before an idle slice is done.
 const IDLE_AFTER: Duration = Duration::from_secs(1);
-/// How long a pass waits for that where a node never rests.
-const PASS_WAIT_MAX: Duration = Duration::from_secs(600);
 /// Between two slices that nobody waits for.
 const IDLE_PAUSE: Duration = Duration::from_millis(50);
 /// Deltas looked at in one slice. A run of changes that were signed one by one fits in it.
 const SLICE_DELTAS: usize = DELTA_CHANGES_MAX;
 /// Documents looked at in one slice.
 const SLICE_DOCUMENTS: usize = 128;
-
-/// How far compaction has come, across restarts.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode)]
-#[cbor(map)]
-struct CompactedRecord {
-    /// Documents changed by later commits have not been looked at.
-    #[n(0)]
-    commit: u64,
-    /// Deltas stored when the last pass began.
-    #[n(1)]
-    arrival: u64,
-}
-
-/// Compaction between steps.
-pub(super) struct Compaction {
-    done: CompactedRecord,
-    pass: Option<Pass>,
-    due: Moment,
-    /// When the pass has waited long enough for the node to rest.
-    overdue: Moment,
-    busy: Moment,
-}
-
-/// One pass over what changed.
-struct Pass {
-    begun: CompactedRecord,
-    /// Documents of commits up to this one were looked at by an earlier pass.
-    since: u64,
-    space: Option<SpaceId>,
-    /// The last row of the order of changes that was taken.
-    after: Vec<u8>,
-    /// The document on the way, and where in its deltas.
-    document: Option<(SpaceIndex, DocumentName, Bound<Vec<u8>>)>,
-    told: Compacted,
-    waiting: Vec<RequestTicket>,
-}
 
 /// Consecutive deltas of one actor that fit under one signature.
 struct Group {
@@ -87,51 +46,6 @@ struct Group {
     parts: u64,
     /// Keys of the parts after the first, and of deltas that the others hold already.
     gone: Vec<Vec<u8>>,
-}
-
-impl Compaction {
-    pub(super) fn new(now: Moment) -> Self {
-        let due = now + PASS_EVERY;
-        Self { done: CompactedRecord::default(), pass: None, due, overdue: due + PASS_WAIT_MAX, busy: now }
-    }
-
-    /// A pass ended: the next one is due later.
-    fn end_pass(&mut self, now: Moment) {
-        self.due = now + PASS_EVERY;
-        self.overdue = self.due + PASS_WAIT_MAX;
-    }
-
-    /// Reads how far it has come. A pass on the way is given up.
-    pub(super) fn load(&mut self, store: &dyn StoreRead) -> Result<(), StoreError> {
-        let row = store.value(Table::Meta, COMPACTED_KEY)?;
-        // How far it came is worth nothing when it cannot be read: then everything is looked at again.
-        self.done = row.and_then(|row| record(&row, "compaction record").ok()).unwrap_or_default();
-        self.pass = None;
-        Ok(())
-    }
-
-    /// A delta was stored: idle work waits.
-    pub(super) fn note_work(&mut self, now: Moment) {
-        self.busy = now;
-    }
-
-    fn is_wanted(&self) -> bool {
-        self.pass.as_ref().is_some_and(|pass| !pass.waiting.is_empty())
-    }
-}
-
-impl Pass {
-    fn new(since: u64, begun: CompactedRecord) -> Self {
-        Self {
-            begun,
-            since,
-            space: None,
-            after: Vec::new(),
-            document: None,
-            told: Compacted::default(),
-            waiting: Vec::new(),
-        }
-    }
 }
 
 impl Core {
@@ -163,7 +77,7 @@ impl Core {
         }
         let needed = compaction.pass.is_some() || self.arrival > compaction.done.arrival;
         let rests = (compaction.busy + IDLE_AFTER).min(compaction.overdue);
-        needed.then(|| self.rest.after(compaction.due.max(rests)))
+        needed.then(|| self.repair.after_backoff(compaction.due.max(rests)))
     }
 
     /// Does a slice if one is due.

@@ -8,11 +8,14 @@
 //! Promises: bounded in time by what it was given, in memory by [`COMPARED_ITEMS_MAX`]; a name is told only
 //! if it fits its key, so the other side cannot invent any. Leaves out whom a name stands for.
 
+pub(super) mod state;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rand_chacha::rand_core::Rng;
 
+use self::state::{Comparing, Found, Question, Stage, Wish};
 use super::core::Core;
 use super::effect::{Compared, Comparison, Difference, Held, Refusal, Reply, Unasked};
 use super::input::RequestTicket;
@@ -23,62 +26,13 @@ use crate::budget::Offence;
 use crate::exchange::{ItemName, Look, Reconciliation, Request, Response, Standing, encode_message};
 use crate::gossip::ScreenedAnswer;
 use crate::history::{ItemKey, Items};
-use crate::id::{Actor, AuthorKey, DocumentName, SpaceId};
+use crate::id::{Actor, AuthorKey};
 use crate::limits::{COMPARED_ITEMS_MAX, COMPARISONS_MAX};
 use crate::store::StoreError;
 use crate::time::Moment;
 
 /// After a question was lost or the other node was busy, whatever time it named.
 const ASK_AGAIN: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
-
-/// What is to be compared.
-pub(super) struct Wish {
-    pub(super) space: SpaceId,
-    pub(super) document: Option<DocumentName>,
-    pub(super) peer: AuthorKey,
-    pub(super) timeout: Duration,
-}
-
-/// A comparison under way.
-pub(super) struct Comparing {
-    ticket: RequestTicket,
-    wish: Wish,
-    began: Moment,
-    until: Moment,
-    /// When to ask next; absent while a question is out.
-    ask_at: Option<Moment>,
-    stage: Stage,
-    /// This node when the comparison began.
-    ours: Held,
-    round_trips: u32,
-    sent: u64,
-    received: u64,
-}
-
-/// What a comparison asks next.
-enum Stage {
-    /// How the other node stands.
-    Look,
-    /// Which ranges differ.
-    Ranges { theirs: Standing, run: Box<Reconciliation> },
-    /// How it stands now, and what the items are that this node does not know.
-    Name { theirs: Standing, found: Found },
-}
-
-/// Items that differ, with the sequence numbers of the other side.
-struct Found {
-    items: BTreeMap<ItemKey, u64>,
-    forked: BTreeSet<ItemKey>,
-    /// How many there are at least.
-    count: u64,
-    complete: bool,
-    /// Those of which this node knows no name, in the order in which they are asked about.
-    unknown: Vec<ItemKey>,
-}
-
-/// Which comparison a question was asked for.
-#[derive(Clone, Copy)]
-pub(super) struct Question(RequestTicket);
 
 impl Core {
     /// Starts to compare.
@@ -149,7 +103,7 @@ impl Core {
             return Some(Err(Refusal::UnknownSpace(comparing.wish.space)));
         }
         let unasked = |why| Some(Ok(Reply::Compared(Compared::Unasked(why))));
-        if !self.peers.contains_key(&comparing.wish.peer) {
+        if !self.repair.peers().contains_key(&comparing.wish.peer) {
             return unasked(if comparing.round_trips == 0 { Unasked::NotConnected } else { Unasked::Lost });
         }
         if now >= comparing.until {
@@ -168,7 +122,12 @@ impl Core {
             };
             comparing.ask_at = None;
             comparing.sent += encode_message(&request).len() as u64;
-            self.ask(step, comparing.wish.peer, Asked::Compare(Question(comparing.ticket)), &request);
+            self.sessions().ask(
+                step,
+                comparing.wish.peer,
+                Asked::Compare(Question(comparing.ticket)),
+                &request,
+            );
         }
         None
     }

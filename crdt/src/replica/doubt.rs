@@ -50,9 +50,9 @@ impl<S: Store> Replica<S> {
             }
         }
         if !brought_by.is_empty() {
-            self.core.lose(brought_by);
-            self.core.rest.store_failed(now, &mut self.core.rng);
-            self.core.ask_after_rest(now);
+            self.core.repair.reload(brought_by.into_iter().chain(self.core.documents.orphans().peers()));
+            self.core.repair.store_failed(now, &mut self.core.rng);
+            self.core.sessions().ask_after_rest(now);
         }
         (others, refused)
     }

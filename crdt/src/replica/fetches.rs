@@ -4,10 +4,13 @@
 //! peer wants some. The others wait, the spaces take turns, and in each the first come first; those that find no place are
 //! told to come again.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+pub(super) mod state;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use minicbor::bytes::ByteVec;
 
+use self::state::{CHUNK_BYTES, Fetch};
 use super::core::Core;
 use super::effect::{Counted, Effect, Note};
 use super::serve::{busy, not_admitted};
@@ -16,76 +19,17 @@ use super::step::Step;
 use crate::codec;
 use crate::exchange::{Response, Want, encode_message};
 use crate::history::{Item, stored_delta};
-use crate::id::{Actor, AuthorKey, DocumentName, SpaceId};
+use crate::id::{Actor, AuthorKey, DocumentName};
 use crate::incarnation::Incarnation;
-use crate::limits::{EXCHANGE_CHUNK_BYTES, FETCH_WANTS_MAX};
+use crate::limits::EXCHANGE_CHUNK_BYTES;
 use crate::store::StoreError;
 use crate::store::tables::DeltaRecord;
 
-/// Fetches that wait: two of each peer there may be, and some more.
-const WAITING_MAX: usize = 256;
-/// Those of one space: all its members may lack much at once, and others keep a place.
-const WAITING_OF_SPACE_MAX: usize = WAITING_MAX / 4 * 3;
-/// When to come again.
-const FULL_RETRY_MS: u32 = 1_000;
-/// Bytes of deltas in one answer, but for a single larger one. Two answers are under way at a time, and lost where the
-/// line breaks.
-pub(super) const CHUNK_BYTES: usize = EXCHANGE_CHUNK_BYTES / 2;
 /// Bytes of deltas that one answer looks at and leaves for later, because the asker's line is slow for them. Past it they
 /// come before the rest: each is read again for every answer.
 const LONG_BYTES_MAX: usize = 4 * EXCHANGE_CHUNK_BYTES;
 /// Runs of one document read side by side for an answer, each with one delta in memory.
 const CURSORS_MAX: usize = 64;
-
-/// A peer's question for deltas.
-pub(super) struct Fetch {
-    pub(super) peer: AuthorKey,
-    pub(super) id: u64,
-    pub(super) space: SpaceId,
-    pub(super) wants: Vec<Want>,
-    pub(super) bytes_max: Option<u64>,
-}
-
-/// Fetches that wait for their turn.
-#[derive(Default)]
-pub(super) struct Fetches {
-    waiting: VecDeque<Fetch>,
-    /// Whose turn was last.
-    served: Option<SpaceId>,
-}
-
-impl Fetches {
-    /// Keeps a fetch until its turn. Gives the answer where there is no place.
-    pub(super) fn put_off(&mut self, mut fetch: Fetch) -> Option<Response> {
-        let of_space = self.waiting.iter().filter(|waiting| waiting.space == fetch.space).count();
-        if self.waiting.len() >= WAITING_MAX || of_space >= WAITING_OF_SPACE_MAX {
-            return Some(Response::Busy { retry_after_ms: FULL_RETRY_MS });
-        }
-        fetch.wants.truncate(FETCH_WANTS_MAX);
-        fetch.wants.shrink_to_fit();
-        self.waiting.push_back(fetch);
-        None
-    }
-
-    /// Takes the fetch that waits longest in the space whose turn it is.
-    fn take(&mut self) -> Option<Fetch> {
-        let spaces = || self.waiting.iter().map(|fetch| fetch.space);
-        let space = spaces().filter(|space| Some(*space) > self.served).min().or_else(|| spaces().min())?;
-        let first = self.waiting.iter().position(|fetch| fetch.space == space)?;
-        self.served = Some(space);
-        self.waiting.remove(first)
-    }
-
-    /// Whether none waits.
-    pub(super) fn is_empty(&self) -> bool {
-        self.waiting.is_empty()
-    }
-
-    /// Drops those of a peer that is gone.
-    pub(super) fn forget(&mut self, peer: AuthorKey) {
-        self.waiting.retain(|fetch| fetch.peer != peer);
-    }
-}
 
 impl Core {
     /// Answers the fetch whose turn it is.
@@ -247,25 +191,4 @@ fn document_deltas(
     }
     chunk.more = until < u64::MAX;
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn put_off(fetches: &mut Fetches, space: u8, id: u64) -> bool {
-        let (peer, space) = (AuthorKey([1; 32]), SpaceId([space; 32]));
-        fetches.put_off(Fetch { peer, id, space, wants: Vec::new(), bytes_max: None }).is_none()
-    }
-
-    #[test]
-    fn a_small_space_waits_for_one_fetch_of_a_large_one_and_keeps_its_place() {
-        let mut fetches = Fetches::default();
-        let large = (0..1_000).filter(|id| put_off(&mut fetches, 1, *id)).count();
-        assert_eq!(large, WAITING_OF_SPACE_MAX);
-        assert!(put_off(&mut fetches, 2, 1_000) && put_off(&mut fetches, 2, 1_001));
-        let mut served = || fetches.take().map(|fetch| fetch.id);
-        assert_eq!([served(), served(), served(), served(), served()], [0, 1_000, 1, 1_001, 2].map(Some));
-        assert_eq!(std::iter::from_fn(served).count(), large - 3);
-    }
 }

@@ -11,7 +11,7 @@ use super::core::Core;
 use super::effect::{Effect, Refusal};
 use super::step::Step;
 use crate::id::SpaceId;
-use crate::store::tables::{LEAVING_PREFIX, SpaceIndex, leaving_key};
+use crate::store::tables::{SpaceIndex, leaving_key};
 use crate::store::{KeyRange, StoreError, StoreRead, Table, after_prefix};
 use crate::time::Moment;
 
@@ -39,11 +39,9 @@ impl Core {
         step.transaction.remove(Table::Spaces, id.0.to_vec());
         step.transaction.put_bytes(Table::Meta, leaving_key(index), Vec::new());
         self.spaces.remove(&id);
-        self.large.forget(index);
+        self.documents.forget_space(id, index);
         self.screener.forget_space(topic);
-        self.fetching.retain(|(space, _), _| *space != id);
-        self.peers.values_mut().for_each(|peer| peer.forget_space(id));
-        self.ripe.retain(|delta| delta.delta().space != id);
+        self.repair.forget_space(id);
         self.leaving.insert(index);
         self.members_changed = true;
         Ok(())
@@ -51,7 +49,7 @@ impl Core {
 
     /// When the next page is removed; not while the store takes nothing.
     pub(super) fn leave_wakeup(&self) -> Option<Moment> {
-        (!self.leaving.is_empty()).then(|| self.rest.after(self.upkeep.remove_at))
+        (!self.leaving.is_empty()).then(|| self.repair.after_backoff(self.upkeep.remove_at))
     }
 
     /// Removes a page of what is left of spaces this node has left: of the first whose rows can be read.
@@ -100,22 +98,4 @@ fn remove_page(
     let count = rows.len();
     rows.into_iter().for_each(|(key, _)| step.transaction.remove(table, key));
     Ok(count)
-}
-
-/// The spaces that were left and of which rows remain.
-///
-/// # Errors
-/// [`StoreError`] of the store.
-pub(super) fn still_leaving(
-    store: &dyn StoreRead,
-) -> Result<std::collections::BTreeSet<SpaceIndex>, StoreError> {
-    let mut leaving = std::collections::BTreeSet::new();
-    crate::store::tables::walk_prefix(store, Table::Meta, LEAVING_PREFIX, |key, _| {
-        let number = key.get(LEAVING_PREFIX.len()..).and_then(|number| number.try_into().ok());
-        let number = number
-            .ok_or_else(|| StoreError::Corrupt("the mark of a space that was left is malformed".into()))?;
-        leaving.insert(SpaceIndex(u32::from_be_bytes(number)));
-        Ok(())
-    })?;
-    Ok(leaving)
 }

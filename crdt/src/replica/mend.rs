@@ -216,11 +216,10 @@ impl Core {
         let proof_bytes = proofs.map(|row| row.value.len() as u64).sum();
         space.proof_bytes = space.proof_bytes.saturating_sub(proof_bytes);
         let key = (space.index, document.clone());
-        self.histories.remove(&key);
-        self.views.remove(&key);
-        self.unchecked.note(step.now.monotonic, step.commit, key);
+        self.documents.invalidate(&key);
+        self.documents.unchecked().note(step.now.monotonic, step.commit, key);
         if !wrong.losses.is_empty() {
-            self.ask_again(step.now.monotonic, id, document);
+            self.sessions().ask_again(step.now.monotonic, id, document);
         }
         Ok(())
     }

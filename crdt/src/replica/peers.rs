@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::core::Core;
 use super::effect::{Effect, Refusal, Reply};
-use super::repair::Peer;
+use super::repair::Asked;
 use super::step::Step;
 use crate::address::Address;
 use crate::budget::{Offence, OffenceAction};
@@ -41,15 +41,16 @@ impl Core {
             let reached = std::slice::from_ref(&address);
             self.connect.on_addresses(now.monotonic, &mut self.rng, peer, reached, AddressSource::Dialled);
         }
-        self.peers.insert(peer, Peer::new(address, inbound, now.monotonic));
-        self.admit_peers();
+        self.repair.connect(now.monotonic, peer, address, inbound);
+        self.sessions().admit_peers();
     }
 
     /// A connected peer spoke. A connection alone says little: one that the other side refuses stands
     /// for a moment, too, and would make a member come and go.
     pub(super) fn heard(&mut self, step: &mut Step<'_>, peer: AuthorKey) {
-        let Some(known) = self.peers.get_mut(&peer).filter(|known| !known.spoke) else { return };
-        known.spoke = true;
+        if !self.repair.first_heard(peer) {
+            return;
+        }
         for space in self.spaces.keys().copied().collect::<Vec<_>>() {
             self.presence_up(step, space, peer);
         }
@@ -58,7 +59,9 @@ impl Core {
     /// A peer greeted in a space, which it does while it holds it.
     pub(super) fn greeted(&mut self, step: &mut Step<'_>, space: SpaceId, peer: AuthorKey) {
         let now = step.now.monotonic;
-        let Some(connected) = self.peers.get(&peer).map(|known| now.since(known.since)) else { return };
+        let Some(connected) = self.repair.peers().get(&peer).map(|known| now.since(known.since)) else {
+            return;
+        };
         if let Some(held) = self.spaces.get_mut(&space) {
             let change = held.presence.on_greeting(now, peer, connected);
             self.member_changes(step, space, change);
@@ -75,7 +78,13 @@ impl Core {
     pub(super) fn peer_down(&mut self, step: &mut Step<'_>, peer: AuthorKey) {
         let now = step.now.monotonic;
         self.connect.on_peer_down(now, &mut self.rng, peer);
-        self.peer_gone(peer);
+        self.fetches.forget(peer);
+        for asked in self.repair.disconnect(peer) {
+            // Should it come back at once, it is asked again.
+            if let Asked::Compare(question) = asked {
+                self.compare_unasked(now, question);
+            }
+        }
         for space in self.spaces.keys().copied().collect::<Vec<_>>() {
             if let Some(held) = self.spaces.get_mut(&space) {
                 let change = held.presence.on_peer_down(now, &mut self.rng, peer);

@@ -11,13 +11,6 @@ use crate::store::tables::{QuarantineRecord, document_record, record, walk_prefi
 use crate::store::{StoreRead, Table};
 use crate::view::WriterView;
 
-/// Whether a row of the quarantine tells a verdict by other rules than those of this release. What only rests on others
-/// has none of its own.
-pub(super) fn is_outdated(row: &[u8]) -> bool {
-    let row = record::<QuarantineRecord>(row, "quarantine record");
-    row.is_ok_and(|row| row.code.is_some() && row.rules != Some(RULES))
-}
-
 impl Core {
     /// Puts changes that cannot be applied, and what rests on them, out of the view.
     pub(super) fn quarantine(
@@ -91,8 +84,7 @@ impl Core {
             step.transaction.remove(Table::Quarantine, key.clone());
             step.kept_out_since.extend(since.map(|since| (key, since)));
         }
-        self.histories.remove(&key);
-        self.views.remove(&key);
+        self.documents.invalidate(&key);
         self.load_history(step, space_id, document)?;
         step.touch(space_id, document, touch);
         Ok(())
@@ -120,7 +112,7 @@ impl Core {
     ) -> Result<(), Refusal> {
         self.load_history(step, space, document)?;
         let key = self.document_key(space, document)?;
-        if self.unchecked.outdated.remove(&key) {
+        if self.documents.unchecked().take_outdated(&key) {
             self.take_outdated_back(step, space, document)?;
         }
         // A poisonous change makes the view differ from what history shows; once it is excluded a
@@ -128,7 +120,7 @@ impl Core {
         for _ in 0..4 {
             let poison = self.refresh_view(step, space, document)?;
             if poison.is_empty() {
-                self.unchecked.built(&key);
+                self.documents.unchecked().built(&key);
                 return Ok(());
             }
             self.quarantine(step, space, document, &poison)?;
@@ -146,7 +138,7 @@ impl Core {
         // It is built from what is stored, so the own open run must be.
         self.sign_run(step, space, document)?;
         let key = self.document_key(space, document)?;
-        self.views.insert(key, WriterView::to_build(), 0);
+        self.documents.start_view(key, WriterView::to_build());
         self.load(step, space, document)
     }
 
@@ -157,23 +149,20 @@ impl Core {
         document: &DocumentName,
     ) -> Result<Vec<Poison>, Refusal> {
         let key = self.document_key(space, document)?;
-        let heads = self.histories.touch(&key).map(|history| history.view_heads());
-        if self.views.touch(&key).is_none() {
-            self.views.insert(key.clone(), WriterView::new(), 0);
+        let heads = self.documents.history(&key).map(|history| history.view_heads());
+        if self.documents.view(&key).is_none() {
+            self.documents.start_view(key.clone(), WriterView::new());
         }
-        let Some(view) = self.views.touch(&key) else { return Ok(Vec::new()) };
+        let Some(view) = self.documents.view(&key) else { return Ok(Vec::new()) };
         let mut poison = Vec::new();
         if heads != Some(view.heads()) {
             if view.starts_anew() {
                 self.sign_run(step, space, document)?;
             }
-            let Some(view) = self.views.touch(&key) else { return Ok(Vec::new()) };
+            let Some(view) = self.documents.view(&key) else { return Ok(Vec::new()) };
             poison = view.refresh(&step.transaction, key.0, document)?;
         }
-        let Some(view) = self.views.touch(&key) else { return Ok(Vec::new()) };
-        self.large.note(&key, view.objects());
-        let bytes = view.approximate_bytes();
-        self.views.resize(&key, bytes);
+        self.documents.measure_view(&key);
         Ok(poison)
     }
 }

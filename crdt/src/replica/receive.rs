@@ -66,7 +66,7 @@ impl Core {
                     Verdict::Reject
                 }
                 Ok(Taken::Waiting | Taken::Unknown) => {
-                    self.repair_soon(step.now.monotonic, from);
+                    self.sessions().repair_soon(step.now.monotonic, from);
                     Verdict::Ignore
                 }
                 Err(error) => {
@@ -183,7 +183,7 @@ impl Core {
         let first = self.admit_one(step, from, delta, brought, &mut queue)?;
         // Each round takes an orphan out for good or holds it for something else that is missing.
         while let Some(change) = queue.pop_front() {
-            for orphan in self.orphans.wake_in(space, &document, change) {
+            for orphan in self.documents.wake_change(space, &document, change) {
                 self.admit_one(step, orphan.from, orphan.delta, None, &mut queue)?;
             }
         }
@@ -197,7 +197,7 @@ impl Core {
         space: SpaceId,
         statement: crate::id::StatementId,
     ) -> Result<(), StoreError> {
-        for orphan in self.orphans.wake(Waiting::Statement(space, statement)) {
+        for orphan in self.documents.wake_statement(space, statement) {
             self.admit(step, orphan.from, orphan.delta, None)?;
         }
         Ok(())
@@ -205,7 +205,7 @@ impl Core {
 
     /// Admits what was found in the store to wait for nothing any more.
     pub(super) fn admit_ripe(&mut self, step: &mut Step<'_>) -> Result<(), StoreError> {
-        while let Some(delta) = self.ripe.pop() {
+        while let Some(delta) = self.documents.take_ripe() {
             self.admit(step, delta.author(), delta, None)?;
         }
         Ok(())
@@ -276,8 +276,8 @@ impl Core {
             }
             Misfit::OtherRun { seq, .. } => {
                 step.count(Counted::Refused("other_run"), 1);
-                if !self.fork_proven(step, space, document, actor)? {
-                    self.plan_contradiction(step.now.monotonic, from, space, document, actor, seq);
+                if !self.sessions().fork_proven(step, space, document, actor)? {
+                    self.sessions().plan_contradiction(step.now.monotonic, from, space, document, actor, seq);
                 }
                 Ok(Taken::AuthorsFault)
             }

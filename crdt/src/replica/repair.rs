@@ -17,18 +17,23 @@ mod standoff;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+pub(super) use greetings::greetings_for;
 pub(super) use peer::Peer;
-pub(super) use rest::Rest;
+use rand_chacha::ChaCha8Rng;
+use rest::Rest;
 use standoff::Holdings;
 
-use super::core::Core;
 use super::effect::Counted;
+use super::options::Options;
+use super::space::{Room, Space};
 use super::step::Step;
 use super::{compare, wait};
+use crate::address::Address;
 use crate::charter::Charter;
 use crate::exchange::{OfferedItem, Reconciliation};
 use crate::history::ItemKey;
 use crate::id::{AuthorKey, DocumentName, SpaceId, StatementId};
+use crate::identity::Identity;
 use crate::jitter::between;
 use crate::limits::EXCHANGES_MAX;
 use crate::store::StoreError;
@@ -101,27 +106,179 @@ pub(super) enum Goal {
 pub(super) enum Asked {
     Task(Task),
     Fetch { space: SpaceId, goals: Goals, rest: Goals, at: Moment },
-    Confirm(wait::Question),
-    Compare(compare::Question),
+    Confirm(wait::state::Question),
+    Compare(compare::state::Question),
 }
 
-impl Core {
+/// Connected peers and the state of the sync session with each.
+#[derive(Default)]
+pub(super) struct Repair {
+    peers: BTreeMap<AuthorKey, Peer>,
+    /// Items asked of a peer and not answered yet, so that no two peers send the same.
+    fetching: BTreeMap<(SpaceId, ItemKey), AuthorKey>,
+    questions: u64,
+    /// Backoff while commits fail.
+    rest: Rest,
+    /// Fingerprints of everything held, summed, as of the last step.
+    held_at_last_step: u64,
+}
+
+/// What sync sessions need from the rest of the replica.
+pub(super) struct Context<'a> {
+    pub(super) identity: &'a Identity,
+    pub(super) options: &'a Options,
+    pub(super) spaces: &'a BTreeMap<SpaceId, Space>,
+    pub(super) rng: &'a mut ChaCha8Rng,
+    pub(super) now: Moment,
+}
+
+/// [`Repair`] together with its [`Context`]. It plans and sends requests, and cannot change a space.
+pub(super) struct Sessions<'a> {
+    state: &'a mut Repair,
+    context: Context<'a>,
+}
+
+impl Repair {
+    pub(super) fn sessions<'a>(&'a mut self, context: Context<'a>) -> Sessions<'a> {
+        Sessions { state: self, context }
+    }
+
+    /// Discards what may come from a failed commit, and remembers the peers whose data was lost with it.
+    pub(super) fn reload(&mut self, lost_from: impl Iterator<Item = AuthorKey>) {
+        // Every field is named, so that a new one cannot be missed. Requests in flight are still answered.
+        let Self { peers, rest, fetching: _, questions: _, held_at_last_step: _ } = self;
+        rest.lose(lost_from);
+        peers.values_mut().for_each(|peer| peer.standoffs.clear());
+    }
+
+    /// Starts or extends the backoff.
+    pub(super) fn store_failed(&mut self, now: Moment, rng: &mut ChaCha8Rng) {
+        self.rest.store_failed(now, rng);
+    }
+
+    /// `due`, or the end of the backoff if that is later.
+    pub(super) fn after_backoff(&self, due: Moment) -> Moment {
+        self.rest.after(due)
+    }
+
+    pub(super) fn peers(&self) -> &BTreeMap<AuthorKey, Peer> {
+        &self.peers
+    }
+
+    pub(super) fn connect(&mut self, now: Moment, key: AuthorKey, address: Address, inbound: bool) {
+        self.peers.insert(key, Peer::new(address, inbound, now));
+    }
+
+    /// Forgets a peer. Returns the requests it did not answer.
+    pub(super) fn disconnect(&mut self, key: AuthorKey) -> Vec<Asked> {
+        self.fetching.retain(|_, by| *by != key);
+        self.peers.remove(&key).into_iter().flat_map(|peer| peer.asked.into_values()).collect()
+    }
+
+    pub(super) fn forget_space(&mut self, id: SpaceId) {
+        self.fetching.retain(|(space, _), _| *space != id);
+        self.peers.values_mut().for_each(|peer| peer.forget_space(id));
+    }
+
+    /// Notes a message from a peer. Returns whether it is the first on this connection.
+    pub(super) fn first_heard(&mut self, key: AuthorKey) -> bool {
+        self.peers.get_mut(&key).is_some_and(|peer| !std::mem::replace(&mut peer.spoke, true))
+    }
+
+    /// Removes a request in flight.
+    pub(super) fn take_question(&mut self, key: AuthorKey, id: u64) -> Option<Asked> {
+        self.peers.get_mut(&key)?.asked.remove(&id)
+    }
+
+    /// Records the latest ping.
+    pub(super) fn note_round_trip(&mut self, key: AuthorKey, time: Duration) {
+        if let Some(peer) = self.peers.get_mut(&key) {
+            peer.round_trip = Some(time);
+        }
+    }
+
+    /// The peer has used up its budget.
+    pub(super) fn delay_serving(&mut self, key: AuthorKey, until: Moment) {
+        if let Some(peer) = self.peers.get_mut(&key) {
+            peer.served_from = until;
+        }
+    }
+
+    /// The peer answered a confirmation request with "busy".
+    pub(super) fn delay_confirming(&mut self, key: AuthorKey, until: Moment) {
+        if let Some(peer) = self.peers.get_mut(&key) {
+            peer.confirms_from = until;
+        }
+    }
+
+    /// A fetch got no answer.
+    pub(super) fn fetch_lost(&mut self, key: AuthorKey, space: SpaceId) {
+        if let Some(peer) = self.peers.get_mut(&key) {
+            peer.pace.lost(space);
+        }
+    }
+
+    /// A fetch got a full-sized answer.
+    pub(super) fn fetch_filled(&mut self, key: AuthorKey, took: Duration) {
+        if let Some(peer) = self.peers.get_mut(&key) {
+            peer.pace.filled(took);
+        }
+    }
+
+    /// The peer's run of an item, up to `seq`, was refused.
+    pub(super) fn run_refused(&mut self, now: Moment, key: AuthorKey, item: (SpaceId, ItemKey), seq: u64) {
+        if let Some(peer) = self.peers.get_mut(&key) {
+            peer.refuse(now, item, seq);
+        }
+    }
+
+    /// Whether a dialogue with this peer may start now. Whoever no charter admits shares one place, so
+    /// that strangers who never answer keep nobody waiting; a node that waits to be witnessed knows no
+    /// members yet.
+    fn may_start(&self, spaces: &BTreeMap<SpaceId, Space>) -> impl Fn(&Peer) -> bool + use<> {
+        let running = self.peers.values().filter(|peer| peer.running).count();
+        let strangers = self.peers.values().filter(|peer| peer.running && !peer.member).count();
+        let joining = is_joining(spaces);
+        let free = running < EXCHANGES_MAX;
+        move |peer| free && !peer.running && (peer.member || joining || strangers == 0)
+    }
+
+    /// When the next dialogue may start.
+    pub(super) fn wakeup(&self, spaces: &BTreeMap<SpaceId, Space>) -> Option<Moment> {
+        let may_start = self.may_start(spaces);
+        let due = self.peers.values().filter(|peer| may_start(peer)).map(|peer| peer.due).min();
+        due.map(|due| self.rest.after(due))
+    }
+}
+
+/// Whether this node waits to be witnessed somewhere.
+fn is_joining(spaces: &BTreeMap<SpaceId, Space>) -> bool {
+    spaces.values().any(|space| space.ticket.is_some())
+}
+
+impl Sessions<'_> {
+    /// Whether the space has used up its quota on this node.
+    fn is_full(&self, space: SpaceId) -> bool {
+        let Context { spaces, options, .. } = self.context;
+        spaces.get(&space).is_some_and(|space| space.room(options.space_bytes_max) == Room::UsedUp)
+    }
+
     pub(super) fn repair_now(&mut self, now: Moment, peer: AuthorKey) {
         self.repair_by(peer, now);
     }
 
     pub(super) fn repair_soon(&mut self, now: Moment, peer: AuthorKey) {
-        let at = now + between(&mut self.rng, REPAIR_SOON.0, REPAIR_SOON.1);
+        let at = now + between(self.context.rng, REPAIR_SOON.0, REPAIR_SOON.1);
         self.repair_by(peer, at);
     }
 
     pub(super) fn repair_later(&mut self, now: Moment, peer: AuthorKey) {
-        let at = now + between(&mut self.rng, REPAIR_LATER.0, REPAIR_LATER.1);
+        let at = now + between(self.context.rng, REPAIR_LATER.0, REPAIR_LATER.1);
         self.repair_by(peer, at);
     }
 
     fn repair_by(&mut self, peer: AuthorKey, at: Moment) {
-        if let Some(peer) = self.peers.get_mut(&peer) {
+        if let Some(peer) = self.state.peers.get_mut(&peer) {
             peer.due = peer.due.min(at);
         }
     }
@@ -131,51 +288,33 @@ impl Core {
     pub(super) fn ask_again(&mut self, now: Moment, space: SpaceId, document: &DocumentName) {
         let (first, past) = ItemKey::range_of(document);
         let is_of = |item: &ItemKey| *item >= first && past.is_none_or(|past| *item < past);
-        for peer in self.peers.values_mut() {
+        for peer in self.state.peers.values_mut() {
             peer.standoffs.remove(&space);
             peer.refused.retain(|(of, item), _| *of != space || !is_of(item));
             peer.due = now;
         }
     }
 
-    /// Whether a dialogue with this peer may start now. Whoever no charter admits shares one place, so
-    /// that strangers who never answer keep nobody waiting; a node that waits to be witnessed knows no
-    /// members yet.
-    fn may_start(&self) -> impl Fn(&Peer) -> bool + use<> {
-        let running = self.peers.values().filter(|peer| peer.running).count();
-        let strangers = self.peers.values().filter(|peer| peer.running && !peer.member).count();
-        let joining = self.is_joining();
-        let free = running < EXCHANGES_MAX;
-        move |peer| free && !peer.running && (peer.member || joining || strangers == 0)
-    }
-
-    /// When the next dialogue may start.
-    pub(super) fn repair_wakeup(&self) -> Option<Moment> {
-        let may_start = self.may_start();
-        let due = self.peers.values().filter(|peer| may_start(peer)).map(|peer| peer.due).min();
-        due.map(|due| self.rest.after(due))
-    }
-
     /// How long to leave a peer alone after a dialogue.
     fn repair_pause(&mut self) -> Duration {
-        let peers = u32::try_from(self.peers.len()).unwrap_or(u32::MAX).max(REPAIR_PEERS);
-        between(&mut self.rng, REPAIR_PERIOD.0, REPAIR_PERIOD.1).saturating_mul(peers) / REPAIR_PEERS
+        let peers = u32::try_from(self.state.peers.len()).unwrap_or(u32::MAX).max(REPAIR_PEERS);
+        between(self.context.rng, REPAIR_PERIOD.0, REPAIR_PERIOD.1).saturating_mul(peers) / REPAIR_PEERS
     }
 
     /// When anything changed here: gossip may have lost it on its way to some peer, so none is left alone
     /// for longer than the period.
     pub(super) fn repair_news(&mut self, now: Moment) {
-        let held = self.spaces.values().fold(0, |sum: u64, space| {
+        let held = self.context.spaces.values().fold(0, |sum: u64, space| {
             let statements = u64::from_be_bytes(space.charter.fingerprint());
             sum.wrapping_add(statements).wrapping_add(space.items.fingerprint())
         });
-        if std::mem::replace(&mut self.held_at_last_step, held) == held {
+        if std::mem::replace(&mut self.state.held_at_last_step, held) == held {
             return;
         }
-        let calm = self.peers.iter().filter(|(_, peer)| peer.calm > 0).map(|(key, _)| *key);
+        let calm = self.state.peers.iter().filter(|(_, peer)| peer.calm > 0).map(|(key, _)| *key);
         for key in calm.collect::<Vec<_>>() {
             let pause = self.repair_pause();
-            if let Some(peer) = self.peers.get_mut(&key) {
+            if let Some(peer) = self.state.peers.get_mut(&key) {
                 peer.calm = 0;
                 if !peer.running {
                     peer.due = peer.due.min(now + pause);
@@ -186,19 +325,20 @@ impl Core {
 
     /// Notes which peers a charter admits.
     pub(super) fn admit_peers(&mut self) {
-        for (key, peer) in &mut self.peers {
-            peer.member = self.spaces.values().any(|space| space.charter.is_member(*key));
+        for (key, peer) in &mut self.state.peers {
+            peer.member = self.context.spaces.values().any(|space| space.charter.is_member(*key));
         }
     }
 
     /// Starts the dialogues that are due, the longest overdue first.
     pub(super) fn repair_tick(&mut self, step: &mut Step<'_>) -> Result<(), StoreError> {
-        if self.spaces.is_empty() || self.rest.after(step.now.monotonic) > step.now.monotonic {
+        if self.context.spaces.is_empty() || self.state.rest.after(step.now.monotonic) > step.now.monotonic {
             return Ok(());
         }
-        let running = self.peers.values().filter(|peer| peer.running).count();
-        let may_start = self.may_start();
+        let running = self.state.peers.values().filter(|peer| peer.running).count();
+        let may_start = self.state.may_start(self.context.spaces);
         let mut due: Vec<(bool, Moment, AuthorKey)> = self
+            .state
             .peers
             .iter()
             .filter(|(_, peer)| may_start(peer) && peer.due <= step.now.monotonic)
@@ -207,7 +347,7 @@ impl Core {
         // Members first; of the others one at a time, unless this node waits to be witnessed.
         due.sort_unstable();
         let mut strangers = 0;
-        let joining = self.is_joining();
+        let joining = is_joining(self.context.spaces);
         due.retain(|(stranger, _, _)| {
             strangers += usize::from(*stranger);
             !stranger || joining || strangers == 1
@@ -215,7 +355,7 @@ impl Core {
         for (_, _, key) in due.into_iter().take(EXCHANGES_MAX.saturating_sub(running)) {
             let mut tasks: VecDeque<Task> = self.join_tasks().into();
             tasks.push_back(Task::Hello);
-            if let Some(peer) = self.peers.get_mut(&key) {
+            if let Some(peer) = self.state.peers.get_mut(&key) {
                 peer.running = true;
                 peer.begun = step.now.monotonic;
                 // Fetches that an offer asked for come first.
@@ -227,31 +367,27 @@ impl Core {
         Ok(())
     }
 
-    /// Whether this node waits to be witnessed somewhere.
-    fn is_joining(&self) -> bool {
-        self.spaces.values().any(|space| space.ticket.is_some())
-    }
-
     /// Whether a dialogue had its turn and another one waits for its place.
     fn gives_way(&self, now: Moment, key: AuthorKey) -> bool {
-        let had_its_turn = self.peers.get(&key).is_some_and(|peer| now.since(peer.begun) >= REPAIR_TURN);
-        let joining = self.is_joining();
+        let had_its_turn =
+            self.state.peers.get(&key).is_some_and(|peer| now.since(peer.begun) >= REPAIR_TURN);
+        let joining = is_joining(self.context.spaces);
         let waits = |peer: &Peer| !peer.running && peer.due < now && (peer.member || joining);
         had_its_turn
-            && self.peers.values().filter(|peer| peer.running).count() >= EXCHANGES_MAX
-            && self.peers.values().any(waits)
+            && self.state.peers.values().filter(|peer| peer.running).count() >= EXCHANGES_MAX
+            && self.state.peers.values().any(waits)
     }
 
     /// Asks what the dialogue with a peer may ask now, or ends it.
-    fn next_task(&mut self, step: &mut Step<'_>, key: AuthorKey) -> Result<(), StoreError> {
+    pub(super) fn next_task(&mut self, step: &mut Step<'_>, key: AuthorKey) -> Result<(), StoreError> {
         let gives_way = self.gives_way(step.now.monotonic, key);
-        if let Some(peer) = self.peers.get_mut(&key).filter(|peer| gives_way && peer.running) {
+        if let Some(peer) = self.state.peers.get_mut(&key).filter(|peer| gives_way && peer.running) {
             // It goes on behind those who wait, with a new comparison.
             peer.tasks.clear();
             peer.due = step.now.monotonic;
         }
-        while let Some(task) = self.peers.get_mut(&key).and_then(Peer::take_task) {
-            if let Some(peer) = self.peers.get_mut(&key) {
+        while let Some(task) = self.state.peers.get_mut(&key).and_then(Peer::take_task) {
+            if let Some(peer) = self.state.peers.get_mut(&key) {
                 // Of a comparison its end says whether it found anything new.
                 let compares = matches!(task, Task::Hello | Task::Reconcile { .. } | Task::Offer { .. });
                 peer.busy |= !compares;
@@ -260,11 +396,11 @@ impl Core {
                 self.ask(step, key, asked, &request);
             }
         }
-        if self.peers.get(&key).is_some_and(Peer::is_waiting) {
+        if self.state.peers.get(&key).is_some_and(Peer::is_waiting) {
             return Ok(());
         }
         let pause = self.repair_pause();
-        if let Some(peer) = self.peers.get_mut(&key).filter(|peer| peer.running) {
+        if let Some(peer) = self.state.peers.get_mut(&key).filter(|peer| peer.running) {
             let pause = pause.saturating_mul(1 << peer.calm).min(REPAIR_PAUSE_MAX);
             let busy = std::mem::take(&mut peer.busy);
             peer.calm = if busy { 0 } else { REPAIR_CALM_DOUBLINGS.min(peer.calm + 1) };

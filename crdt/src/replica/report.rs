@@ -9,7 +9,6 @@ use crate::charter::Label;
 use crate::id::{AuthorKey, SpaceId};
 use crate::presence::Sighting;
 use crate::time::Moment;
-use crate::view::Built;
 
 impl Core {
     /// How this node is. `commit` is its last one.
@@ -19,11 +18,10 @@ impl Core {
             name: self.options.name.as_str().to_owned(),
             addresses: self.listening.clone(),
             spaces: self.spaces.values().map(|space| self.space_report(space)).collect(),
-            peers: self.peers.len(),
+            peers: self.repair.peers().len(),
             position: self.position(commit),
-            orphans: self.orphans.len(),
-            // Loading the index of a history again takes as long as building its document.
-            built: self.views.built().with(Built { bytes: 0, ..self.histories.built() }),
+            orphans: self.documents.orphans().len(),
+            built: self.documents.built(),
             has_twin: self.spaces.values().any(|space| space.presence.has_twin(now)),
         }
     }
@@ -44,7 +42,7 @@ impl Core {
             bytes: space.bytes,
             bytes_max: self.options.space_bytes_max,
             fingerprint: space.items.fingerprint(),
-            large: self.large.of(space.index),
+            large: self.documents.large().of(space.index),
         }
     }
 
@@ -61,8 +59,8 @@ impl Core {
                 since: seen.map(|seen| seen.since.age(now)),
                 reason: seen.map(|seen| seen.reason),
                 last_word: seen.and_then(|seen| last_word(space, now, seen)),
-                connected: self.peers.contains_key(&member.key),
-                round_trip: self.peers.get(&member.key).and_then(|peer| peer.round_trip),
+                connected: self.repair.peers().contains_key(&member.key),
+                round_trip: self.repair.peers().get(&member.key).and_then(|peer| peer.round_trip),
                 clock_offset_ms: seen.and_then(|seen| seen.clock_offset_ms),
                 member,
             }
@@ -75,13 +73,19 @@ impl Core {
         let blocked: Vec<(AuthorKey, Option<Moment>)> = self.connect.blocked().collect();
         let charged = self.budget.offenders(now).filter(|(_, standing)| standing.score > 0);
         let charged = charged.map(|(key, _)| key);
-        let keys: BTreeSet<AuthorKey> =
-            self.peers.keys().copied().chain(blocked.iter().map(|(key, _)| *key)).chain(charged).collect();
+        let keys: BTreeSet<AuthorKey> = self
+            .repair
+            .peers()
+            .keys()
+            .copied()
+            .chain(blocked.iter().map(|(key, _)| *key))
+            .chain(charged)
+            .collect();
         keys.into_iter()
             .map(|key| PeerReport {
                 key,
                 name: self.name_of(key),
-                connection: self.peers.get(&key).map(|peer| ConnectionReport {
+                connection: self.repair.peers().get(&key).map(|peer| ConnectionReport {
                     address: peer.address.clone(),
                     inbound: peer.inbound,
                     age: now.since(peer.since),
@@ -124,33 +128,4 @@ fn last_word(space: &Space, now: Moment, seen: &Sighting) -> Option<LastWord> {
         in_sync: facts.documents == space.items.fingerprint().to_be_bytes()
             && facts.statements == space.charter.fingerprint(),
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::history::DocumentHistory;
-    use crate::id::{DocumentName, StoreId};
-    use crate::identity::Identity;
-    use crate::replica::Options;
-    use crate::store::MemoryStore;
-    use crate::store::tables::SpaceIndex;
-    use crate::time::{Now, WallTime};
-
-    #[test]
-    fn a_history_that_is_loaded_again_is_told_like_a_document_that_is_built_again() {
-        let name = Label::new("n").expect("a name");
-        let options = Options { name: name.clone(), version: name, seeds: Vec::new(), space_bytes_max: None };
-        let (store, identity) = (MemoryStore::new(StoreId([1; 16])), Identity::from_seed(&[1; 32]));
-        let now = Now { monotonic: Moment(0), wall: WallTime(0) };
-        let nonces = Box::new(|| [1_u8; 16]);
-        let mut core = Core::new(&store, identity, options, [1; 32], nonces, now).expect("memory");
-        core.histories.set_bytes_max(0);
-        for name in ["a", "b", "a"] {
-            let document = (SpaceIndex(0), DocumentName::new(name).expect("a sound name"));
-            core.histories.insert(document, DocumentHistory::default(), 0);
-            core.histories.trim();
-        }
-        assert_eq!(core.status(now.monotonic, 0).built, Built { bytes: 0, dropped: 2, again: 1 });
-    }
 }

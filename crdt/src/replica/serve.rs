@@ -1,18 +1,20 @@
 //! The answering side of exchanges: from what this node holds, keeping nothing about who asked.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use minicbor::bytes::ByteVec;
 
 use super::core::Core;
 use super::effect::{Counted, Effect, Note};
-use super::fetches::Fetch;
+use super::fetches::state::Fetch;
+use super::repair::greetings_for;
 use super::space::Space;
 use super::statements::WitnessFault;
 use super::step::Step;
 use crate::budget::{Offence, OverBudget, Usage};
 use crate::charter::JoinRequest;
 use crate::codec;
+use crate::exchange::greeting_tag;
 use crate::exchange::{
     DocumentHeads, Greeting, ItemName, Look, MessageError, RefusalCode, Request, Response, Standing,
     answer_ranges, encode_message, items_asked,
@@ -145,7 +147,7 @@ impl Core {
                 if self.reading(peer, space).is_none() {
                     return Ok(not_admitted());
                 }
-                self.take_offer(step.now.monotonic, peer, space, &items);
+                self.sessions().take_offer(step.now.monotonic, peer, space, &items);
                 Response::Done
             }
             Request::Look(Look { space, items }) => {
@@ -175,7 +177,7 @@ impl Core {
     /// Whether a peer has a share left of what it is served. What a question costs is known only when most of the work is
     /// done, so for whom there was no room none is done again before there is.
     pub(super) fn serves(&self, now: Moment, peer: AuthorKey) -> Result<(), OverBudget> {
-        let from = self.peers.get(&peer).map_or(now, |known| known.served_from);
+        let from = self.repair.peers().get(&peer).map_or(now, |known| known.served_from);
         if now < from { Err(OverBudget { retry_after: from.since(now) }) } else { Ok(()) }
     }
 
@@ -187,12 +189,15 @@ impl Core {
         bytes: u64,
     ) -> Result<(), OverBudget> {
         let charged = self.budget.charge(now, peer, Usage::BytesServed(bytes));
-        if let Err(over) = charged
-            && let Some(known) = self.peers.get_mut(&peer)
-        {
-            known.served_from = now + over.retry_after;
+        if let Err(over) = charged {
+            self.repair.delay_serving(peer, now + over.retry_after);
         }
         charged
+    }
+
+    /// The spaces held here by the tags under which `asker` greets `asked`: a hash for each, however many tags come.
+    pub(super) fn spaces_by_tag(&self, asker: AuthorKey, asked: AuthorKey) -> BTreeMap<[u8; 16], SpaceId> {
+        self.spaces.keys().map(|space| (greeting_tag(*space, asker, asked), *space)).collect()
     }
 
     fn greet(&mut self, step: &mut Step<'_>, peer: AuthorKey, greetings: &[Greeting]) -> Response {
@@ -204,7 +209,11 @@ impl Core {
             .filter(|space| self.reading(peer, *space).is_some())
             .collect();
         common.iter().for_each(|space| self.greeted(step, *space, peer));
-        Response::Hello(self.greetings(peer, common.iter().filter_map(|space| self.spaces.get(space))))
+        Response::Hello(greetings_for(
+            self.identity.key(),
+            peer,
+            common.iter().filter_map(|space| self.spaces.get(space)),
+        ))
     }
 
     fn answer_join(&mut self, step: &mut Step<'_>, peer: AuthorKey, request: &[u8]) -> Response {
@@ -283,7 +292,7 @@ impl Core {
         heads: &[ChangeHash],
     ) -> Result<Result<bool, OverBudget>, StoreError> {
         let Some(space) = self.spaces.get(&id) else { return Ok(Ok(false)) };
-        if self.histories.touch(&(space.index, document.clone())).is_none() {
+        if self.documents.history(&(space.index, document.clone())).is_none() {
             let known = step.transaction.value(Table::Documents, &space.index.document(document.as_str()))?;
             let Some(known) = known else { return Ok(Ok(heads.is_empty())) };
             let known = document_record(document, &known)?;

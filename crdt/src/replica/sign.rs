@@ -78,7 +78,7 @@ impl Core {
     fn take_signed(&mut self, step: &mut Step<'_>, delta: &VerifiedDelta) -> Result<(), Refusal> {
         let sent = delta.delta();
         self.store_delta(step, sent.space, delta, delta.last_seq(), delta.last_hash());
-        if self.peers.is_empty() {
+        if self.repair.peers().is_empty() {
             // Nobody could hear it; whoever connects later asks for what it lacks.
             return Ok(());
         }
@@ -122,7 +122,7 @@ impl Core {
         let repeated = usize::try_from(next - sent.first_seq).unwrap_or(usize::MAX);
         let new = sent.changes.get(repeated..).unwrap_or_default();
         let is_own = space.own.as_ref().is_some_and(|own| own.incarnation.actor() == sent.actor);
-        let history = if is_own { None } else { self.histories.touch(&(space.index, document.clone())) };
+        let history = if is_own { None } else { self.documents.history(&(space.index, document.clone())) };
         let waits = history.is_some_and(|history| history.waits(sent.actor));
         let last = if waits { continued(known, step, space.index, sent, new) } else { None };
         let (first_seq, mut stored) = last.unwrap_or_else(|| {
@@ -157,8 +157,7 @@ impl Core {
         let made = std::mem::take(&mut step.made);
         if made.len() > MADE_KEPT_MAX {
             for document in &made {
-                self.views.remove(document);
-                self.histories.remove(document);
+                self.documents.invalidate(document);
             }
         }
         Ok(())
@@ -185,9 +184,8 @@ impl Core {
             bytes: Some(history.change_bytes()),
             pending: history.pending_bytes(),
         };
-        let memory = history.approximate_bytes();
         let cached = self.document_key(space_id, document)?;
-        self.histories.resize(&cached, memory);
+        self.documents.measure_history(&cached);
         self.put_record(step, space_id, document, Some(known))
     }
 

@@ -10,6 +10,7 @@ use crate::id::{Actor, AuthorKey, DocumentName, SpaceId, StatementId, Topic};
 use crate::incarnation::{Incarnation, VerifiedIncarnation};
 use crate::presence::Presence;
 use crate::seal::{self, EpochKey};
+use crate::store::tables::LEAVING_PREFIX;
 use crate::store::tables::{
     DocumentRecord, SpaceIndex, SpaceRecord, document_record, frontier_key, record, walk_prefix,
 };
@@ -293,4 +294,22 @@ impl Space {
             writer.unstored = None;
         }
     }
+}
+
+/// The spaces that were left and of which rows remain.
+///
+/// # Errors
+/// [`StoreError`] of the store.
+pub(super) fn still_leaving(
+    store: &dyn StoreRead,
+) -> Result<std::collections::BTreeSet<SpaceIndex>, StoreError> {
+    let mut leaving = std::collections::BTreeSet::new();
+    crate::store::tables::walk_prefix(store, Table::Meta, LEAVING_PREFIX, |key, _| {
+        let number = key.get(LEAVING_PREFIX.len()..).and_then(|number| number.try_into().ok());
+        let number = number
+            .ok_or_else(|| StoreError::Corrupt("the mark of a space that was left is malformed".into()))?;
+        leaving.insert(SpaceIndex(u32::from_be_bytes(number)));
+        Ok(())
+    })?;
+    Ok(leaving)
 }

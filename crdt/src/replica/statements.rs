@@ -3,7 +3,6 @@
 use super::core::Core;
 use super::effect::{Counted, Effect, Note, Refusal, Reply, Verdict};
 use super::input::LocalRequest;
-use super::repair::Task;
 use super::serve::busy;
 use super::space::Space;
 use super::step::Step;
@@ -13,9 +12,8 @@ use crate::charter::{
     Genesis, InsertError, Inserted, Invite, JoinRefused, JoinRequest, Label, StatementBody, Ticket,
     VerifiedStatement,
 };
-use crate::codec;
 use crate::exchange::Response;
-use crate::gossip::{Frame, ScreenedStatement};
+use crate::gossip::{Frame, ScreenedStatement, statement_offence};
 use crate::id::{AuthorKey, SpaceId, StatementId};
 use crate::limits::{ADDRESSES_MAX, EXCHANGE_CHUNK_BYTES, SPACES_MAX};
 use crate::presence::VerifiedBeacon;
@@ -64,11 +62,13 @@ impl Core {
         step.effects.push(Effect::Subscribe(space.topic));
         self.spaces.insert(id, space);
         self.members_changed = true;
-        for (peer, spoke) in self.peers.iter().map(|(key, peer)| (*key, peer.spoke)).collect::<Vec<_>>() {
+        for (peer, spoke) in
+            self.repair.peers().iter().map(|(key, peer)| (*key, peer.spoke)).collect::<Vec<_>>()
+        {
             if spoke {
                 self.presence_up(step, id, peer);
             }
-            self.repair_now(step.now.monotonic, peer);
+            self.sessions().repair_now(step.now.monotonic, peer);
         }
         Ok(())
     }
@@ -94,8 +94,8 @@ impl Core {
                 step.transaction.put(Table::Spaces, space.0.to_vec(), &record);
             }
         }
-        for peer in self.peers.keys().copied().collect::<Vec<_>>() {
-            self.repair_now(step.now.monotonic, peer);
+        for peer in self.repair.peers().keys().copied().collect::<Vec<_>>() {
+            self.sessions().repair_now(step.now.monotonic, peer);
         }
         let joined = self.spaces.get(&space).is_some_and(|space| space.ticket.is_none());
         Ok(Reply::Joining { space, joined })
@@ -165,10 +165,32 @@ impl Core {
             Ok(Inserted::Known) if !has_effect => Verdict::Ignore,
             Ok(Inserted::Known | Inserted::New { .. }) => Verdict::Accept,
             Ok(Inserted::Waiting { .. }) => {
-                self.repair_soon(step.now.monotonic, from);
+                self.sessions().repair_soon(step.now.monotonic, from);
                 Verdict::Ignore
             }
             Err(_) => Verdict::Ignore,
+        }
+    }
+
+    /// Takes statements of a peer.
+    pub(super) fn take_statements(
+        &mut self,
+        step: &mut Step<'_>,
+        space: SpaceId,
+        from: AuthorKey,
+        statements: Vec<ScreenedStatement>,
+    ) {
+        for statement in statements {
+            match statement {
+                Ok(statement) if statement.space == space => {
+                    step.brought_by.insert(from);
+                    if let Err(StatementFault::Store(error)) = self.insert_statement(step, space, statement) {
+                        step.note(Note::StoreFault { error });
+                    }
+                }
+                Ok(_) => self.refuse(step, from, Some(Offence::Garbage), "foreign_space"),
+                Err(error) => self.refuse(step, from, statement_offence(&error), error.code()),
+            }
         }
     }
 
@@ -282,17 +304,6 @@ impl Core {
         Ok(fitting.collect())
     }
 
-    /// The request that asks `peer` to witness this node's join, while that is pending.
-    pub(super) fn join_tasks(&self) -> Vec<Task> {
-        let pending = self.spaces.values().filter_map(|space| space.ticket.as_deref());
-        pending
-            .map(|ticket| {
-                let request = JoinRequest::new(ticket, &self.identity, self.options.name.clone());
-                Task::Join { space: request.space, request: codec::encode(&request) }
-            })
-            .collect()
-    }
-
     /// Handles a beacon that came by gossip.
     pub(super) fn take_beacon(
         &mut self,
@@ -328,7 +339,7 @@ impl Core {
             Some(_) => {}
             None => {
                 // Its join may not have reached this node yet.
-                self.repair_soon(now, from);
+                self.sessions().repair_soon(now, from);
                 return Verdict::Ignore;
             }
         }
@@ -348,9 +359,9 @@ impl Core {
         self.connect.on_addresses(now, &mut self.rng, author, &heard.facts.addresses, source);
         let fetches = documents_differ
             && self.fullness(space_id).is_none()
-            && !self.is_standoff(now, author, space_id, theirs);
+            && !self.sessions().is_standoff(now, author, space_id, theirs);
         if statements_differ || fetches {
-            self.repair_later(now, author);
+            self.sessions().repair_later(now, author);
         }
         Verdict::Accept
     }

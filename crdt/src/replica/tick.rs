@@ -3,16 +3,19 @@
 //! A node with nothing to do sleeps: whatever is due only while there is something to look after asks for
 //! no wake-up when there is nothing.
 
+pub(super) mod state;
+
 use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::time::Duration;
 
+use self::state::{DROP_IDLE_EVERY, SIGHTINGS_STORED_EVERY};
 use super::core::Core;
 use super::effect::{Effect, Note};
 use super::step::Step;
 use crate::connect::ConnectAction;
 use crate::id::AuthorKey;
-use crate::limits::{DOCUMENTS_SPARED_BYTES, HISTORIES_SPARED_BYTES, REQUEST_MEMORY};
+use crate::limits::REQUEST_MEMORY;
 use crate::presence::{Everybody, Reason, Sighting, State};
 use crate::store::tables::{RequestRecord, record};
 use crate::store::{KeyRange, StoreError, StoreRead, Table};
@@ -24,82 +27,12 @@ const FORGET_REQUESTS_EVERY: Duration = Duration::from_secs(60);
 const FORGET_REQUESTS_PAUSE: Duration = Duration::from_secs(1);
 /// Remembered requests looked at in one page.
 const FORGET_REQUESTS_ROWS: usize = 512;
-/// The wall clock was put forward if it gained more than this on the monotonic one between two looks, in milliseconds:
-/// less costs a remembered request nothing that matters.
-const CLOCK_DRIFT_MS: i64 = 60_000;
-/// Between two passes that drop built documents and indexes not used since the one before.
-const DROP_IDLE_EVERY: Duration = Duration::from_secs(15);
 /// Least time between two writings of peers' addresses to the store: a crash forgets no more than that,
 /// and peers that come and go cause no more commits.
 const PEERS_STORED_EVERY: Duration = Duration::from_secs(2);
 /// After a commit failed, how long until what it said of peers and members is told again: no more often, for
 /// each further failure makes this node read its store anew.
 const TOLD_AGAIN_AFTER: Duration = Duration::from_secs(60);
-/// Time between two writings of everything known of members; whose state changed is written with the peers.
-/// After a crash a member's figures look that much older than they are.
-const SIGHTINGS_STORED_EVERY: Duration = Duration::from_secs(600);
-
-/// When upkeep is due next.
-pub(super) struct Upkeep {
-    store_peers_at: Moment,
-    store_sightings_at: Moment,
-    /// Absent while no request is remembered.
-    forget_requests_at: Option<Moment>,
-    /// The last request looked at in the round under way.
-    forget_after: Vec<u8>,
-    /// The first expiry met in the round under way.
-    first_expiry: Option<WallTime>,
-    clocks: Clocks,
-    drop_idle_at: Moment,
-    /// When more rows of spaces that were left are removed.
-    pub(super) remove_at: Moment,
-}
-
-/// Notices when the wall clock is put forward, by which remembered requests expire.
-#[derive(Default)]
-struct Clocks {
-    last: Option<Now>,
-    /// How far it was put forward, in milliseconds, and until when that counts.
-    ahead: i64,
-    until: Moment,
-}
-
-impl Clocks {
-    /// The time by which requests expire: that of the wall clock, less what it was put forward while any is remembered
-    /// that was written before.
-    fn time(&mut self, now: Now) -> WallTime {
-        let passed =
-            |since: Now| i64::try_from(now.monotonic.since(since.monotonic).as_millis()).unwrap_or(0);
-        let put_forward = self
-            .last
-            .replace(now)
-            .map_or(0, |last| now.wall.0.saturating_sub(last.wall.0).saturating_sub(passed(last)));
-        if now.monotonic >= self.until {
-            self.ahead = 0;
-        }
-        if put_forward > CLOCK_DRIFT_MS {
-            self.ahead = self.ahead.saturating_add(put_forward);
-            self.until = now.monotonic + REQUEST_MEMORY;
-        }
-        WallTime(now.wall.0.saturating_sub(self.ahead))
-    }
-}
-
-impl Upkeep {
-    /// What the store remembers is not known yet, so it is looked at soon.
-    pub(super) fn new(now: Moment) -> Self {
-        Self {
-            store_peers_at: now,
-            store_sightings_at: now + SIGHTINGS_STORED_EVERY,
-            forget_requests_at: Some(now),
-            forget_after: Vec::new(),
-            first_expiry: None,
-            clocks: Clocks::default(),
-            drop_idle_at: now + DROP_IDLE_EVERY,
-            remove_at: now,
-        }
-    }
-}
 
 impl Core {
     /// What time alone brings about.
@@ -126,8 +59,8 @@ impl Core {
         }
         self.connect_tick(step);
         self.serve_fetch(step);
-        self.repair_news(now);
-        self.part(step, Self::repair_tick);
+        self.sessions().repair_news(now);
+        self.part(step, |core, step| core.sessions().repair_tick(step));
         self.wait_tick(step);
         self.compare_tick(step);
         self.part(step, Self::leave_tick);
@@ -145,8 +78,7 @@ impl Core {
         // What this step loaded counts as used, so nothing it still needs is dropped.
         if now >= self.upkeep.drop_idle_at {
             self.upkeep.drop_idle_at = now + DROP_IDLE_EVERY;
-            self.histories.drop_idle(HISTORIES_SPARED_BYTES);
-            self.views.drop_idle(DOCUMENTS_SPARED_BYTES);
+            self.documents.drop_idle();
         }
         if self.upkeep.forget_requests_at.is_some_and(|at| at <= now) {
             self.upkeep.forget_requests_at = Some(now + FORGET_REQUESTS_EVERY);
@@ -181,7 +113,7 @@ impl Core {
 
     /// Who belongs here, after charters changed.
     fn want_members(&mut self, now: Moment) {
-        self.admit_peers();
+        self.sessions().admit_peers();
         let members = self.spaces.values().flat_map(|space| space.presence.members());
         let known = members.map(|(member, _)| member).chain(self.connect.wanted());
         for member in known.collect::<BTreeSet<AuthorKey>>() {
@@ -221,7 +153,7 @@ impl Core {
     /// A commit failed: the store may not know what was told it of peers.
     pub(super) fn tell_again(&mut self, now: Moment) {
         self.connect.forget_stored();
-        self.rest.store_failed(now, &mut self.rng);
+        self.repair.store_failed(now, &mut self.rng);
         self.upkeep.store_peers_at = now + TOLD_AGAIN_AFTER;
         // What was forgotten may be there again.
         self.upkeep.forget_after.clear();
@@ -306,41 +238,16 @@ impl Core {
         let presence = self.spaces.values().filter_map(|space| space.presence.next_wakeup());
         presence
             .chain(self.connect.next_wakeup())
-            .chain(self.repair_wakeup().filter(|_| !self.spaces.is_empty()))
+            .chain(self.repair.wakeup(&self.spaces).filter(|_| !self.spaces.is_empty()))
             .chain(self.wait_wakeup())
             .chain(self.compare_wakeup())
             .chain(self.compact_wakeup())
-            .chain(self.check_wakeup())
+            .chain(self.documents.wakeup())
             .chain(self.leave_wakeup())
             .chain((!self.fetches.is_empty()).then_some(self.now))
             .chain(self.is_to_be_stored().then_some(self.upkeep.store_peers_at))
-            .chain(self.holds_much().then_some(self.upkeep.drop_idle_at))
+            .chain(self.documents.may_drop_idle().then_some(self.upkeep.drop_idle_at))
             .chain(self.upkeep.forget_requests_at)
             .fold(Moment(u64::MAX), Moment::min)
-    }
-
-    /// Whether so much is held in memory that what falls idle is dropped.
-    fn holds_much(&self) -> bool {
-        self.histories.bytes() > HISTORIES_SPARED_BYTES || self.views.bytes() > DOCUMENTS_SPARED_BYTES
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_wall_clock_put_forward_forgets_no_request_early() {
-        const DAY: i64 = 24 * 60 * 60 * 1_000;
-        let now = |seconds: u64, ahead: i64| Now {
-            monotonic: Moment(seconds * 1_000_000),
-            wall: WallTime(seconds as i64 * 1_000 + ahead),
-        };
-        let mut clocks = Clocks::default();
-        assert_eq!(clocks.time(now(10, 0)), WallTime(10_000));
-        assert_eq!(clocks.time(now(20, 30 * DAY)), WallTime(20_000));
-        assert_eq!(clocks.time(now(3_600, 30 * DAY)), WallTime(3_600_000));
-        let later = now(20 + 24 * 60 * 60, 30 * DAY);
-        assert_eq!(clocks.time(later), later.wall, "nothing is remembered from before");
     }
 }

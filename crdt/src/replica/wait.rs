@@ -7,21 +7,22 @@
 //! Whoever leaves a space relies on answers alone, since a beacon tells what was, and a node that is about to leave
 //! gives no such answer: of nodes that leave at once none takes the word of another that is gone a moment later.
 
-use std::collections::{BTreeMap, BTreeSet};
+pub(super) mod state;
+
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use self::state::{Question, Then, Waiter};
 use super::core::Core;
 use super::effect::{Refusal, Reply, Waited};
 use super::input::{Nodes, RequestTicket};
 use super::repair::{Asked, Peer};
 use super::serve::CONFIRMED_DOCUMENTS_MAX;
-use super::space::Space;
 use super::step::Step;
 use crate::exchange::{DocumentHeads, Request, Response};
 use crate::gossip::ScreenedAnswer;
 use crate::id::{AuthorKey, DocumentName, SpaceId};
 use crate::limits::WAITERS_MAX;
-use crate::presence::{State, VerifiedBeacon};
 use crate::time::Moment;
 
 /// Before a peer is asked again about what it did not hold: as long as that was waited for, within these. What
@@ -30,107 +31,6 @@ use crate::time::Moment;
 const ASK_AGAIN: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(97));
 /// Longest time for which a peer that says it is busy is believed.
 const BUSY_MAX: Duration = Duration::from_secs(5);
-
-/// A local request that waits for others.
-pub(super) struct Waiter {
-    ticket: RequestTicket,
-    space: SpaceId,
-    /// What is waited for: one document at these heads, or everything.
-    document: Option<DocumentHeads>,
-    nodes: Nodes,
-    then: Then,
-    began: Moment,
-    until: Moment,
-    holders: BTreeSet<AuthorKey>,
-    /// The fingerprint of everything that was last asked about and confirmed.
-    confirmed: Option<u64>,
-    /// Members that are there and did not say so yet.
-    missing: BTreeSet<AuthorKey>,
-    /// Peers that were asked, and from when on they may be asked again.
-    asked: BTreeMap<AuthorKey, Moment>,
-}
-
-/// What happens once enough others hold what is waited for.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Then {
-    /// They are told.
-    Tell,
-    /// This node leaves the space, of which they must hold what it holds at that very moment.
-    Leave,
-}
-
-impl Waiter {
-    fn new(now: Moment, ticket: RequestTicket, space: SpaceId, nodes: Nodes, timeout: Duration) -> Self {
-        Self {
-            ticket,
-            space,
-            document: None,
-            nodes,
-            then: Then::Tell,
-            began: now,
-            until: now + timeout,
-            holders: BTreeSet::new(),
-            confirmed: None,
-            missing: BTreeSet::new(),
-            asked: BTreeMap::new(),
-        }
-    }
-
-    /// From when on a peer may be asked about this; never if that would tell nothing new.
-    fn due(&self, peer: AuthorKey) -> Option<Moment> {
-        self.missing.contains(&peer).then(|| self.asked.get(&peer).copied().unwrap_or(self.began))
-    }
-
-    /// Notes who is there and who is known to hold it; gives who is not there. The fingerprint is that of
-    /// everything, or absent while more is being written.
-    fn look(&mut self, space: &Space, fingerprint: Option<u64>) -> Vec<AuthorKey> {
-        if self.then == Then::Leave && (fingerprint.is_none() || self.confirmed != fingerprint) {
-            // Something came since.
-            self.holders.clear();
-        }
-        let (mut present, mut absent) = (BTreeSet::new(), Vec::new());
-        for (member, seen) in space.presence.members() {
-            if matches!(seen.state, State::Away | State::Left) {
-                absent.push(member);
-            } else {
-                present.insert(member);
-            }
-            let has_left = seen.state == State::Left;
-            let in_sync = |beacon: &VerifiedBeacon| {
-                fingerprint.is_some_and(|all| beacon.facts.documents == all.to_be_bytes())
-            };
-            match self.then {
-                // What the last beacon of a member that left tells of may be removed by now.
-                Then::Tell if !has_left && seen.beacon.as_ref().is_some_and(in_sync) => {
-                    self.holders.insert(member);
-                }
-                Then::Leave if has_left => {
-                    self.holders.remove(&member);
-                }
-                Then::Tell | Then::Leave => {}
-            }
-        }
-        self.missing = present.difference(&self.holders).copied().collect();
-        absent
-    }
-
-    fn is_satisfied(&self, not_waited_for: &[AuthorKey]) -> bool {
-        match self.nodes {
-            Nodes::Count(count) => self.holders.len() >= count,
-            // That of several members nobody is there is no word from all of them.
-            Nodes::All => self.missing.is_empty() && (not_waited_for.is_empty() || !self.holders.is_empty()),
-        }
-    }
-}
-
-/// The waiters a question was asked for.
-pub(super) struct Question {
-    everything: Vec<RequestTicket>,
-    /// The fingerprint of everything, as it was asked about.
-    items: u64,
-    /// One for each document asked about.
-    documents: Vec<RequestTicket>,
-}
 
 impl Core {
     /// Starts to wait.
@@ -212,7 +112,7 @@ impl Core {
             self.free_peers().filter(|(_, from)| *from <= now).map(|(peer, _)| peer).collect();
         for peer in free {
             if let Some((question, request)) = self.confirm_question(now, peer) {
-                self.ask(step, peer, Asked::Confirm(question), &request);
+                self.sessions().ask(step, peer, Asked::Confirm(question), &request);
             }
         }
     }
@@ -249,7 +149,7 @@ impl Core {
     /// Peers that have no such question to answer, and from when on each may get one.
     fn free_peers(&self) -> impl Iterator<Item = (AuthorKey, Moment)> {
         let is_asked = |peer: &Peer| peer.asked.values().any(|asked| matches!(asked, Asked::Confirm(_)));
-        let free = self.peers.iter().filter(move |(_, peer)| !is_asked(peer));
+        let free = self.repair.peers().iter().filter(move |(_, peer)| !is_asked(peer));
         free.map(|(key, peer)| (*key, peer.confirms_from))
     }
 
@@ -290,9 +190,7 @@ impl Core {
             Some(ScreenedAnswer::Plain(Response::Confirmed(held))) => held,
             Some(ScreenedAnswer::Plain(Response::Busy { retry_after_ms })) => {
                 let pause = Duration::from_millis(retry_after_ms.into()).clamp(ASK_AGAIN.0, BUSY_MAX);
-                if let Some(peer) = self.peers.get_mut(&peer) {
-                    peer.confirms_from = step.now.monotonic + pause;
-                }
+                self.repair.delay_confirming(peer, step.now.monotonic + pause);
                 return;
             }
             _ => return,

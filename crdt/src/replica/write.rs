@@ -133,7 +133,7 @@ impl Core {
         }
         step.count(Counted::Written, u64::from(changed));
         if objects > DOCUMENT_OBJECTS_ADVISED {
-            self.large.note(&self.document_key(write.space, &write.document)?, objects);
+            self.documents.note_objects(&self.document_key(write.space, &write.document)?, objects);
         }
         let heads = self.loaded_history(write.space, &write.document)?.view_heads();
         let created = created || (changed && !existed && !matches!(write.edit, Edit::Remove));
@@ -170,7 +170,7 @@ impl Core {
             return refusal;
         }
         if let Ok(key) = self.document_key(write.space, &write.document) {
-            self.views.remove(&key);
+            self.documents.invalidate_view(&key);
         }
         Refusal::Internal
     }
@@ -189,7 +189,7 @@ impl Core {
         if history.check(chunk).is_err() {
             self.sign_run(step, write.space, &write.document)?;
             let key = self.document_key(write.space, &write.document)?;
-            self.views.remove(&key);
+            self.documents.invalidate_view(&key);
             return Err(Refusal::Internal);
         }
         history.insert(chunk);
@@ -271,7 +271,7 @@ mod tests {
         let (mut core, mut step, space) = Core::alone(&store);
         let document = DocumentName::new("d").expect("a sound name");
         let key = core.document_key(space, &document).expect("it is held");
-        core.histories.insert(key.clone(), full(), 0);
+        core.documents.insert_history(key.clone(), full(), Vec::new());
 
         let write = |edit| Write {
             space,
@@ -282,7 +282,7 @@ mod tests {
         };
         let put = write(Edit::Put { value: Json::parse("{}").expect("JSON"), base: None });
         assert_eq!(core.try_write(&mut step, &put), Err(Refusal::Edit(EditError::Exhausted)));
-        assert!(!core.views.holds(&key));
+        assert!(core.documents.view(&key).is_none());
         assert_eq!(core.check_room(&step, &write(Edit::Remove)), Ok(()));
     }
 }

@@ -6,6 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::scan::{changed_since, judged_otherwise};
+use crate::store::tables::{MetaRecord, SpaceIndex};
+use crate::store::{StoreError, StoreRead};
 use crate::time::Moment;
 use crate::view::DocumentKey;
 
@@ -67,10 +70,39 @@ pub(in crate::replica) struct Unchecked {
     /// No reader builds another before.
     long_at: Moment,
     /// Documents of which rules of another release kept something out.
-    pub(in crate::replica) outdated: BTreeSet<DocumentKey>,
+    outdated: BTreeSet<DocumentKey>,
 }
 
 impl Unchecked {
+    /// Reads from the store what has not been looked at.
+    pub(super) fn reload(
+        &mut self,
+        store: &dyn StoreRead,
+        spaces: impl Iterator<Item = SpaceIndex>,
+        meta: &MetaRecord,
+        now: Moment,
+    ) -> Result<(), StoreError> {
+        let (mut changed, mut outdated) = (Vec::new(), BTreeSet::new());
+        for space in spaces {
+            changed_since(store, space, meta.checked, &mut changed)?;
+            judged_otherwise(store, space, &mut outdated)?;
+        }
+        changed.extend(outdated.iter().map(|document| (meta.commit, document.clone())));
+        changed.sort_unstable();
+        let before = std::mem::take(self);
+        for (commit, document) in changed {
+            self.note(now, commit, document);
+        }
+        self.outdated = outdated;
+        self.go_on(&before);
+        Ok(())
+    }
+
+    /// Whether the document's quarantine was decided by another release's rules. True only once.
+    pub(in crate::replica) fn take_outdated(&mut self, document: &DocumentKey) -> bool {
+        self.outdated.remove(document)
+    }
+
     /// Somebody else's change of a document was admitted.
     pub(in crate::replica) fn note(&mut self, now: Moment, commit: u64, document: DocumentKey) {
         if self.waiting.lowest().is_none() {
@@ -94,29 +126,29 @@ impl Unchecked {
     }
 
     /// Whether it is time to look.
-    pub(super) fn is_due(&self, now: Moment) -> bool {
+    pub(in crate::replica) fn is_due(&self, now: Moment) -> bool {
         self.due.is_some_and(|due| due <= now)
     }
 
-    pub(super) fn next(&self) -> Option<DocumentKey> {
+    pub(in crate::replica) fn next(&self) -> Option<DocumentKey> {
         self.waiting.first()
     }
 
     /// Some were looked at.
-    pub(super) fn pause(&mut self, now: Moment) {
+    pub(in crate::replica) fn pause(&mut self, now: Moment) {
         self.paused_until = now + CHECK_PAUSE;
         self.due = self.waiting.lowest().map(|_| self.paused_until);
     }
 
     /// A document that waits takes long to build: a reader's turn.
-    pub(super) fn takes_long(&mut self, document: &DocumentKey) {
+    pub(in crate::replica) fn takes_long(&mut self, document: &DocumentKey) {
         if let Some(commit) = self.waiting.remove(document) {
             self.long.insert(document.clone(), commit);
         }
     }
 
     /// The next one for a reader, if it is time. Until [`Unchecked::built_beside`] there is no other.
-    pub(super) fn next_long(&mut self, now: Moment) -> Option<DocumentKey> {
+    pub(in crate::replica) fn next_long(&mut self, now: Moment) -> Option<DocumentKey> {
         self.long_due().filter(|due| *due <= now)?;
         let document = self.long.first()?;
         self.building = self.long.remove(&document).map(|commit| (commit, now));
@@ -124,7 +156,7 @@ impl Unchecked {
     }
 
     /// A reader has built what was its turn. What came since waits anew.
-    pub(super) fn built_beside(&mut self, now: Moment) {
+    pub(in crate::replica) fn built_beside(&mut self, now: Moment) {
         if let Some((_, since)) = self.building.take() {
             let rest = now.since(since).saturating_mul(CHECK_LONG_REST);
             self.long_at = now + rest.min(CHECK_WAIT_MAX);
@@ -137,12 +169,12 @@ impl Unchecked {
     }
 
     /// When there is something to do next.
-    pub(super) fn wakeup(&self) -> Option<Moment> {
+    pub(in crate::replica) fn wakeup(&self) -> Option<Moment> {
         self.due.into_iter().chain(self.long_due()).min()
     }
 
     /// Goes on from before what waits was read from the store again.
-    pub(super) fn go_on(&mut self, before: &Self) {
+    fn go_on(&mut self, before: &Self) {
         if before.waiting.lowest().is_some() {
             // What waited before a commit failed waits no longer for it.
             self.overdue = before.overdue;

@@ -28,7 +28,7 @@ impl Core {
             ScreenedAnnouncement::Verified(verified, brought) => (verified, brought),
             ScreenedAnnouncement::Unverified(announced) => {
                 let Some(known) = self.stored_incarnation(step, space, announced.actor)? else {
-                    self.repair_soon(step.now.monotonic, from);
+                    self.sessions().repair_soon(step.now.monotonic, from);
                     return Ok(Verdict::Ignore);
                 };
                 match VerifiedAnnouncement::verify(announced, space, &known) {
@@ -55,7 +55,7 @@ impl Core {
         if let Some(brought) = brought {
             self.screener.learn_incarnation(brought);
         }
-        self.repair_soon(step.now.monotonic, from);
+        self.sessions().repair_soon(step.now.monotonic, from);
         Ok(verdict)
     }
 }

@@ -5,7 +5,7 @@ use super::Taken;
 use crate::admission::{Orphan, Waiting};
 use crate::codec;
 use crate::delta::VerifiedDelta;
-use crate::history::{DocumentHistory, Pending, load_verified, stored_delta};
+use crate::history::{DocumentHistory, load_verified, stored_delta};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::incarnation::VerifiedIncarnation;
 use crate::limits::PROOF_BYTES_WITHOUT_ROOM_MAX;
@@ -58,7 +58,7 @@ impl Core {
         let touch = Touch { author: delta.author(), time: WallTime(time.saturating_mul(1_000)) };
         step.touch(space_id, &sent.document, touch);
         if let Ok(document) = self.document_key(space_id, &sent.document) {
-            self.unchecked.note(step.now.monotonic, step.commit, document);
+            self.documents.unchecked().note(step.now.monotonic, step.commit, document);
         }
     }
 
@@ -80,7 +80,7 @@ impl Core {
             }
             return Taken::Whole;
         }
-        let dropped = self.orphans.hold(waiting, Orphan { delta, from });
+        let dropped = self.documents.hold(waiting, Orphan { delta, from });
         step.count(Counted::OrphansDropped, dropped as u64);
         Taken::Waiting
     }
@@ -97,7 +97,8 @@ impl Core {
         known: ChangeHash,
     ) -> Result<bool, StoreError> {
         let Some(space) = self.spaces.get(&space_id) else { return Ok(false) };
-        let Some(seq) = self.histories.touch(&(space.index, document.clone())).and_then(|h| h.seq_of(&known))
+        let Some(seq) =
+            self.documents.history(&(space.index, document.clone())).and_then(|h| h.seq_of(&known))
         else {
             return Ok(false);
         };
@@ -146,7 +147,7 @@ impl Core {
     ) -> Result<(), StoreError> {
         let Some(space) = self.spaces.get(&space_id) else { return Ok(()) };
         let key = (space.index, document.clone());
-        if self.histories.touch(&key).is_some() {
+        if self.documents.history(&key).is_some() {
             return Ok(());
         }
         let store = &step.transaction;
@@ -162,17 +163,7 @@ impl Core {
             }
             error => error,
         })?;
-        let bytes = history.approximate_bytes();
-        self.histories.insert(key, history, bytes);
-        for Pending { delta, missing } in pending {
-            let from = delta.author();
-            match missing {
-                Some(missing) => {
-                    self.orphans.hold(Waiting::Change(missing), Orphan { delta, from });
-                }
-                None => self.ripe.push(delta),
-            }
-        }
+        self.documents.insert_history(key, history, pending);
         Ok(())
     }
 
@@ -183,6 +174,6 @@ impl Core {
         document: &DocumentName,
     ) -> Result<&mut DocumentHistory, Refusal> {
         let key = self.document_key(space, document)?;
-        self.histories.touch(&key).ok_or(Refusal::Internal)
+        self.documents.history(&key).ok_or(Refusal::Internal)
     }
 }

@@ -1,21 +1,34 @@
 //! The questions of a dialogue: what each task asks, and how what was asked is remembered.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use minicbor::bytes::ByteVec;
 
+use super::Sessions;
 use super::fetch::OFFERED_ITEMS_MAX;
-use super::{Asked, Task};
-use crate::exchange::{Greeting, Request, encode_message, greeting_tag};
+use super::{Asked, Task, greetings_for};
+use crate::charter::JoinRequest;
+use crate::codec;
+use crate::exchange::{Request, encode_message};
 use crate::id::{AuthorKey, SpaceId, StatementId};
 use crate::limits::EXCHANGE_CHUNK_BYTES;
-use crate::replica::core::Core;
 use crate::replica::effect::Effect;
-use crate::replica::space::Space;
 use crate::replica::step::Step;
 use crate::time::Moment;
 
-impl Core {
+impl Sessions<'_> {
+    /// The request that asks `peer` to witness this node's join, while that is pending.
+    pub(super) fn join_tasks(&self) -> Vec<Task> {
+        let pending = self.context.spaces.values().filter_map(|space| space.ticket.as_deref());
+        pending
+            .map(|ticket| {
+                let request =
+                    JoinRequest::new(ticket, self.context.identity, self.context.options.name.clone());
+                Task::Join { space: request.space, request: codec::encode(&request) }
+            })
+            .collect()
+    }
+
     /// Sends a question and remembers what it was.
     pub(in crate::replica) fn ask(
         &mut self,
@@ -24,9 +37,9 @@ impl Core {
         asked: Asked,
         request: &Request,
     ) {
-        let Some(peer) = self.peers.get_mut(&key) else { return };
-        self.questions += 1;
-        let id = self.questions;
+        let Some(peer) = self.state.peers.get_mut(&key) else { return };
+        self.state.questions += 1;
+        let id = self.state.questions;
         peer.asked.insert(id, asked);
         step.effects.push(Effect::Ask { peer: key, id, body: encode_message(request) });
     }
@@ -36,10 +49,11 @@ impl Core {
         match task {
             Task::Hello => {
                 // Whoever asks for a repair from now on gets another dialogue after this one.
-                if let Some(peer) = self.peers.get_mut(&peer) {
+                if let Some(peer) = self.state.peers.get_mut(&peer) {
                     peer.due = Moment(u64::MAX);
                 }
-                let greetings = self.greetings(peer, self.spaces.values());
+                let greetings =
+                    greetings_for(self.context.identity.key(), peer, self.context.spaces.values());
                 Some((Asked::Task(Task::Hello), Request::Hello(greetings)))
             }
             Task::Join { space, request } => {
@@ -70,47 +84,21 @@ impl Core {
             }
             Task::Fetch { space, goals } => self.fetch_question(peer, space, goals),
             // What came of these runs rests on something else: that may have come since, or comes with what is planned.
-            again @ Task::FetchAgain { .. } if self.peers.get(&peer)?.plans_fetch() => {
-                self.peers.get_mut(&peer)?.tasks.push_back(again);
+            again @ Task::FetchAgain { .. } if self.state.peers.get(&peer)?.plans_fetch() => {
+                self.state.peers.get_mut(&peer)?.tasks.push_back(again);
                 None
             }
             Task::FetchAgain { space, goals, brought } => {
-                let came = self.peers.get(&peer).is_some_and(|peer| peer.brought > brought);
+                let came = self.state.peers.get(&peer).is_some_and(|peer| peer.brought > brought);
                 came.then(|| self.fetch_question(peer, space, goals)).flatten()
             }
         }
     }
 
-    /// How a peer is greeted in those of these spaces that this node is a member of.
-    pub(in crate::replica) fn greetings<'s>(
-        &self,
-        peer: AuthorKey,
-        spaces: impl Iterator<Item = &'s Space>,
-    ) -> Vec<Greeting> {
-        let own = self.identity.key();
-        let shared = spaces.filter(|space| space.charter.is_member(own));
-        shared
-            .map(|space| Greeting {
-                tag: greeting_tag(space.id, own, peer),
-                statements: space.charter.fingerprint(),
-                items: space.items.fingerprint(),
-            })
-            .collect()
-    }
-
-    /// The spaces held here by the tags under which `asker` greets `asked`: a hash for each, however many tags come.
-    pub(in crate::replica) fn spaces_by_tag(
-        &self,
-        asker: AuthorKey,
-        asked: AuthorKey,
-    ) -> BTreeMap<[u8; 16], SpaceId> {
-        self.spaces.keys().map(|space| (greeting_tag(*space, asker, asked), *space)).collect()
-    }
-
     /// Takes from the front of `ids` as many statements as fit into one message.
     fn statements_page(&self, space: SpaceId, ids: &mut VecDeque<StatementId>) -> Vec<ByteVec> {
         let (mut page, mut room) = (Vec::new(), EXCHANGE_CHUNK_BYTES);
-        let Some(space) = self.spaces.get(&space) else { return page };
+        let Some(space) = self.context.spaces.get(&space) else { return page };
         while let Some(id) = ids.front() {
             let bytes = space.charter.statement(*id).map(|statement| statement.to_bytes());
             let length = bytes.as_ref().map_or(0, Vec::len);

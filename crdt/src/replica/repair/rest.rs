@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use rand_chacha::ChaCha8Rng;
 
+use super::Sessions;
 use crate::id::AuthorKey;
 use crate::jitter::between;
 use crate::limits::EXCHANGES_MAX;
-use crate::replica::core::Core;
 use crate::time::Moment;
 
 /// The first rest, doubled with each further failure that comes after one.
@@ -43,7 +43,7 @@ impl Rest {
     }
 
     /// What these peers brought is lost.
-    fn lose(&mut self, brought_by: impl IntoIterator<Item = AuthorKey>) {
+    pub(super) fn lose(&mut self, brought_by: impl IntoIterator<Item = AuthorKey>) {
         for peer in brought_by {
             if self.lost.len() < EXCHANGES_MAX {
                 self.lost.insert(peer);
@@ -62,27 +62,19 @@ impl Rest {
     }
 }
 
-impl Core {
-    /// A step is lost with what these peers brought, and what older ones waited for with it.
-    pub(in crate::replica) fn lose(&mut self, brought_by: BTreeSet<AuthorKey>) {
-        self.rest.lose(brought_by);
-        self.rest.lose(self.orphans.peers());
-        // What was compared in that step may differ after all.
-        self.peers.values_mut().for_each(|peer| peer.standoffs.clear());
-    }
-
+impl Sessions<'_> {
     /// Lets one of the peers that brought what is lost be asked after the rest.
     pub(in crate::replica) fn ask_after_rest(&mut self, now: Moment) {
-        let asked = self.rest.lost.iter().find(|peer| self.peers.contains_key(*peer)).copied();
+        let asked = self.state.rest.lost.iter().find(|peer| self.state.peers.contains_key(*peer)).copied();
         if let Some(peer) = asked {
             self.repair_now(now, peer);
         }
     }
 
     /// The store took a commit: what was lost before is asked for.
-    pub(in crate::replica) fn store_works(&mut self, now: Moment) {
-        for peer in self.rest.store_works() {
-            self.repair_soon(now, peer);
+    pub(in crate::replica) fn store_works(&mut self) {
+        for peer in self.state.rest.store_works() {
+            self.repair_soon(self.context.now, peer);
         }
     }
 }

@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
+use super::Sessions;
 use crate::id::{AuthorKey, SpaceId};
-use crate::replica::core::Core;
 use crate::replica::space::Room;
 use crate::time::Moment;
 
@@ -80,7 +80,7 @@ impl Standoff {
     }
 }
 
-impl Core {
+impl Sessions<'_> {
     /// Whether what a peer holds of a space, as it says, is better not compared now.
     pub(in crate::replica) fn is_standoff(
         &self,
@@ -89,15 +89,17 @@ impl Core {
         space: SpaceId,
         theirs: u64,
     ) -> bool {
-        let (Some(peer), Some(held)) = (self.peers.get(&peer), self.spaces.get(&space)) else { return false };
+        let (Some(peer), Some(held)) = (self.state.peers.get(&peer), self.context.spaces.get(&space)) else {
+            return false;
+        };
         let holdings = Holdings { mine: held.items.fingerprint(), theirs };
-        let room = held.room(self.options.space_bytes_max);
+        let room = held.room(self.context.options.space_bytes_max);
         peer.standoffs.get(&space).is_some_and(|standoff| standoff.waits(now, holdings, room))
     }
 
     /// Notes a comparison that left something to fetch.
     pub(super) fn end_standoff(&mut self, peer: AuthorKey, space: SpaceId) {
-        if let Some(peer) = self.peers.get_mut(&peer) {
+        if let Some(peer) = self.state.peers.get_mut(&peer) {
             peer.standoffs.remove(&space);
             peer.busy = true;
         }
@@ -105,16 +107,18 @@ impl Core {
 
     /// Notes a comparison that left nothing to fetch. What comes to nothing again is no reason to ask again soon.
     pub(super) fn stand_off(&mut self, now: Moment, peer: AuthorKey, space: SpaceId, holdings: Holdings) {
-        let Some(room) = self.spaces.get(&space).map(|held| held.room(self.options.space_bytes_max)) else {
+        let Some(room) =
+            self.context.spaces.get(&space).map(|held| held.room(self.context.options.space_bytes_max))
+        else {
             return;
         };
-        let Some(peer) = self.peers.get_mut(&peer) else { return };
+        let Some(peer) = self.state.peers.get_mut(&peer) else { return };
         let known = peer.standoffs.get(&space);
         let noted = known.map_or(Standoff::new(now, holdings), |known| known.again(now, holdings, room));
         peer.busy |= noted == Standoff::new(now, holdings);
         peer.standoffs.insert(space, noted);
         // Of spaces that were left nothing is remembered.
-        peer.standoffs.retain(|space, _| self.spaces.contains_key(space));
+        peer.standoffs.retain(|space, _| self.context.spaces.contains_key(space));
     }
 }
 

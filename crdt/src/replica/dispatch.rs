@@ -1,0 +1,130 @@
+//! Routes each input to its handler.
+
+use super::compare::state::Wish;
+use super::core::Core;
+use super::effect::{Effect, Reply, Verdict};
+use super::input::{Input, LocalRequest, RequestTicket};
+use super::step::Step;
+use crate::connect::Direction;
+use crate::store::StoreError;
+
+impl Core {
+    /// Handles one input.
+    pub(super) fn handle(&mut self, step: &mut Step<'_>, input: Input) -> Result<(), StoreError> {
+        if let Input::Gossip { from: peer, .. }
+        | Input::Asked { peer, .. }
+        | Input::Answered { peer, answer: Ok(_), .. } = &input
+        {
+            self.heard(step, *peer);
+        }
+        match input {
+            Input::Local { ticket, request } => {
+                self.local(step, ticket, request);
+                Ok(())
+            }
+            Input::GivenUp { ticket, .. } => {
+                self.stop_waiting(ticket);
+                self.stop_comparing(ticket);
+                Ok(())
+            }
+            Input::Gossip { from, token, space, frame } => {
+                let judged = self.gossip(step, from, space, frame);
+                // Whatever happens, the network waits for one verdict.
+                let verdict = judged.as_ref().map_or(Verdict::Ignore, |verdict| *verdict);
+                step.effects.push(Effect::Verdict { token, verdict });
+                judged.map(|_| ())
+            }
+            Input::Asked { peer, id, request } => self.asked(step, peer, id, request),
+            Input::Answered { peer, id, answer } => self.answered(step, peer, id, answer),
+            Input::PeerUp { peer, address, inbound } => {
+                self.peer_up(step, peer, address, inbound);
+                Ok(())
+            }
+            Input::Dialled { target, peer } => {
+                self.connect.on_peer_up(step.now, &mut self.rng, peer, &Direction::Outbound(target));
+                Ok(())
+            }
+            Input::PeerDown { peer } => {
+                self.peer_down(step, peer);
+                Ok(())
+            }
+            Input::DialFailed { target } => {
+                self.connect.on_dial_failed(step.now.monotonic, &mut self.rng, &target);
+                Ok(())
+            }
+            Input::Discovered { peer, addresses, source } => {
+                self.connect.on_addresses(step.now.monotonic, &mut self.rng, peer, &addresses, source);
+                Ok(())
+            }
+            Input::Offence { peer, offence, code } => {
+                self.offend(step, peer, offence, code);
+                Ok(())
+            }
+            Input::RoundTrip { peer, time } => {
+                self.repair.note_round_trip(peer, time);
+                Ok(())
+            }
+            Input::Built { space, document, poison } => self.checked_beside(step, space, &document, &poison),
+            Input::Listening { addresses } => {
+                self.listening = addresses;
+                Ok(())
+            }
+        }
+    }
+
+    fn local(&mut self, step: &mut Step<'_>, ticket: RequestTicket, request: LocalRequest) {
+        let now = step.now.monotonic;
+        let reply = match request {
+            LocalRequest::Write(write) => return self.write(step, ticket, &write),
+            LocalRequest::Wait { space, document, nodes, timeout } => {
+                match self.wait(step, ticket, space, document, nodes, timeout) {
+                    Ok(()) => return,
+                    Err(refusal) => Err(refusal),
+                }
+            }
+            LocalRequest::Compare { space, document, peer, timeout } => {
+                let wish = Wish { space, document, peer, timeout };
+                match self.compare(step, ticket, wish) {
+                    Ok(()) => return,
+                    Err(refusal) => Err(refusal),
+                }
+            }
+            LocalRequest::CreateSpace { name, nonce, epoch_key } => {
+                self.create_space(step, name, nonce, epoch_key)
+            }
+            LocalRequest::Compact => match self.compact(step, ticket) {
+                Ok(()) => return,
+                Err(refusal) => Err(refusal),
+            },
+            LocalRequest::Mend { damage, kept } => self.mend(step, &damage, &kept),
+            LocalRequest::Join { ticket } => self.join(step, ticket),
+            LocalRequest::LeaveSpace { space, confirm: None } => {
+                self.leave_space(step, space).map(|()| Reply::Left(Vec::new()))
+            }
+            LocalRequest::LeaveSpace { space, confirm: Some(timeout) } => {
+                match self.wait_to_leave(step.now.monotonic, ticket, space, timeout) {
+                    Ok(()) => return,
+                    Err(refusal) => Err(refusal),
+                }
+            }
+            request @ LocalRequest::Invite { .. } => self.invite(step, request),
+            LocalRequest::Quarantine { space, document, poison } => {
+                self.quarantine(step, space, &document, &poison).map(|()| Reply::Done)
+            }
+            LocalRequest::AddPeer { address } => self.add_peer(step, address),
+            LocalRequest::RemovePeer { addresses } => self.remove_peer(step, &addresses),
+            LocalRequest::Block { peer, duration } => self.block(step, peer, duration),
+            LocalRequest::Unblock { peer } => {
+                if self.connect.unblock(now, peer) {
+                    step.effects.push(Effect::Unblock(peer));
+                    self.store_peer(step, peer);
+                }
+                Ok(Reply::Done)
+            }
+            LocalRequest::Status => Ok(Reply::Status(Box::new(self.status(now, step.commit - 1)))),
+            LocalRequest::Members { space } => self.member_reports(now, space).map(Reply::Members),
+            LocalRequest::Peers => Ok(Reply::Peers(self.peer_reports(now))),
+        };
+        step.reply(ticket, reply);
+    }
+}

@@ -1,0 +1,58 @@
+//! Finds the stored documents that still need validation.
+
+use std::collections::BTreeSet;
+use std::ops::Bound;
+
+use crate::document::RULES;
+use crate::id::DocumentName;
+use crate::store::tables::{QuarantineRecord, SpaceIndex, changed_key, named_key, record, walk_prefix};
+use crate::store::{KeyRange, StoreError, StoreRead, Table, after_prefix};
+use crate::view::DocumentKey;
+
+/// Rows of the change order read at once when a store is opened.
+const CHANGED_ROWS: usize = 1_024;
+
+/// The documents of a space that changed after a commit, each with the commit.
+pub(super) fn changed_since(
+    store: &dyn StoreRead,
+    space: SpaceIndex,
+    commit: u64,
+    into: &mut Vec<(u64, DocumentKey)>,
+) -> Result<(), StoreError> {
+    let all = space.all();
+    let end = after_prefix(&all);
+    let end = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+    let mut start = space.changed_from(commit.saturating_add(1));
+    loop {
+        let range = KeyRange { start: Bound::Included(&start), end };
+        let rows = store.rows(Table::Changed, range, CHANGED_ROWS)?;
+        let full = rows.len() == CHANGED_ROWS;
+        for (key, _) in &rows {
+            // A damaged key is for `verify` to tell of.
+            into.extend(changed_key(key).map(|(commit, name)| (commit, (space, name))));
+        }
+        let Some((last, _)) = rows.into_iter().next_back().filter(|_| full) else { return Ok(()) };
+        start = last;
+        start.push(0);
+    }
+}
+
+/// The documents of a space of which rules of another release kept something out.
+pub(super) fn judged_otherwise(
+    store: &dyn StoreRead,
+    space: SpaceIndex,
+    into: &mut BTreeSet<DocumentKey>,
+) -> Result<(), StoreError> {
+    walk_prefix(store, Table::Quarantine, &space.all(), |key, row| {
+        let name = named_key(key).filter(|_| is_outdated(row)).map(|(name, _)| DocumentName::new(name));
+        into.extend(name.and_then(Result::ok).map(|name| (space, name)));
+        Ok(())
+    })
+}
+
+/// Whether a row of the quarantine tells a verdict by other rules than those of this release. What only rests on others
+/// has none of its own.
+fn is_outdated(row: &[u8]) -> bool {
+    let row = record::<QuarantineRecord>(row, "quarantine record");
+    row.is_ok_and(|row| row.code.is_some() && row.rules != Some(RULES))
+}
