@@ -1,7 +1,7 @@
 //! The guide `docs/inspecting.md` on a real fleet: every command of it is run on a terminal, in order, and
 //! prints what the guide shows.
 
-mod fleet;
+pub mod fleet;
 mod told;
 
 use std::fs;

@@ -11,6 +11,7 @@ mod schema;
 mod member;
 
 mod compare;
+mod compat;
 mod crash;
 mod demo;
 mod doctor;

@@ -81,7 +81,8 @@ where
     I: IntoIterator<Item = S>,
     S: AsRef<OsStr>,
 {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_starling"));
+    let other_build = std::env::var_os("STARLING_TEST_BINARY");
+    let mut command = Command::new(other_build.unwrap_or(env!("CARGO_BIN_EXE_starling").into()));
     for (name, _) in std::env::vars_os() {
         if name.as_encoded_bytes().starts_with(b"STARLING_") {
             command.env_remove(name);

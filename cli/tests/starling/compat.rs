@@ -1,0 +1,139 @@
+//! The compatibility gate: what a release stored still opens, and what it offered is still there.
+//!
+//! `cli/tests/fixtures/README.md` describes the recordings.
+
+mod contents;
+mod record;
+mod schemas;
+mod surface;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::support::{Node, run, run_with_input};
+
+/// A private copy of each release's recording.
+fn releases() -> Vec<TempDir> {
+    let unpack = |version: &str| {
+        let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/fixtures/{version}.tar.gz"));
+        let copy = tempfile::tempdir().unwrap();
+        let mut tar = Command::new("tar");
+        tar.arg("--no-same-owner").arg("-xzf").arg(archive).arg("-C").arg(copy.path());
+        run_with_input(tar, "").expect(0);
+        copy
+    };
+    ["0.1.0"].map(unpack).into()
+}
+
+fn file(directory: impl AsRef<Path>, name: &str) -> String {
+    directory.as_ref().join(name).display().to_string()
+}
+
+fn json(directory: impl AsRef<Path>, name: &str) -> Value {
+    let path = file(directory, name);
+    serde_json::from_slice(&fs::read(&path).expect(&path)).expect(&path)
+}
+
+fn published_schemas() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/schemas")
+}
+
+/// Starts a node on a recorded store, compares it with the recorded answers, and writes on top of it.
+fn assert_opens_whole(recording: &Path, store: &str, answers: &str) {
+    let node = Node::start(&recording.join(store), &["--name", "shore"]);
+    contents::assert_same(&node.directory, &json(recording, answers));
+    node.run(&["inc", "values", "/counter", "1"]).expect(0);
+    assert_eq!(node.run(&["get", "values", "/counter"]).json()["$counter"], 8);
+    node.run(&["verify"]).expect(0);
+}
+
+#[test]
+fn a_stopped_store_opens_whole() {
+    for release in releases() {
+        run(["--data-dir", &file(&release, "stopped"), "verify"]).expect(0);
+        assert_opens_whole(release.path(), "stopped", "stopped.json");
+    }
+}
+
+#[test]
+fn a_killed_store_replays_its_wal() {
+    for release in releases() {
+        assert_opens_whole(release.path(), "killed", "killed.json");
+    }
+}
+
+#[test]
+fn a_backup_restores_whole() {
+    for release in releases() {
+        run(["--data-dir", &file(&release, "restored"), "restore", &file(&release, "backup")]).expect(0);
+        assert_opens_whole(release.path(), "restored", "stopped.json");
+    }
+}
+
+#[test]
+fn a_ticket_admits_a_new_node_that_receives_the_stored_history() {
+    for release in releases() {
+        let founder = Node::start(&release.path().join("stopped"), &[]);
+        let status = founder.run(&["--output", "json", "status"]).expect(0).json();
+        let node =
+            Node::start(&release.path().join("new"), &["--join", status["listen"][0].as_str().unwrap()]);
+        let ticket = fs::read_to_string(file(&release, "ticket")).unwrap();
+        run_with_input(node.command(&["join", "-"]), &ticket).expect(0);
+        founder.run(&["wait", "--nodes", "2"]).expect(0);
+        assert_eq!(node.run(&["export"]).expect(0).json(), founder.run(&["export"]).expect(0).json());
+    }
+}
+
+#[test]
+fn a_config_file_means_the_same() {
+    for release in releases() {
+        let now = record::config(release.path());
+        for (key, value) in json(&release, "config.json").as_object().unwrap() {
+            assert_eq!(&now[key], value, "{key}");
+        }
+    }
+}
+
+#[test]
+fn scenarios_and_a_saved_run_open() {
+    for release in releases() {
+        run(["sim", "lint", &file(&release, "every-fault.toml")]).expect(0);
+        run(["sim", "run", &file(&release, "scenario.toml"), "--out", &file(&release, "runs")]).expect(0);
+        let (saved, page) = (file(&release, "run.json"), file(&release, "run.html"));
+        run(["sim", "explain", &saved]).expect(0);
+        run(["sim", "report", &saved, "--out", &page]).expect(0);
+        let hash = json(&release, "run.json")["trace_hash"].as_str().unwrap().to_owned();
+        assert!(fs::read_to_string(page).unwrap().contains(&hash[..8]));
+    }
+}
+
+#[test]
+fn no_command_flag_route_metric_or_output_member_is_gone_or_narrowed() {
+    let (_directory, node) = crate::node_with_shop("one");
+    let (commands, openapi) = (surface::commands(), surface::openapi(&node));
+    for release in releases() {
+        let mut breaks = surface::breaks(&json(&release, "commands.json"), &commands);
+        breaks.extend(schemas::api_breaks(&json(&release, "openapi.json"), &openapi));
+        breaks.extend(contents::lost("metrics", &json(&release, "metrics.json"), &surface::metrics()));
+        for (name, old) in json(&release, "schemas.json").as_object().unwrap() {
+            breaks.extend(schemas::file_breaks(name, old, &json(published_schemas(), name)));
+        }
+        assert!(breaks.is_empty(), "{}", breaks.join("\n"));
+    }
+}
+
+#[test]
+fn a_new_recording_opens_whole() {
+    let recording = tempfile::tempdir().unwrap();
+    record::record(recording.path());
+    if let Some(archive) = std::env::var_os("STARLING_TEST_RECORD") {
+        let mut tar = Command::new("tar");
+        tar.arg("-czf").arg(archive).arg("-C").arg(recording.path()).arg(".");
+        run_with_input(tar, "").expect(0);
+    }
+    assert_opens_whole(recording.path(), "killed", "killed.json");
+}

@@ -1,0 +1,59 @@
+//! What a store holds, as the command line reports it.
+
+use std::path::Path;
+
+use serde_json::{Map, Value, json};
+
+use crate::support::run;
+
+/// Members that hold prose, or that differ after a restore.
+const UNSTABLE: [&str; 3] = ["reason", "advice", "position"];
+
+fn ask(directory: &Path, command: &str) -> Value {
+    let options = ["--output", "json", "--data-dir", directory.to_str().unwrap()];
+    run(options.into_iter().chain(command.split(' '))).expect(0).json()
+}
+
+/// The answer to each inspecting command, by its command line.
+pub fn answers(directory: &Path) -> Value {
+    let mut commands =
+        ["export", "ls", "conflicts", "quarantine", "forks", "history config/db"].map(String::from).to_vec();
+    for name in ask(directory, "export").as_object().unwrap().keys() {
+        commands.extend([format!("get {name}"), format!("history {name}")]);
+    }
+    let answers = commands.into_iter().map(|command| (command.clone(), ask(directory, &command)));
+    answers.collect::<Map<_, _>>().into()
+}
+
+pub fn assert_same(directory: &Path, recorded: &Value) {
+    assert_eq!(ask(directory, "export"), recorded["export"]);
+    for (command, answer) in recorded.as_object().unwrap() {
+        assert_eq!(lost(command, answer, &ask(directory, command)), Vec::<String>::new());
+    }
+}
+
+/// The places of `old` that differ in `new`. Objects may gain members.
+pub fn lost(place: &str, old: &Value, new: &Value) -> Vec<String> {
+    match (old, new) {
+        (Value::Object(old), Value::Object(members)) => {
+            let stable = old
+                .iter()
+                .filter(|(name, _)| !(UNSTABLE.contains(&name.as_str()) && members.contains_key(*name)));
+            stable.flat_map(|(name, old)| lost(&format!("{place}/{name}"), old, &new[name])).collect()
+        }
+        (Value::Array(old), Value::Array(new)) if old.len() == new.len() => {
+            old.iter().zip(new).flat_map(|(old, new)| lost(place, old, new)).collect()
+        }
+        _ if old == new => Vec::new(),
+        _ => vec![format!("{place}: was {old}, is {new}")],
+    }
+}
+
+#[test]
+fn a_lost_member_or_element_is_found() {
+    let old = json!({"items": [{"a": 1}]});
+    assert!(lost("", &old, &json!({"items": [{"a": 1, "b": 2}]})).is_empty());
+    for new in [json!({}), json!({"items": []}), json!({"items": [{"a": 2}]})] {
+        assert_eq!(lost("", &old, &new).len(), 1, "{new}");
+    }
+}

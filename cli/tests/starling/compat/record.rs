@@ -1,0 +1,111 @@
+//! Records what the program under test stores and offers.
+
+use std::fs;
+use std::path::Path;
+
+use serde_json::{Map, Value};
+
+use super::{contents, file, json, published_schemas, surface};
+use crate::inspecting::fleet::Fleet;
+use crate::restoring::stop;
+use crate::support::{Node, run};
+
+const EVERY_TYPE: &str = r#"{"null":null,"true":true,"negative":-9223372036854775808,
+    "unsigned":18446744073709551615,"float":0.1,"string":"größe 🐦","map":{"gone":1,"":{}},
+    "list":[1,{"id":"a"},[]],"counter":{"$counter":3},"text":{"$text":"héllo"},"bytes":{"$bytes":"AP8="},
+    "time":{"$time":"2026-01-02T03:04:05.678Z"},"escaped":{"$$text":1}}"#;
+
+const CONFIG: &str = r#"data_dir = "/srv/starling"
+name = "shop-7"
+listen = ["/ip4/127.0.0.1/tcp/4710", "/ip4/127.0.0.1/udp/4710/quic-v1"]
+advertise = ["/dns4/shop-7.example/tcp/4710"]
+join = ["hub.example:4710"]
+http = "127.0.0.1:4711"
+api_socket = "/run/starling/api.sock"
+api_socket_group = "0"
+mdns = false
+profile = "wan"
+space_quota = "2GiB"
+documents_memory = "64MiB"
+log_level = "debug"
+log_format = "json"
+"#;
+
+pub fn record(out: &Path) {
+    let scratch = tempfile::tempdir().unwrap();
+    stores(scratch.path(), out);
+    simulation(scratch.path(), out);
+    fs::write(out.join("starling.toml"), CONFIG).unwrap();
+    save(out, "config.json", &config(out));
+    save(out, "commands.json", &surface::commands());
+    save(out, "metrics.json", &surface::metrics());
+    let names = fs::read_dir(published_schemas())
+        .unwrap()
+        .map(|entry| entry.unwrap().file_name().into_string().unwrap());
+    let schemas = names
+        .filter(|name| name.ends_with(".json"))
+        .map(|name| (name.clone(), json(published_schemas(), &name)));
+    save(out, "schemas.json", &schemas.collect::<Map<_, _>>().into());
+}
+
+/// The value of each key under the recording's config file.
+pub fn config(recording: &Path) -> Value {
+    let shown = run(["--output", "json", "config", "show", "--config", &file(recording, "starling.toml")]);
+    let shown = shown.expect(0).json();
+    let values = shown["items"].as_array().unwrap().iter();
+    values
+        .map(|item| (item["key"].as_str().unwrap().to_owned(), item["value"].clone()))
+        .collect::<Map<_, _>>()
+        .into()
+}
+
+/// The fleet brings three authors, a conflict, a deleted document, a quarantined change and a fork.
+fn stores(scratch: &Path, out: &Path) {
+    let node = Fleet::build(scratch).shore;
+    let directory = node.directory.clone();
+    node.run(&["put", "values", EVERY_TYPE]).expect(0);
+    node.run(&["inc", "values", "/counter", "4"]).expect(0);
+    node.run(&["splice", "values", "/text", "1", "1", "e🐦"]).expect(0);
+    node.run(&["compact"]).expect(0);
+    node.run(&["insert", "values", "/list/1", "2"]).expect(0);
+    node.run(&[
+        "patch",
+        "values",
+        r#"[{"op":"remove","path":"/map/gone"},{"op":"remove","path":"/list/0"}]"#,
+    ])
+    .expect(0);
+    fs::write(out.join("ticket"), node.run(&["invite", "--expires", "never"]).expect(0).stdout).unwrap();
+    node.run(&["backup", "--with-identity", &file(out, "backup")]).expect(0);
+    save(out, "openapi.json", &surface::openapi(&node));
+    save(out, "stopped.json", &contents::answers(&directory));
+    stop(node);
+    copy_store(&directory, &out.join("stopped"));
+
+    // Too little to start a checkpoint, so these writes are in the WAL only.
+    let node = Node::start(&directory, &["--name", "shore"]);
+    node.run(&["put", "wal-only", r#"{"n":1}"#]).expect(0);
+    node.run(&["set", "values", "/true", "false"]).expect(0);
+    save(out, "killed.json", &contents::answers(&directory));
+    node.kill();
+    copy_store(&directory, &out.join("killed"));
+}
+
+fn simulation(scratch: &Path, out: &Path) {
+    let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("../simulations");
+    fs::copy(sources.join("tests/every-fault.toml"), out.join("every-fault.toml")).unwrap();
+    fs::copy(sources.join("scenarios/one-way-firewall.toml"), out.join("scenario.toml")).unwrap();
+    run(["sim", "run", &file(out, "scenario.toml"), "--out", &file(scratch, "runs")]).expect(0);
+    let saved = fs::read_dir(scratch.join("runs")).unwrap().next().unwrap().unwrap();
+    fs::copy(saved.path(), out.join("run.json")).unwrap();
+}
+
+fn copy_store(from: &Path, to: &Path) {
+    fs::create_dir(to).unwrap();
+    for name in ["identity.pem", "store.redb"] {
+        fs::copy(from.join(name), to.join(name)).unwrap();
+    }
+}
+
+fn save(out: &Path, name: &str, value: &Value) {
+    fs::write(out.join(name), format!("{value:#}\n")).unwrap();
+}

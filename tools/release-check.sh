@@ -1,0 +1,96 @@
+#!/usr/bin/env bash
+# Checks this checkout against the last release. Run it after changing a format or a public type, and before a release.
+#
+#     tools/release-check.sh [upgrade|semver|install|torture]...    # default: all
+#
+# Needs git, cargo and python3. The released build and cargo-semver-checks are cached in STARLING_RELEASE_CACHE
+# (default: target/release-check).
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+released=73fb893
+target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+cache=$(realpath -m "${STARLING_RELEASE_CACHE:-$target/release-check}")
+old=$cache/$released
+libraries=(starling-crdt starling-store starling-api starling-node starling-simulations)
+scratch=$(mktemp -d)
+trap 'rm -rf "$scratch"' EXIT
+
+checkout_release() {
+    [[ -d $old ]] || git clone --quiet . "$old"
+    git -C "$old" checkout --quiet "$released"
+}
+
+# A mixed fleet under writes, driven by the released CLI.
+check_upgrade() {
+    checkout_release
+    [[ -x $old/target/release/starling ]] || (cd "$old" && cargo build --locked --release --target-dir target)
+    cargo build --locked
+    python3 tools/release/upgrade.py "$old/target/release/starling" "$target/debug/starling"
+}
+
+# cargo-semver-checks would resolve and build the dependencies anew for each crate, so it gets rustdoc's JSON instead.
+describe_api() { # CHECKOUT OUT
+    (cd "$1" && RUSTC_BOOTSTRAP=1 \
+        RUSTDOCFLAGS="-Z unstable-options --output-format json --document-private-items --document-hidden-items --cap-lints allow" \
+        cargo doc --locked --no-deps --lib --target-dir "$target" "${libraries[@]/#/--package=}")
+    mkdir -p "$2"
+    mv "$target"/doc/starling_*.json "$2"
+}
+
+check_semver() {
+    checkout_release
+    export PATH=$cache/bin:$PATH
+    command -v cargo-semver-checks >/dev/null || cargo install --locked --root "$cache" cargo-semver-checks
+    [[ -d $old.api ]] || describe_api "$old" "$old.api"
+    describe_api . "$scratch/api"
+    local failed=0
+    for library in "${libraries[@]//-/_}"; do
+        cargo semver-checks --release-type minor \
+            --baseline-rustdoc "$old.api/$library.json" --current-rustdoc "$scratch/api/$library.json" || failed=1
+    done
+    return "$failed"
+}
+
+# The demo passes outside the checkout, installed from git and installed from the packaged crates.
+check_install() {
+    local repository patches=()
+    repository=$(git rev-parse --path-format=absolute --git-common-dir)
+    cargo install --locked --target-dir "$target" --root "$scratch/git" \
+        --git "file://$repository" --rev "$(git rev-parse HEAD)" starling-cli
+    (cd "$scratch" && git/bin/starling demo)
+
+    rm -rf "$target/package"
+    cargo package --locked --workspace
+    for crate in "${libraries[@]}" starling-cli; do
+        mkdir "$scratch/$crate"
+        tar -xzf "$target/package/$crate"-[0-9]*.crate --strip-components=1 -C "$scratch/$crate"
+    done
+    for library in "${libraries[@]}"; do
+        patches+=(--config "patch.crates-io.$library.path='$scratch/$library'")
+    done
+    cargo install --locked --target-dir "$target" --root "$scratch/packaged" --path "$scratch/starling-cli" "${patches[@]}"
+    (cd "$scratch" && packaged/bin/starling demo)
+}
+
+# The long forms of the randomised tests, with the libraries' own debug assertions.
+check_torture() {
+    STARLING_TEST_CRASH_ROUNDS=500 STARLING_TEST_MUTATIONS=10000 STARLING_TEST_FUZZ=15000 \
+        STARLING_TEST_READ_ERRORS=1000000 \
+        cargo test --locked --workspace --config 'profile.dev.package."*".debug-assertions=true'
+    SMOKE_RUNS=440 simulations/smoke.sh
+    simulations/planted.sh
+}
+
+(($#)) || set -- upgrade semver install torture
+for check; do
+    if ! declare -F "check_$check" >/dev/null; then
+        echo "unknown check '$check': expected upgrade, semver, install or torture" >&2
+        exit 2
+    fi
+done
+for check; do
+    printf '\n=== %s\n' "$check"
+    "check_$check"
+done
+echo "release check passed: $*"
