@@ -1,6 +1,6 @@
 //! Every fuzz target on seeds, on its corpus, on what was found, and on mutations of all of them.
 //!
-//! `STARLING_TEST_FUZZ=100000 cargo test --workspace --test fuzz` runs that many mutations of each target;
+//! `STARLING_TEST_FUZZ=100000 cargo test --workspace --test crdt fuzz::` runs that many mutations of each target;
 //! `CONTRIBUTING.md` says how to let libFuzzer look for more. An input that fails is printed in hex; it
 //! goes into `fuzz/found` before it is mended.
 
