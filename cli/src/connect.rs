@@ -15,8 +15,7 @@ use crate::args::Global;
 use crate::failure::Failure;
 
 /// What opens a node's socket to whom it is closed.
-pub(crate) const SOCKET_OPENED_BY: &str =
-    "use sudo, or be in the group that the node's api_socket_group names";
+pub(crate) const SOCKET_OPENED_BY: &str = "use sudo, or join the group set in the node's api_socket_group";
 
 /// A node to talk to, and the space the command line names.
 pub(crate) struct Session {
@@ -32,9 +31,9 @@ impl Session {
     pub(crate) fn open(global: &Global) -> Result<Self, Failure> {
         let address = match &global.node {
             Some(text) => text.parse().map_err(|error| {
-                Failure::usage(format!("`{text}` is no address of a node"))
+                Failure::usage(format!("invalid node address `{text}`"))
                     .caused_by(&error)
-                    .next("write `--node unix:/path/to/api.sock` or `--node http://127.0.0.1:4711`")
+                    .next("use `--node unix:/path/to/api.sock` or `--node http://127.0.0.1:4711`")
             })?,
             None => NodeAddress::Unix(find_socket(&candidates(global)?)?),
         };
@@ -49,14 +48,14 @@ impl Session {
         let mut spaces = self.client.spaces().await?.items;
         match spaces.len() {
             1 => Ok(spaces.remove(0).id),
-            0 => Err(Failure::new(Exit::NotFound, "unknown-space", "this node takes part in no space")
-                .next("make one with `starling space create NAME`, or `starling join TICKET`")),
+            0 => Err(Failure::new(Exit::NotFound, "unknown-space", "this node is not in any space")
+                .next("run `starling space create NAME` or `starling join TICKET`")),
             _ => {
                 let names: Vec<_> =
                     spaces.iter().map(|space| format!("{} ({:.8})", space.name, space.id)).collect();
-                Err(Failure::new(Exit::Usage, "ambiguous-space", "this node takes part in several spaces")
+                Err(Failure::new(Exit::Usage, "ambiguous-space", "this node is in several spaces")
                     .because(format!("candidates: {}", names.join(", ")))
-                    .next("say which with --space NAME or STARLING_SPACE"))
+                    .next("select one with --space NAME or STARLING_SPACE"))
             }
         }
     }
@@ -67,9 +66,9 @@ pub(crate) fn data_directory(global: &Global) -> Result<PathBuf, Failure> {
     let user = if rustix::process::geteuid().is_root() { User::Root } else { User::Ordinary };
     let own = || default_data_dir(user, |name| std::env::var_os(name));
     global.data_dir.clone().or_else(own).ok_or_else(|| {
-        Failure::usage("there is no data directory")
+        Failure::usage("cannot determine the data directory")
             .because("neither XDG_DATA_HOME nor HOME is set")
-            .next("give one with --data-dir DIR")
+            .next("pass --data-dir DIR")
     })
 }
 
@@ -102,21 +101,21 @@ fn none_found(refusals: &[(&Path, io::Error)]) -> Failure {
     // Where one may not even look, a node may well run.
     let denied = refusals.iter().any(|(_, error)| error.kind() == io::ErrorKind::PermissionDenied);
     let failure = if denied {
-        let own = "or start a node of your own with `starling up`, or name its directory with --data-dir";
-        Failure::new(Exit::NotAllowed, "not-allowed", "you may not talk to the node of this host")
+        let own = "or start your own node with `starling up`, or select one with --data-dir";
+        Failure::new(Exit::NotAllowed, "not-allowed", "no permission to connect to this host's node")
             .next(format!("{SOCKET_OPENED_BY}; {own}"))
     } else {
         Failure::new(Exit::Unreachable, "unreachable", "no running node found")
-            .next("start a node with `starling up`, or say where it is with --node or --data-dir")
+            .next("start a node with `starling up`, or select one with --node or --data-dir")
     };
     refusals.iter().fold(failure, |failure, (socket, error)| failure.because(refusal(socket, error)))
 }
 
 fn refusal(socket: &Path, error: &io::Error) -> String {
     let reason = match error.kind() {
-        io::ErrorKind::NotFound => "there is no such socket".to_owned(),
-        io::ErrorKind::ConnectionRefused => "nobody listens there any more".to_owned(),
-        io::ErrorKind::PermissionDenied => "you may not open it".to_owned(),
+        io::ErrorKind::NotFound => "no such socket".to_owned(),
+        io::ErrorKind::ConnectionRefused => "connection refused".to_owned(),
+        io::ErrorKind::PermissionDenied => "permission denied".to_owned(),
         _ => error.to_string(),
     };
     format!("unix:{}: {reason}", socket.display())
@@ -162,7 +161,7 @@ mod tests {
         let absent = (Path::new("/a/api.sock"), io::Error::from(io::ErrorKind::NotFound));
         let failure = none_found(&[absent, denied]);
         assert_eq!(failure.exit(), Exit::NotAllowed);
-        assert!(failure.told().contains("unix:/b/api.sock: you may not open it"), "{}", failure.told());
+        assert!(failure.told().contains("unix:/b/api.sock: permission denied"), "{}", failure.told());
     }
 
     #[test]
@@ -176,8 +175,8 @@ mod tests {
         let mut text = Vec::new();
         failure.write(&mut text, Format::Table, false).unwrap();
         let text = String::from_utf8(text).unwrap();
-        assert!(text.contains(&format!("unix:{}: there is no such socket", absent.display())), "{text}");
-        assert!(text.contains(&format!("unix:{}: nobody listens", dead.display())), "{text}");
+        assert!(text.contains(&format!("unix:{}: no such socket", absent.display())), "{text}");
+        assert!(text.contains(&format!("unix:{}: connection refused", dead.display())), "{text}");
         let _listener = UnixListener::bind(&alive).unwrap();
         assert_eq!(find_socket(&[absent, dead, alive.clone()]).unwrap(), alive);
     }

@@ -38,7 +38,7 @@ pub(crate) async fn play(keep: bool, out: &mut Output) -> Outcome {
         Ok(Some(directory)) => note(&format!("kept: {}", directory.display())),
         Ok(None) => {}
         Err(error) => {
-            let left = Failure::failed("the demo's directory could not be removed").caused_by(&error);
+            let left = Failure::failed("cannot remove the demo's directory").caused_by(&error);
             return ended.and(Err(left));
         }
     }
@@ -67,10 +67,10 @@ async fn perform(world: &mut World, out: &mut Output) -> Outcome {
                 return Err(Failure::new(
                     Exit::CheckFailed,
                     "claim-refuted",
-                    format!("claim `{}` does not hold", checked.claim),
+                    format!("check `{}` failed", checked.claim),
                 )
                 .because(checked.detail)
-                .because(format!("{rest} further claims were not checked"))
+                .because(format!("{rest} remaining checks were skipped"))
                 .next("run it again with --keep and read the nodes' logs"));
             }
         }

@@ -134,26 +134,25 @@ impl From<ClientError> for Failure {
         match error {
             ClientError::Refused(problem) => Self::from(*problem),
             ClientError::Unreachable(attempts) => {
-                let start = Self::new(exit, "unreachable", "no node answers");
+                let start = Self::new(exit, "unreachable", "cannot reach the node");
                 attempts
                     .iter()
                     .fold(start, |failure, attempt| {
                         failure.because(format!("{}: {}", attempt.address, attempt.error))
                     })
-                    .next("start a node with `starling up`, or say where it is with --node or --data-dir")
+                    .next("start a node with `starling up`, or select one with --node or --data-dir")
             }
             ClientError::Lost { .. } | ClientError::TimedOut { .. } => {
-                Self::new(exit, "connection-lost", "the node stopped answering")
-                    .caused_by(&error)
-                    .next(
-                        "`starling doctor` looks for the reason; if this was a write, it may be done all the same, and \
-                         is safe to repeat with the same --request-id only",
-                    )
+                Self::new(exit, "connection-lost", "the node stopped responding").caused_by(&error).next(
+                    "run `starling doctor`; a write may have been applied, and is safe to retry \
+                         only with the same --request-id",
+                )
             }
             ClientError::NotUnderstood { .. } => {
-                Self::new(exit, "not-understood", "what answers is no node of this version").caused_by(&error)
+                Self::new(exit, "not-understood", "unexpected response: not a compatible Starling node")
+                    .caused_by(&error)
             }
-            ClientError::BadRequest(_) => Self::usage("the request cannot be sent").caused_by(&error),
+            ClientError::BadRequest(_) => Self::usage("cannot send the request").caused_by(&error),
         }
     }
 }

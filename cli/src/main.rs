@@ -6,11 +6,14 @@
 
 mod args;
 mod backoff;
+mod command_line;
 mod commands;
 mod connect;
 mod demo;
+mod dispatch;
 mod escape;
 mod failure;
+mod help;
 mod import;
 mod output;
 mod wrap;
@@ -45,19 +48,19 @@ fn main() -> ExitCode {
 }
 
 fn run() -> ExitCode {
-    let cli = match args::parse() {
+    let cli = match command_line::parse() {
         Ok(cli) => cli,
         Err(error) => {
             // Help and version are no failures; a closed pipe while printing them is none either.
             let _ = error.print();
-            if let Some(variable) = args::variable_at_fault(&error) {
+            if let Some(variable) = command_line::variable_at_fault(&error) {
                 output::note(&format!("the value comes from {variable}"));
             }
             return u8::try_from(error.exit_code()).map_or_else(|_| Exit::Usage.into(), ExitCode::from);
         }
     };
     let format = cli.global.output;
-    match commands::run(cli) {
+    match dispatch::run(&cli.global, cli.command, command_line::command) {
         Ok(exit) => exit.into(),
         Err(failure) => {
             // Nobody is left to tell when stderr is closed.

@@ -25,7 +25,7 @@ pub(crate) enum Format {
     /// Tables on a terminal, plain tab-separated lines without a header in a pipe.
     #[default]
     Table,
-    /// One JSON value; one a line for streams.
+    /// One JSON value, or one per line for streams.
     Json,
 }
 
@@ -95,6 +95,11 @@ impl Output {
     /// True when a person looks.
     pub(crate) fn is_terminal(&self) -> bool {
         self.terminal
+    }
+
+    /// Chooses between the wording for a terminal and the piped wording, which scripts rely on.
+    pub(crate) fn wording<'a>(&self, terminal: &'a str, piped: &'a str) -> &'a str {
+        if self.is_terminal() { terminal } else { piped }
     }
 
     /// True when colour is wanted.
@@ -252,7 +257,7 @@ impl Output {
         if names.is_empty() {
             return Ok(());
         }
-        let told = format!("not shown for want of room: {} (see --output json)", names.join(", "));
+        let told = format!("hidden to fit the terminal: {} (see --output json)", names.join(", "));
         self.pieces(&[(Some(Colour::Dim), &told)])
     }
 

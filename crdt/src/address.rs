@@ -18,7 +18,7 @@ pub enum AddressError {
     #[error("address is longer than {ADDRESS_BYTES_MAX} bytes")]
     TooLong,
     /// White space or a control character inside.
-    #[error("address holds white space or a control character")]
+    #[error("address contains white space or a control character")]
     BadCharacter,
 }
 

@@ -102,7 +102,7 @@ fn frame(kind: u8, content: &[u8]) -> Vec<u8> {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BackupError {
     /// They begin otherwise.
-    #[error("this is no backup made by Starling")]
+    #[error("not a Starling backup")]
     NotABackup,
     /// A later release made it.
     #[error(
@@ -121,7 +121,7 @@ pub enum BackupError {
         found: u32,
     },
     /// It ends too early.
-    #[error("the backup was cut short: it ends before its end")]
+    #[error("the backup is truncated")]
     Truncated,
     /// It is not what was written.
     #[error("the backup was altered or damaged: {0}")]

@@ -69,7 +69,7 @@ pub enum Usage {
 
 /// The peer used up its share for now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("over its share: try again after {} ms", retry_after.as_millis())]
+#[error("rate limit exceeded: try again after {} ms", retry_after.as_millis())]
 pub struct OverBudget {
     /// When there will be room again.
     pub retry_after: Duration,

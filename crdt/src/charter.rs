@@ -90,7 +90,7 @@ pub enum IssueError {
 
 /// An incarnation cites statements this charter cannot judge by.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{} cited statements are missing here, {} are without effect", missing.len(), void.len())]
+#[error("{} cited statements are missing here, and {} have no effect", missing.len(), void.len())]
 pub struct MissingTips {
     /// What to ask others for.
     pub missing: Vec<StatementId>,

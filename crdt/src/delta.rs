@@ -53,20 +53,21 @@ fn decode_changes<'b, C>(d: &mut Decoder<'b>, ctx: &mut C) -> Result<Vec<ByteVec
 pub enum DeltaFault {
     /// It holds no change, too many, or too many bytes for more than one.
     #[error(
-        "a delta holds 1 to {DELTA_CHANGES_MAX} changes and, unless it is one, up to {DELTA_BYTES_MAX} bytes"
+        "a delta must have 1 to {DELTA_CHANGES_MAX} changes, and at most {DELTA_BYTES_MAX} bytes if it \
+         has several"
     )]
     Size,
     /// The incarnation it was checked against is another one.
-    #[error("the delta's actor or space is not that of the incarnation")]
+    #[error("the delta's actor or space does not match its incarnation")]
     ForeignActor,
     /// The signature does not fit.
     #[error("the delta is not signed by its author")]
     Signature(#[from] BadSignature),
     /// One of its changes is malformed.
-    #[error("the delta holds a malformed change")]
+    #[error("the delta contains a malformed change")]
     Chunk(#[from] ChunkError),
     /// Its changes are not consecutive changes of its actor.
-    #[error("the delta's changes are no chain of its actor")]
+    #[error("the delta's changes are not consecutive changes of its actor")]
     Chain,
 }
 

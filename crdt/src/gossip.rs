@@ -67,7 +67,7 @@ impl Frame {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
     /// It belongs to no space this node holds.
-    #[error("the topic belongs to no space of this node")]
+    #[error("the topic does not belong to any of this node's spaces")]
     UnknownTopic,
     /// It does not open under the space's key.
     #[error(transparent)]
@@ -76,7 +76,7 @@ pub enum Refused {
     #[error(transparent)]
     Codec(#[from] CodecError),
     /// It holds a delta of another space than its topic's.
-    #[error("the payload speaks of another space than its topic")]
+    #[error("the payload's space does not match its topic")]
     ForeignSpace,
     /// Its delta is not what its author signed.
     #[error(transparent)]
@@ -94,7 +94,7 @@ pub enum Refused {
     #[error(transparent)]
     Announcement(#[from] DeltaFault),
     /// Checking it failed inside: a defect of Starling, and nobody's offence.
-    #[error("checking it failed inside")]
+    #[error("internal error during validation")]
     Crash,
 }
 

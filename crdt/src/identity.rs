@@ -72,7 +72,7 @@ pub enum PemError {
     #[error("the public key in the PEM block does not belong to its secret key")]
     Mismatched,
     /// Above the block stands something else than its own public key.
-    #[error("the line above the PEM block is not `public key` with the key that belongs to its secret")]
+    #[error("the `public key` line above the PEM block is malformed or does not match the private key")]
     OtherAbove,
 }
 

@@ -47,22 +47,22 @@ pub struct ForkProof {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProofFault {
     /// It is longer than any proof.
-    #[error("it is longer than a proof of a fork can be")]
+    #[error("it is too large to be a fork proof")]
     TooLong,
     /// It is not of this form.
-    #[error("it is no proof of a fork")]
+    #[error("it is not a fork proof")]
     Codec(#[from] CodecError),
     /// It is of another kind, or of a later version.
-    #[error("it is of a kind or version that this program does not know")]
+    #[error("its kind or version is not supported")]
     Unknown,
     /// The certificate is not signed by its author.
-    #[error("its incarnation is not what its author signed")]
+    #[error("its incarnation has an invalid signature")]
     Incarnation(#[from] IncarnationFault),
     /// A delta is not signed by that author as that actor.
-    #[error("one of its deltas is not what the author signed")]
+    #[error("one of its deltas has an invalid signature")]
     Delta(#[from] DeltaFault),
     /// The two deltas are of two documents.
-    #[error("its two deltas are of two documents")]
+    #[error("its two deltas belong to different documents")]
     TwoDocuments,
     /// Nothing in the two deltas contradicts.
     #[error("its two deltas do not contradict each other")]

@@ -107,10 +107,10 @@ impl Table {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
     /// The disk has no room. Reads go on; a later commit may succeed.
-    #[error("no room left on the disk of the store")]
+    #[error("no space left on the store's disk")]
     Full,
     /// The disk reported an error. What was being written may or may not be durable.
-    #[error("the disk of the store reported an error: {0}")]
+    #[error("disk I/O error in the store: {0}")]
     Io(String),
     /// The store holds bytes that cannot be what was written.
     #[error("the store is damaged: {0}")]

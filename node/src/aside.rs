@@ -36,7 +36,7 @@ impl AsideFile {
     pub fn keep(&mut self, rows: &[Aside]) -> Result<(), StoreError> {
         self.append(rows).map_err(|error| match error.kind() {
             ErrorKind::StorageFull | ErrorKind::QuotaExceeded => StoreError::Full,
-            _ => StoreError::Io(format!("damaged rows cannot be kept beside the store: {error}")),
+            _ => StoreError::Io(format!("cannot save a copy of the damaged rows: {error}")),
         })
     }
 

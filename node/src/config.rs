@@ -72,7 +72,7 @@ impl FromStr for LogFormat {
 
 /// A word that is none of the known ones.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{found:?} is none of {known}")]
+#[error("invalid value {found:?}: expected one of {known}")]
 pub struct UnknownWord {
     found: String,
     known: &'static str,
@@ -85,7 +85,7 @@ pub struct NodeName(String);
 
 /// Why a text is no name for a node.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a node's name has 1 to {NAME_BYTES_MAX} bytes and no control characters, not {0:?}")]
+#[error("invalid node name {0:?}: expected 1 to {NAME_BYTES_MAX} bytes without control characters")]
 pub struct NodeNameError(String);
 
 impl NodeName {

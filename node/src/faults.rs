@@ -24,7 +24,7 @@ impl Explained {
         }
         for text in &config.advertise {
             let wrong = address::parse(text).err();
-            fault("advertise", wrong.map(|error| format!("{text:?} cannot be advertised: {error}")));
+            fault("advertise", wrong.map(|error| format!("cannot advertise {text:?}: {error}")));
         }
         for text in &config.join {
             // The text may be a ticket, which is a secret, so only the reason is said.

@@ -22,7 +22,7 @@ pub enum AskError {
     #[error(transparent)]
     Refused(#[from] Refusal),
     /// Too many requests wait already. Nothing was done.
-    #[error("too many requests wait for this node; try again")]
+    #[error("request queue is full; try again")]
     Busy,
     /// The node is stopping. Whether a write was done is unknown.
     #[error("the node is stopping")]

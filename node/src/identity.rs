@@ -42,7 +42,8 @@ pub enum IdentityError {
     },
     /// The file is readable by others, so the key may be known to them.
     #[error(
-        "{} is open to others (mode {mode:04o}), and whoever reads it can write as this node; run `chmod 600 {}`",
+        "{} is accessible to other users (mode {mode:04o}), who could use it to write as this node; run \
+         `chmod 600 {}`",
         path.display(), path.display()
     )]
     OpenToOthers {
@@ -53,8 +54,8 @@ pub enum IdentityError {
     },
     /// The file does not hold an ed25519 key.
     #[error(
-        "{} does not hold an ed25519 private key in PEM ({what}); put the right file back, or move it away to start \
-         as a new node", path.display()
+        "{} is not an ed25519 private key in PEM format ({what}); restore the correct file, or move it \
+         away to start as a new node", path.display()
     )]
     Damaged {
         /// The file.
@@ -63,7 +64,7 @@ pub enum IdentityError {
         what: String,
     },
     /// The operating system has no randomness to give.
-    #[error("the operating system gives no randomness")]
+    #[error("cannot get random bytes from the operating system")]
     NoRandomness(#[source] io::Error),
 }
 
@@ -108,7 +109,7 @@ pub fn load_or_make(data_dir: &Path) -> Result<Identity, IdentityError> {
         .recursive(true)
         .mode(0o700)
         .create(data_dir)
-        .map_err(failed("make the data directory", data_dir))?;
+        .map_err(failed("create the data directory", data_dir))?;
     make(data_dir)?;
     // Whoever made the file, what stands in it counts: a later start finds nothing else.
     load(data_dir)?
@@ -147,7 +148,7 @@ fn make(data_dir: &Path) -> Result<(), IdentityError> {
             _ => Ok(()),
         };
     }
-    file.set_permissions(Permissions::from_mode(0o600)).map_err(failed("close to others", &unfinished))?;
+    file.set_permissions(Permissions::from_mode(0o600)).map_err(failed("restrict access to", &unfinished))?;
     file.set_len(0).map_err(failed("empty", &unfinished))?;
     file.write_all(generate()?.to_file().as_bytes()).map_err(failed("write", &unfinished))?;
     file.sync_all().map_err(failed("sync", &unfinished))?;

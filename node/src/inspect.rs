@@ -117,7 +117,10 @@ fn problem(code: Code, detail: impl Into<String>) -> Box<Problem> {
 
 fn deleted(name: &DocumentName) -> Box<Problem> {
     let problem = Problem::new(Code::UnknownDocument, format!("document {name:?} is deleted"));
-    Box::new(problem.with_hint("its past still answers: see its history, or read it at earlier heads"))
+    Box::new(
+        problem
+            .with_hint("its history is still available: use `starling history`, or read it at earlier heads"),
+    )
 }
 
 /// Why a document cannot be read, as a problem.
@@ -142,8 +145,8 @@ pub(crate) fn unread(fault: &ReadFault) -> Box<Problem> {
 /// Why the store cannot be read, as a problem.
 pub(crate) fn broken(error: &StoreError) -> Box<Problem> {
     let hint = match error {
-        StoreError::Corrupt(_) => "`starling verify --repair` puts right what can be",
-        StoreError::Full | StoreError::Io(_) => "the log of the node says more",
+        StoreError::Corrupt(_) => "run `starling verify --repair`",
+        StoreError::Full | StoreError::Io(_) => "see the node's log",
     };
     Box::new(Problem::new(Code::StoreFailed, error.to_string()).with_hint(hint))
 }

@@ -97,6 +97,7 @@ struct Figures {
     exchange_bytes: Family<Way, Counter>,
     gossip_messages: Family<Way, Counter>,
     peers_connected: Gauge,
+    mdns_enabled: Gauge,
     documents: Gauge,
     changes: Gauge,
     watchers: Gauge,
@@ -166,6 +167,7 @@ impl Metrics {
             exchange_bytes: registered!("exchange_bytes", Family::default()),
             gossip_messages: registered!("gossip_messages", Family::default()),
             peers_connected: registered!("peers_connected", Gauge::default()),
+            mdns_enabled: registered!("mdns_enabled", Gauge::default()),
             documents: registered!("documents", Gauge::default()),
             changes: registered!("changes", Gauge::default()),
             watchers: registered!("watchers", Gauge::default()),
@@ -196,6 +198,11 @@ impl Metrics {
     pub fn register<T>(&self, with: impl FnOnce(&mut Registry) -> T) -> T {
         // Registering only appends, so a poisoned lock is still good.
         with(&mut self.0.registry.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Records whether the node uses mDNS.
+    pub(crate) fn mdns_enabled(&self, enabled: bool) {
+        self.0.mdns_enabled.set(enabled.into());
     }
 
     /// One step of the replica was done.

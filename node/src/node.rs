@@ -366,6 +366,7 @@ fn start_network(
         traffic: handle.traffic().clone(),
         ..NetworkConfig::new(seed)
     };
+    handle.metrics().mdns_enabled(config.mdns);
     let deliver = move |event| intake.take(event);
     let started = handle
         .metrics()

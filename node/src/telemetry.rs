@@ -15,7 +15,8 @@ use crate::config::LogFormat;
 pub enum TelemetryError {
     /// The filter cannot be read.
     #[error(
-        "{filter:?} is no log filter; say a level (error, warn, info, debug, trace) or TARGET=LEVEL, comma separated"
+        "invalid log filter {filter:?}: expected a level (error, warn, info, debug, trace) or \
+         comma-separated TARGET=LEVEL pairs"
     )]
     BadFilter {
         /// The filter.
@@ -25,9 +26,7 @@ pub enum TelemetryError {
     },
     /// A word stands alone and is no level. `EnvFilter` would take it for a part of the program, and be silent
     /// about all others.
-    #[error(
-        "{word:?} is no log level; say error, warn, info, debug, trace or off, or TARGET=LEVEL for one part of the program"
-    )]
+    #[error("invalid log level {word:?}: expected error, warn, info, debug, trace, off or TARGET=LEVEL")]
     NoLevel {
         /// The word.
         word: String,

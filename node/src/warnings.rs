@@ -118,7 +118,8 @@ impl Picture {
     fn same_identity(&self) -> Option<Warning> {
         self.status.has_twin.then(|| {
             SAME_IDENTITY.warn(format!(
-                "another process speaks as {:.12}: stop all but one, and start each other one with a new data directory",
+                "another process is using the identity {:.12}: keep one, and restart the others with \
+                 new data directories",
                 self.status.key.to_string()
             ))
         })
@@ -127,8 +128,8 @@ impl Picture {
     fn doubled(&self) -> Option<Warning> {
         let (_, (peer, address)) = self.doubled.as_ref().filter(|(ago, _)| *ago <= TOLD_FOR)?;
         Some(SAME_IDENTITY.warn(format!(
-            "{} runs twice: one process is connected, another with its key dials from {address}; stop one of them, \
-             and start it with a new data directory",
+            "{} is running twice: one process is connected and another is dialling from {address}; \
+             restart one of them with a new data directory",
             self.called(*peer)
         )))
     }
@@ -136,7 +137,7 @@ impl Picture {
     fn turned_away(&self) -> Option<Warning> {
         let (ago, peer) = self.turned_away.filter(|(ago, _)| *ago <= TOLD_FOR)?;
         Some(TURNED_AWAY.warn(format!(
-            "{} ends each connection as soon as it is made, the last one {} ago",
+            "{} closes every connection immediately, most recently {} ago",
             self.called(peer),
             duration::told(ago)
         )))
@@ -145,7 +146,7 @@ impl Picture {
     fn slow_peer(&self) -> Option<Warning> {
         let (ago, peer) = self.slow_peer.filter(|(ago, _)| *ago <= TOLD_FOR)?;
         let (name, ago) = (self.called(peer), duration::told(ago));
-        Some(SLOW_PEER.warn(format!("gossip to {name} was dropped {ago} ago, since it reads too slowly")))
+        Some(SLOW_PEER.warn(format!("gossip to {name} was dropped {ago} ago because the peer is too slow")))
     }
 
     /// What a peer is called in a space that it shares with this node, or the first digits of its key.
@@ -157,7 +158,7 @@ impl Picture {
 
     fn short(&self, ago: Duration) -> Warning {
         DOCUMENTS_MEMORY.warn(format!(
-            "documents that had been dropped for want of memory were built again {} ago; {:.1} MiB are built now",
+            "evicted documents had to be rebuilt {} ago; the cache uses {:.1} MiB",
             duration::told(ago),
             mib(self.built.bytes as u64)
         ))
@@ -193,12 +194,12 @@ fn low_room(room: u64) -> Option<Warning> {
         ROOM_OUT_BYTES.. => LOW_ROOM,
         _ => NO_ROOM,
     };
-    Some(kind.warn(format!("{} MiB are left on the file system of the store", room / (1024 * 1024))))
+    Some(kind.warn(format!("{} MiB free on the store's file system", room / (1024 * 1024))))
 }
 
 fn store_fault(ago: Duration) -> Warning {
     STORE_FAULT
-        .warn(format!("the store failed {} ago; the log's event store_fault says how", duration::told(ago)))
+        .warn(format!("a store operation failed {} ago; see the log event store_fault", duration::told(ago)))
 }
 
 fn busy((ago, bound): &(Duration, String)) -> Warning {
@@ -206,7 +207,7 @@ fn busy((ago, bound): &(Duration, String)) -> Warning {
 }
 
 fn slow_watch(ago: Duration) -> Warning {
-    SLOW_WATCH.warn(format!("a watch fell behind {} ago and read on from the store", duration::told(ago)))
+    SLOW_WATCH.warn(format!("a watch fell behind {} ago and resumed from the store", duration::told(ago)))
 }
 
 fn mib(bytes: u64) -> f64 {
@@ -220,13 +221,13 @@ fn not_joined(space: &SpaceReport) -> Option<Warning> {
     // Only who waits for a member to answer is helped by another address.
     let (why, command) = match &space.join_refused {
         _ if !space.has_ticket => (
-            "its key is not among them, as after a new identity.pem; ask an admin for a ticket".to_owned(),
+            "its key is not on the member list (was identity.pem replaced?); ask an admin for a ticket"
+                .to_owned(),
             "starling join TICKET",
         ),
-        Some(reason) => (
-            format!("the last member asked refused: {reason}; ask an admin for a new ticket"),
-            "starling join TICKET",
-        ),
+        Some(reason) => {
+            (format!("the join was refused: {reason}; ask an admin for a new ticket"), "starling join TICKET")
+        }
         None => ("no member could be reached yet".to_owned(), NOT_JOINED.command),
     };
     let mut told = NOT_JOINED.warn(format!("this node is not a member of {:?}: {why}", space.name));
@@ -241,12 +242,7 @@ fn filling(space: &SpaceReport) -> Option<Warning> {
         () if bytes >= most - most / SPACE_RESERVE => SPACE_FILLING,
         () => return None,
     };
-    Some(kind.warn(format!(
-        "{:?} holds {:.1} MiB of changes, and this node keeps {:.1} MiB at most",
-        space.name,
-        mib(bytes),
-        mib(most)
-    )))
+    Some(kind.warn(format!("{:?} uses {:.1} MiB of its {:.1} MiB quota", space.name, mib(bytes), mib(most))))
 }
 
 fn kept_out(space: &SpacePicture) -> Vec<Warning> {
@@ -262,15 +258,15 @@ fn kept_out(space: &SpacePicture) -> Vec<Warning> {
     let mut warnings = Vec::new();
     if diverged > 0 {
         let count = count(diverged, changes, "change");
-        warnings.push(DIVERGED.warn(format!("{count} of {name:?} could not be built here")));
+        warnings.push(DIVERGED.warn(format!("{count} in {name:?} could not be applied on this node")));
     }
     if forks > 0 {
         let count = count(forks, proofs, "fork");
-        warnings.push(FORK.warn(format!("{count} of authors in {name:?} proven")));
+        warnings.push(FORK.warn(format!("{count} detected in {name:?}")));
     }
     if quarantined > diverged {
         let count = count(quarantined - diverged, changes, "change");
-        warnings.push(QUARANTINE.warn(format!("{count} of {name:?} kept out of documents")));
+        warnings.push(QUARANTINE.warn(format!("{count} quarantined in {name:?}")));
     }
     warnings
 }
@@ -284,7 +280,7 @@ fn behind(space: &SpacePicture) -> Option<Warning> {
     });
     let (member, word) = words.max_by_key(|(_, word)| lacking(word))?;
     let mut told = BEHIND.warn(format!(
-        "{} said {} ago that it holds {} changes of {:?} more than this node holds now",
+        "{} reported {} ago that it has {} more changes in {:?} than this node has now",
         name(member),
         duration::told(word.age),
         lacking(word),
@@ -313,7 +309,7 @@ fn clocks(space: &SpacePicture) -> Option<Warning> {
     let way = if offset(member) > 0 { "ahead of" } else { "behind" };
     // Members that are calm speak seldom: it may have been set right since.
     let heard =
-        member.last_word.as_ref().map(|word| format!(" when it was heard {} ago", duration::told(word.age)));
+        member.last_word.as_ref().map(|word| format!(" when last seen {} ago", duration::told(word.age)));
     let heard = heard.unwrap_or_default();
     Some(CLOCK.warn(format!("the clock of {} was {by} {way} this node's{heard}", name(member))))
 }
@@ -325,7 +321,7 @@ fn large(space: &SpacePicture) -> Option<Warning> {
     let (largest, _) = *found.first()?;
     let names = listed(found.iter().map(|(name, objects)| format!("{:?} ({objects})", name.as_str())))?;
     let mut told = LARGE_DOCUMENT.warn(format!(
-        "{} of {:?} with more than {DOCUMENT_OBJECTS_ADVISED} maps, lists and texts: {names}",
+        "{} in {:?} with more than {DOCUMENT_OBJECTS_ADVISED} maps, lists and texts: {names}",
         if found.len() == 1 { "a document" } else { "documents" },
         space.report.name
     ));

@@ -50,13 +50,13 @@ fn print(status: &Status, client: &Client, whereabouts: &Whereabouts, out: &mut 
         ("  data", Some(whereabouts.data_dir.clone())),
         ("  api", Some(client.address().to_string())),
         ("  api on tcp", whereabouts.http.map(|address| format!("http://{address}"))),
-        ("  listens at", Some(status.listen.join(" "))),
-        ("  tells others", Some(status.advertise.join(" "))),
-        ("  found by", Some(finds.to_owned())),
+        (out.wording("  listening", "  listens at"), Some(status.listen.join(" "))),
+        (out.wording("  advertised", "  tells others"), Some(status.advertise.join(" "))),
+        (out.wording("  discovery", "  found by"), Some(finds.to_owned())),
     ])?;
     if status.spaces.is_empty() {
         out.line(
-            "next: make a space with `starling space create NAME`, or join one with `starling join TICKET`",
+            "next: create a space with `starling space create NAME`, or join one with `starling join TICKET`",
         )?;
     }
     Ok(())
@@ -74,8 +74,9 @@ pub(crate) async fn advise_when_alone(client: &Client) {
         }
         if status.peers > 0 {
             note(&format!(
-                "{} peers are connected, but this node shares no space with them: on a host that has one run \
-                 `starling invite`, and here `starling join TICKET`; or make one with `starling space create NAME`",
+                "{} peers are connected, but this node shares no space with them. Run `starling invite` \
+                 on a member and `starling join TICKET` here, or create a space with `starling space \
+                 create NAME`",
                 status.peers
             ));
             return;

@@ -35,25 +35,24 @@ const CLEAN_UP_PASSES_MAX: usize = 5;
 /// Longest bench. Its figures take the same memory however long it is; the history it leaves does not.
 const SECONDS_MAX: u64 = 600;
 
-/// Put load on a running node, and say how long it took to answer.
+/// Measure the throughput and latency of a running node.
 ///
-/// Works on documents of its own below starling-bench/, which it deletes at the end. Deleted documents
-/// disappear, but the history of every write stays on disk, here and on every other node of the space: use a
-/// space made for it. A space that holds documents is refused without --yes. Latency is measured at the
-/// client, from sending to the whole answer; each client has a connection of its own and waits for each
-/// answer.
+/// Writes documents under starling-bench/ and deletes them afterwards. Their history stays on every member's
+/// disk, so use a separate space. A space that already has documents requires --yes.
+///
+/// Each client has its own connection and sends one request at a time. Latency is measured at the client.
 #[derive(Debug, Args)]
 pub(crate) struct BenchArgs {
-    /// How many clients at once.
+    /// Number of concurrent clients.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=CLIENTS_MAX))]
     clients: u64,
-    /// For how long.
+    /// Duration in seconds.
     #[arg(long, value_name = "S", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=SECONDS_MAX))]
     seconds: u64,
-    /// What the clients do.
+    /// Workload to run.
     #[arg(long, value_enum, default_value_t, value_name = "WORKLOAD")]
     workload: Workload,
-    /// Run in a space that holds documents.
+    /// Allow running in a space that already has documents.
     #[arg(long)]
     yes: bool,
 }
@@ -62,16 +61,16 @@ pub(crate) struct BenchArgs {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Workload {
-    /// Whole documents of 100 bytes, 1,000 of them.
+    /// Write 1,000 documents of 100 bytes each.
     #[default]
     Write,
-    /// The same documents, read.
+    /// Read the same documents.
     Read,
-    /// Four reads to one write.
+    /// Four reads for each write.
     Mixed,
-    /// Each client watches; one more writes 50 times a second. Latency is from sending a write to seeing it.
+    /// Each client watches while another writes 50 times a second. Latency is from write to event.
     Watch,
-    /// Each client sends batches of 500 small edits. Latency is that of a batch, throughput that of edits.
+    /// Each client sends batches of 500 small edits. Latency is per batch; throughput counts edits.
     Batch,
 }
 
@@ -89,8 +88,8 @@ async fn bench(global: &Global, args: &BenchArgs, out: &mut Output) -> Outcome {
     if held.documents > 0 && !args.yes {
         let what = format!("the space {} holds {}", held.name, counted(held.documents, "document"));
         return Err(Failure::usage(what)
-            .because("the history of a bench stays in the space for ever")
-            .next("make a space for it with `starling space create`, or repeat with --yes"));
+            .because("benchmark writes stay in the history of the space")
+            .next("create a separate space with `starling space create`, or pass --yes"));
     }
     let started = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let prefix = format!("{PREFIX}{}-{}/", started.as_millis(), std::process::id());
@@ -103,17 +102,17 @@ async fn bench(global: &Global, args: &BenchArgs, out: &mut Output) -> Outcome {
     let cleaned = clean_up(&session.client, &space, &prefix).await;
     if let Err(failure) = &cleaned {
         note(&format!(
-            "documents below {prefix} are left; remove them with `starling rm --prefix {prefix} --yes`"
+            "documents remain under {prefix}; remove them with `starling rm --prefix {prefix} --yes`"
         ));
         if matches!(measured, Some(Ok(_))) {
-            return Err(Failure::failed("the bench could not clean up").because(failure.to_string()));
+            return Err(Failure::failed("benchmark cleanup failed").because(failure.to_string()));
         }
     }
     let Some(report) = measured else { return Ok(Exit::Interrupted) };
     let report = report?;
     print(&report, out)?;
     if report.done == 0 {
-        return Err(Failure::failed("nothing was answered").because(report.first_error.unwrap_or_default()));
+        return Err(Failure::failed("no request succeeded").because(report.first_error.unwrap_or_default()));
     }
     Ok(Exit::Done)
 }
@@ -181,7 +180,8 @@ async fn measure(session: &Session, load: Load, args: &BenchArgs) -> Result<Repo
         all.join(&load.clone().writer(until).await);
     }
     while let Some(ended) = clients.join_next().await {
-        let measured = ended.map_err(|error| Failure::failed("a client broke").caused_by(&error))?;
+        let measured =
+            ended.map_err(|error| Failure::failed("a benchmark client failed").caused_by(&error))?;
         all.join(&measured);
     }
     let seconds = started.elapsed().as_secs_f64();

@@ -18,16 +18,17 @@ const PAGE_ITEMS: u32 = 1_000;
 
 /// Show who wrote each value of a document.
 ///
-/// Beneath a value stand those that lost against it: written elsewhere, without knowledge of it. Times are
-/// what each author's clock said. A counter or list is shown with who made it; `history` tells who added.
-/// In a pipe: pointer, shown or hidden, value, author, time, change.
+/// Concurrent values that lost a conflict appear below the winner. Times are by each author's clock. A
+/// counter or list shows its creator; use `history` to see who added to it.
+///
+/// Piped columns: pointer, shown or hidden, value, author, time, change.
 #[derive(Debug, Args)]
 pub(crate) struct BlameArgs {
     /// The document's name.
     pub(crate) doc: String,
-    /// Only values at and below this JSON pointer, such as /limits.
+    /// Show only values under this JSON pointer, such as /limits.
     pub(crate) pointer: Option<String>,
-    /// As of these heads, or this time, instead of now.
+    /// Show the document as of these heads or this time.
     #[arg(long, value_name = "HEADS|TIME", value_parser = moment::state)]
     pub(crate) at: Option<String>,
 }
@@ -125,8 +126,8 @@ impl Printer {
     }
 
     fn by(start: &str, writer: &Writer, out: &mut Output) -> io::Result<()> {
-        let time = writer.claimed_time.as_deref().unwrap_or("no time of any calendar");
-        let line = format!("{start}{}, in {}, claims {time}", name(writer, out), out.id(&writer.change));
+        let time = writer.claimed_time.as_deref().unwrap_or("invalid time");
+        let line = format!("{start}{}, change {}, dated {time}", name(writer, out), out.id(&writer.change));
         out.pieces(&[(Some(Colour::Dim), &line)])
     }
 

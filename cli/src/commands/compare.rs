@@ -16,21 +16,21 @@ use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Colour, Output};
 
-/// Say what differs between this node and others: which documents, whose changes, how many.
+/// Show which changes differ between this node and others.
 ///
-/// Each node is asked over the connection that stands with it; nothing is fetched, and repair goes on
-/// meanwhile, so what differs may be under way already. Ends with 8 if anything differs, the charter included,
-/// with 7 if nothing does as far as could be told but a node could not be asked.
+/// Uses existing connections and fetches no data. Replication continues meanwhile, so a difference may be
+/// temporary. Exits with 8 if documents or membership differ, and with 7 if no difference was found but a
+/// node was unreachable.
 #[derive(Debug, Args)]
 pub(crate) struct CompareArgs {
-    /// With whom: members by name, key, or a unique beginning of a key. In front of them a document: of
-    /// several words the first is one, unless a member is called so.
+    /// Members to compare with, by name, key or key prefix. If there are several arguments and the first is
+    /// not a member, it names the document to compare.
     #[arg(required = true, value_name = "[DOC] NODE")]
     words: Vec<String>,
-    /// The document, where a member is called like it.
+    /// Document to compare. Use this if a member has the same name.
     #[arg(long, value_name = "DOC")]
     doc: Option<String>,
-    /// How long each node has.
+    /// Timeout for each node.
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = duration)]
     timeout: Duration,
 }
@@ -85,9 +85,9 @@ async fn doc_and_nodes(
         return Err(Failure::new(
             Exit::Usage,
             "ambiguous-name",
-            format!("{:?} is a document, and a member is called so", words[0]),
+            format!("{:?} names both a document and a member", words[0]),
         )
-        .next(format!("say `starling compare --doc {} NODE…`, or name the member by its key", words[0])));
+        .next(format!("use `starling compare --doc {} NODE…`, or name the member by its key", words[0])));
     }
     Ok((None, words))
 }
@@ -112,8 +112,9 @@ fn print(item: &Compared, out: &mut Output) -> io::Result<()> {
         }
         Found::Differs(told) => {
             let what = if told.complete { "" } else { "more than " };
-            let count = counted(told.differing, "run");
-            let differs = format!("{what}{count} of changes differ; {}", taken(told));
+            let count = counted(told.differing, out.wording("range", "run"));
+            let differs =
+                format!("{what}{count} of changes {}; {}", out.wording("out of sync", "differ"), taken(told));
             line(out, &item.name, "differs", Some(Colour::Yellow), &differs)?;
             charter(told, item, out)?;
             for difference in &told.differences {
@@ -133,10 +134,10 @@ fn prospects(told: &Told) -> Vec<&'static str> {
     let forks = told.differences.iter().filter(forked).count();
     let mut lines = Vec::new();
     if told.differing > forks as u64 {
-        lines.push("what differs may be under way already: repair goes on while this was asked");
+        lines.push("replication continues during a comparison, so these changes may already be in transit");
     }
     if forks > 0 {
-        lines.push("a fork does not mend itself: see `starling forks`");
+        lines.push("a fork does not resolve itself: see `starling forks`");
     }
     lines
 }
@@ -152,7 +153,13 @@ fn charter(told: &Told, item: &Compared, out: &mut Output) -> io::Result<()> {
     if told.charters_equal {
         return Ok(());
     }
-    line(out, &item.name, "charter differs", Some(Colour::Yellow), "who may write may be judged differently")
+    line(
+        out,
+        &item.name,
+        out.wording("membership differs", "charter differs"),
+        Some(Colour::Yellow),
+        "the two nodes may disagree on who can write",
+    )
 }
 
 /// Between which states, and at which cost.

@@ -3,7 +3,6 @@
 use clap::Args;
 use clap_complete::Shell;
 
-use crate::args;
 use crate::failure::Outcome;
 use crate::output::Output;
 use starling_api::ExitCode as Exit;
@@ -20,10 +19,10 @@ pub(crate) struct CompletionsArgs {
     shell: Shell,
 }
 
-pub(crate) fn run(args: &CompletionsArgs, out: &mut Output) -> Outcome {
+pub(crate) fn run(args: &CompletionsArgs, mut command: clap::Command, out: &mut Output) -> Outcome {
     // Written to memory first: the generator panics on a closed pipe.
     let mut script = Vec::new();
-    clap_complete::generate(args.shell, &mut args::command(), "starling", &mut script);
+    clap_complete::generate(args.shell, &mut command, "starling", &mut script);
     out.text(String::from_utf8_lossy(&script).trim_end())?;
     Ok(Exit::Done)
 }

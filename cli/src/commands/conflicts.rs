@@ -12,15 +12,15 @@ use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Colour, Output, note};
 
-/// List the places where hosts wrote different values without knowledge of each other.
+/// List values that have conflicting concurrent writes.
 ///
-/// A plain read shows the same one of them on every host; all of them are here, each with its author.
-/// `starling resolve` or the next write of another value at such a place settles it.
+/// Reads return the same winner on every node. This command shows all the values and their authors. To clear
+/// a conflict, use `starling resolve` or write a different value.
 #[derive(Debug, Args)]
 pub(crate) struct ConflictsArgs {
     /// Only documents whose name starts with this.
     prefix: Option<String>,
-    /// End with exit code 8 if there is any.
+    /// Exit with 8 if there are conflicts.
     #[arg(long)]
     fail_if_any: bool,
 }
@@ -43,12 +43,8 @@ pub(crate) async fn run(global: &Global, args: ConflictsArgs, out: &mut Output) 
     }
     if found > 0 && args.fail_if_any {
         out.flush()?;
-        return Err(Failure::new(
-            Exit::CheckFailed,
-            "conflicts-found",
-            format!("{found} places hold several values"),
-        )
-        .next("settle each with `starling resolve DOC POINTER [JSON]`"));
+        return Err(Failure::new(Exit::CheckFailed, "conflicts-found", format!("conflicts found: {found}"))
+            .next("resolve each with `starling resolve DOC POINTER [JSON]`"));
     }
     Ok(Exit::Done)
 }
@@ -78,7 +74,7 @@ fn print(item: &DocumentConflict, out: &mut Output) -> io::Result<()> {
     }
     if conflict.more > 0 {
         out.flush()?;
-        note(&format!("{doc}: {} left out for want of room", counted(conflict.more, "more value")));
+        note(&format!("{doc}: {} omitted (response size limit)", counted(conflict.more, "more value")));
     }
     Ok(())
 }

@@ -6,14 +6,13 @@ use crate::demo;
 use crate::failure::Outcome;
 use crate::output::Output;
 
-/// Watch five real nodes live through a partition and a crash.
+/// Run five local nodes through a partition and a crash.
 ///
-/// Starts five nodes on this machine, cuts the network between them, lets both sides work, kills one in the
-/// middle of writes, heals the network and checks every claim against the nodes. Takes less than a minute and
-/// leaves nothing behind.
+/// Starts five nodes, partitions them, writes on both sides, kills one node during writes, heals the
+/// partition and checks the results. Takes less than a minute and cleans up afterwards.
 #[derive(Debug, Args)]
 pub(crate) struct DemoArgs {
-    /// Keep the nodes' directories and logs, and say where they are.
+    /// Keep the nodes' data directories and logs, and print their location.
     #[arg(long)]
     keep: bool,
 }

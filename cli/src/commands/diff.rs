@@ -12,23 +12,21 @@ use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Colour, Output};
 
-/// Show what differs between two states of a document.
+/// Show the differences between two versions of a document.
 ///
-/// A state is named by heads (unique beginnings of four digits or more will do; several are separated by
-/// commas), by a time, which is judged by what authors claim, by a span such as 24h for so long ago, or by
-/// `now`.
-/// With `--output json` a JSON Patch (RFC 6902) that turns the one state into the other.
+/// Give a version as comma-separated heads (unique prefixes of at least four digits), a time, an age such as
+/// 24h, or `now`. Times are by each author's clock. `--output json` prints a JSON Patch (RFC 6902).
 #[derive(Debug, Args)]
 pub(crate) struct DiffArgs {
     /// The document's name.
     doc: String,
-    /// The state to start from.
+    /// Version to compare from.
     #[arg(value_name = "FROM", value_parser = moment::state)]
     from: String,
-    /// The state to compare with; now, unless given.
+    /// Version to compare to (default: now).
     #[arg(value_name = "TO", value_parser = moment::state)]
     to: Option<String>,
-    /// End with exit code 8 if anything differs.
+    /// Exit with 8 if the versions differ.
     #[arg(long)]
     fail_if_any: bool,
 }
@@ -41,8 +39,8 @@ pub(crate) async fn run(global: &Global, args: DiffArgs, out: &mut Output) -> Ou
     print_all(&diff, out)?;
     if args.fail_if_any && !diff.patch.is_empty() {
         out.flush()?;
-        return Err(Failure::new(Exit::CheckFailed, "differences-found", "the two states differ")
-            .because(format!("{} places differ", diff.patch.len())));
+        return Err(Failure::new(Exit::CheckFailed, "differences-found", "the two versions differ")
+            .because(format!("{} values differ", diff.patch.len())));
     }
     Ok(Exit::Done)
 }

@@ -37,17 +37,16 @@ const TARGETS_MAX: usize = 32;
 /// milliseconds, on a host that is far too busy a second or two.
 const NODE_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Check this node and everything it rests on: identity, directory, store, clock, ports, other nodes.
+/// Diagnose problems with this node, its host and its peers.
 ///
-/// With a running node through its API; on the directory of a stopped one as far as files and the network
-/// tell. One line for each check, with the command that mends it. Ends with exit code 8 when a check
-/// failed; warnings alone end with 0.
+/// Checks the identity, data directory, store, clock, ports and connections, and suggests a next step for
+/// each problem. Also works on a stopped node. Exits with 8 if a check fails; warnings alone exit with 0.
 #[derive(Debug, Args)]
 pub(crate) struct DoctorArgs {
-    /// More addresses to try: a multiaddr, HOST or HOST:PORT. Those of `join` in the configuration and of
-    /// members that are not connected are tried anyway.
+    /// Extra addresses to probe: a multiaddr, HOST or HOST:PORT. Configured `join` addresses and disconnected
+    /// members are always probed.
     address: Vec<String>,
-    /// How long an address may take to answer; the node itself has 5s, or this where it is longer.
+    /// Timeout for each address. The local node gets at least 5s.
     #[arg(long, value_name = "TIME", default_value = "3s", value_parser = duration)]
     timeout: Duration,
 }
@@ -85,11 +84,10 @@ pub(crate) async fn run(global: &Global, args: DoctorArgs, out: &mut Output) -> 
 fn targets(addresses: &[String]) -> Result<Vec<Target>, Failure> {
     let mut targets = Vec::new();
     for text in addresses {
-        targets.extend(
-            offline::doctor::targets(text).map_err(|reason| {
-                Failure::usage(format!("`{text}` is no address of a node")).because(reason)
-            })?,
-        );
+        targets
+            .extend(offline::doctor::targets(text).map_err(|reason| {
+                Failure::usage(format!("invalid node address `{text}`")).because(reason)
+            })?);
     }
     Ok(targets)
 }
@@ -105,17 +103,17 @@ async fn running(
     let (status, took, peers) = match told(&client).await {
         Ok(told) => told,
         Err(ClientError::TimedOut { .. }) => {
-            let message = format!("{address} takes connections and answers nothing within {time_max:?}");
+            let message = format!("{address} accepts connections but did not respond within {time_max:?}");
             let node = check::ANSWERS
-                .failed(format!("{message}: the node hangs, or its host is far too busy"))
-                .mended_by("restart the node: what it acknowledged is on disk");
+                .failed(format!("{message}: the node is hung or its host is overloaded"))
+                .mended_by("restart the node; acknowledged writes are safe on disk");
             return Ok(without_word(node, own_directory(&address), asked, prober).await);
         }
         // As where its disk fails, which is when somebody asks.
         Err(ClientError::Refused(problem)) => {
             let node = check::ANSWERS
-                .failed(format!("{address} answers, and cannot say how it is: {}", problem.detail))
-                .mended_by(problem.hint.unwrap_or_else(|| "look at the log of the node".to_owned()));
+                .failed(format!("{address} responds but cannot report its status: {}", problem.detail))
+                .mended_by(problem.hint.unwrap_or_else(|| "check the node's log".to_owned()));
             return Ok(without_word(node, own_directory(&address), asked, prober).await);
         }
         Err(error) => return Err(error.into()),
@@ -125,7 +123,7 @@ async fn running(
         // A space that is being joined has no members to tell of yet.
         spaces.push((space, client.members(&space.id).await.unwrap_or_else(|_| MemberList::default())));
     }
-    let mut checks = vec![check::ANSWERS.ok(format!("{address} answered in {} ms", took.as_millis()))];
+    let mut checks = vec![check::ANSWERS.ok(format!("{address} responded in {} ms", took.as_millis()))];
     let path = own_directory(&address);
     let directory = path.map(Directory::new);
     let mut seeds = asked;
@@ -135,13 +133,14 @@ async fn running(
             let (checked, configured) = directory.configuration();
             checks.extend(checked);
             seeds.extend(configured.seeds);
-            if configured.mdns {
-                checks.push(reach::mdns());
-            }
+            checks.extend(match mdns_enabled(&client).await {
+                Some(enabled) => enabled.then(reach::mdns_query),
+                None => configured.mdns.then(reach::mdns_route),
+            });
         }
-        None => {
-            checks.push(check::DIRECTORY.warning("the node's directory is not at hand: run this on its host"))
-        }
+        None => checks.push(
+            check::DIRECTORY.warning("cannot access the node's data directory; run this on the node's host"),
+        ),
     }
     checks.extend(online::of_itself(&status));
     checks.push(prober.listening(&status.listen).await);
@@ -160,6 +159,12 @@ async fn told(client: &Client) -> Result<(Status, Duration, PeerList), ClientErr
     let status = client.status().await?;
     let took = began.elapsed();
     Ok((status, took, client.peers().await?))
+}
+
+/// Whether the running node uses mDNS, if it reports that. Its flags may override its configuration file.
+async fn mdns_enabled(client: &Client) -> Option<bool> {
+    let metrics = client.metrics().await.ok()?;
+    metrics.lines().find_map(|line| line.strip_prefix("starling_mdns_enabled ")).map(|value| value == "1")
 }
 
 /// The directory whose socket that is, when it is a node's.
@@ -205,7 +210,7 @@ async fn without_word(node: Check, path: Option<&Path>, asked: Vec<Target>, prob
             checks.extend(configured.listen.iter().map(|address| reach::free(address)));
         }
         if configured.mdns {
-            checks.push(reach::mdns());
+            checks.push(reach::mdns_route());
         }
         seeds.extend(configured.seeds);
     }
@@ -217,15 +222,15 @@ async fn without_word(node: Check, path: Option<&Path>, asked: Vec<Target>, prob
 /// Why nobody answers at a socket.
 fn socket(path: &Path) -> Check {
     let error = match std::os::unix::net::UnixStream::connect(path) {
-        Ok(_) => return check::ANSWERS.ok(format!("somebody listens at {}", path.display())),
+        Ok(_) => return check::ANSWERS.ok(format!("a process is listening on {}", path.display())),
         Err(error) => error,
     };
     match error.kind() {
         io::ErrorKind::NotFound => {
-            check::ANSWERS.warning("no node runs here; this is what its directory says")
+            check::ANSWERS.warning("the node is not running; checking its data directory only")
         }
         io::ErrorKind::ConnectionRefused => check::ANSWERS.warning(format!(
-            "no node runs here, and the last one did not end in order: nobody listens at {}",
+            "the node is not running and did not shut down cleanly: stale socket {}",
             path.display()
         )),
         _ => check::ANSWERS.failed(format!("{}: {error}", path.display())),
@@ -276,11 +281,11 @@ fn print_check(check: &Check, out: &mut Output) -> io::Result<()> {
     let beside = state.len() + head.chars().count();
     // In a narrow terminal the text stands below, where there is room for it.
     let indent = if out.columns() < beside + TEXT_COLUMNS_MIN { 2 } else { beside };
-    let mend = check.command.as_ref().map(|command| format!("mend: {command}"));
+    let next = check.command.as_ref().map(|command| format!("next: {command}"));
     let room = out.columns().saturating_sub(indent);
     let mut lines: Vec<(Option<Colour>, String)> =
         wrapped(&check.message, room).into_iter().map(|line| (None, line)).collect();
-    lines.extend(mend.iter().flat_map(|mend| wrapped(mend, room)).map(|line| (Some(Colour::Dim), line)));
+    lines.extend(next.iter().flat_map(|next| wrapped(next, room)).map(|line| (Some(Colour::Dim), line)));
     let first = if indent == beside { lines.remove(0).1 } else { String::new() };
     out.pieces(&[(Some(colour), &state), (None, &head), (None, &first)])?;
     let space = " ".repeat(indent);

@@ -22,9 +22,8 @@ use crate::output::{Output, note};
 
 /// Edit a document in your editor.
 ///
-/// Opens pretty JSON in $VISUAL or $EDITOR. What you change is written as a difference to what was opened,
-/// so what others write meanwhile is kept. A document that does not exist is created. A text that cannot be
-/// written stays in a file, whose name is said.
+/// Opens the document as JSON in $VISUAL or $EDITOR, and creates it if needed. Only your changes are written,
+/// so concurrent edits are kept. If the write fails, your edit is saved in a file and its path is printed.
 #[derive(Debug, Args)]
 pub(crate) struct EditArgs {
     /// The document's name.
@@ -48,7 +47,7 @@ pub(crate) async fn run(global: &Global, args: EditArgs, out: &mut Output) -> Ou
         Some(found) => (Some(found.heads), None),
         None => (None, None),
     };
-    let unmade = |error: io::Error| Failure::failed("cannot make a file to edit").caused_by(&error);
+    let unmade = |error: io::Error| Failure::failed("cannot create a temporary file").caused_by(&error);
     let file = tempfile::Builder::new().prefix("starling-").suffix(".json").tempfile().map_err(unmade)?;
     fs::write(file.path(), &before).map_err(unmade)?;
     // A document that was not there when it was opened must not be there now: else two texts would mix.
@@ -86,15 +85,15 @@ async fn edit(
 ) -> Result<Option<Written>, Failure> {
     open_editor(file).await?;
     let text = fs::read_to_string(file)
-        .map_err(|error| Failure::failed("cannot read what was edited").caused_by(&error))?;
+        .map_err(|error| Failure::failed("cannot read the edited file").caused_by(&error))?;
     if text == before {
         return Ok(None);
     }
     crate::import::strict_json(&text)
-        .map_err(|why| Failure::usage(format!("what was edited is no JSON that can be stored: {why}")))?;
+        .map_err(|why| Failure::usage(format!("invalid JSON in the edited file: {why}")))?;
     tokio::select! {
         written = session.client.put(space, doc, text, options) => Ok(Some(written?)),
-        _ = tokio::signal::ctrl_c() => Err(interrupted("whether the node has written it is not known")),
+        _ = tokio::signal::ctrl_c() => Err(interrupted("the write may or may not have been applied")),
     }
 }
 
@@ -103,7 +102,7 @@ fn pretty(found: Option<&Document>) -> Result<String, Failure> {
         Some(found) => serde_json::to_string_pretty(&found.value),
         None => Ok("{}".to_owned()),
     };
-    let text = text.map_err(|error| Failure::failed("the document is no JSON").caused_by(&error))?;
+    let text = text.map_err(|error| Failure::failed("the document is not valid JSON").caused_by(&error))?;
     Ok(text + "\n")
 }
 
@@ -128,7 +127,7 @@ async fn open_editor(file: &Path) -> Result<(), Failure> {
     } else if ended.code() == Some(Exit::Interrupted.number().into()) {
         Err(interrupted("nothing was written"))
     } else {
-        Err(Failure::failed(format!("the editor `{editor}` ended with {ended}"))
+        Err(Failure::failed(format!("the editor `{editor}` failed with {ended}"))
             .because("nothing was written")
             .next("set EDITOR to an editor that is installed"))
     }
@@ -148,7 +147,7 @@ fn kept(failure: Failure, file: tempfile::NamedTempFile, doc: &str, options: &Wr
     };
     match file.keep() {
         Ok((_, path)) => failure.next(format!(
-            "what you wrote is in {}; write it with `starling put {doc}{as_edited} @{}`",
+            "your edit is saved in {}; apply it with `starling put {doc}{as_edited} @{}`",
             path.display(),
             path.display()
         )),

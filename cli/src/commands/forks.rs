@@ -14,23 +14,24 @@ use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Colour, Output, note};
 
-/// List the authors who signed two changes with one number, with proofs.
+/// List authors that signed two conflicting histories.
 ///
-/// Two signed changes with one number are malice, or one identity that runs twice. Nobody can say which of
-/// the two is right. Each proof was checked. In a pipe each is one line: document, author, actor, number,
-/// the change this node holds, the other, since when.
+/// A fork is two different changes signed with the same sequence number. It means that the author is
+/// malicious or its identity is running twice. Each listed fork has a verified proof.
+///
+/// Piped columns: document, author, actor, sequence number, this node's change, the other change, since.
 #[derive(Debug, Args)]
 pub(crate) struct ForksArgs {
     /// Only this document.
     pub(crate) doc: Option<String>,
-    /// Write the proof to a new file, for `starling verify --proof FILE` on any machine. There must be
-    /// exactly one fork: name its document, and its actor if that is not enough.
+    /// Write the proof to a new file, which `starling verify --proof FILE` can check on any machine. Select
+    /// exactly one fork by its document and, if needed, --actor.
     #[arg(long, value_name = "FILE")]
     pub(crate) export: Option<PathBuf>,
-    /// Only this actor, by a beginning of its digits.
+    /// Only this actor, by ID prefix.
     #[arg(long, value_name = "ACTOR")]
     pub(crate) actor: Option<String>,
-    /// End with exit code 8 if there is any.
+    /// Exit with 8 if there are forks.
     #[arg(long)]
     pub(crate) fail_if_any: bool,
 }
@@ -110,7 +111,7 @@ impl<'a> Printer<'a> {
                 (Some(doc), None) => format!(" of {doc}"),
                 (_, Some(actor)) => format!(" as actor {actor}"),
             };
-            out.line(&format!("no author is known to have signed two changes{of} with one number"))?;
+            out.line(&format!("no forks{of} found"))?;
         }
         if self.found > 0 && self.args.fail_if_any {
             out.flush()?;
@@ -124,24 +125,25 @@ impl<'a> Printer<'a> {
         let proof = match (self.found, self.proof) {
             (1, Some(item)) => item.proof,
             (0, _) | (_, None) => {
-                return Err(Failure::new(Exit::NotFound, "unknown-fork", "there is no such fork to export"));
+                return Err(Failure::new(Exit::NotFound, "unknown-fork", "no matching fork to export"));
             }
             (several, _) => {
                 return Err(Failure::new(
                     Exit::Usage,
                     "ambiguous-fork",
-                    format!("{several} forks, and a file holds one proof"),
+                    format!("{several} forks match, but only one can be exported"),
                 )
-                .next("name the document, and with --actor the actor"));
+                .next("select one by document name and --actor"));
             }
         };
-        let bytes = bytes(&proof)
-            .ok_or_else(|| Failure::new(Exit::Failed, "not-understood", "the node's proof is no hex text"))?;
+        let bytes = bytes(&proof).ok_or_else(|| {
+            Failure::new(Exit::Failed, "not-understood", "the node returned a proof that is not valid hex")
+        })?;
         let failed =
             |error: io::Error| Failure::failed(format!("cannot write {}", path.display())).caused_by(&error);
         let mut file = OpenOptions::new().write(true).create_new(true).open(path).map_err(failed)?;
         file.write_all(&bytes).and_then(|()| file.sync_all()).map_err(failed)?;
-        note(&format!("the proof is in {0}; check it with `starling verify --proof {0}`", path.display()));
+        note(&format!("proof written to {0}; check it with `starling verify --proof {0}`", path.display()));
         Ok(Exit::Done)
     }
 }
@@ -170,12 +172,12 @@ fn print(item: &ForkItem, out: &mut Output) -> io::Result<()> {
         (None, item.doc.as_str()),
         (None, "  "),
         (Some(Colour::Red), &author),
-        (None, &format!(" signed two changes with number {seq}")),
+        (None, &format!(" signed two changes with sequence number {seq}")),
         (Some(Colour::Dim), &format!("  actor {}", out.id(&item.actor))),
     ])?;
     for side in sides {
         let place = if side.held { "held here" } else { "the other" };
-        let claims = side.claimed_time.as_deref().map_or(String::new(), |time| format!("  claims {time}"));
+        let claims = side.claimed_time.as_deref().map_or(String::new(), |time| format!("  dated {time}"));
         let told = format!("{place}  {}{claims}", out.id(&side.change));
         out.prose((None, "    "), (None, &told))?;
     }

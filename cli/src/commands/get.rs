@@ -17,21 +17,21 @@ use crate::output::Output;
 /// Names of the special forms of values in documents.
 const FORMS: [&str; 4] = ["$text", "$counter", "$time", "$bytes"];
 
-/// Print a document, or the value at a pointer in it.
+/// Print a document or one of its values.
 ///
-/// JSON is printed over several lines, in a pipe as on a terminal; with `--output json` on one line.
+/// Prints indented JSON, or a single line with `--output json`.
 #[derive(Debug, Args)]
 pub(crate) struct GetArgs {
     /// The document's name.
     pub(crate) doc: String,
     /// Only the value at this JSON pointer, such as /limits/cpu.
     pub(crate) pointer: Option<String>,
-    /// Read at these heads (unique beginnings of four digits or more will do) instead of now; or at a time,
-    /// judged by what authors claim, such as 2026-01-31T12:00:00Z, or 24h for so long ago.
+    /// Read an earlier version: heads (unique prefixes of at least four digits), a time such as
+    /// 2026-01-31T12:00:00Z, or an age such as 24h. Times are by each author's clock.
     #[arg(long, value_name = "HEADS|TIME", value_parser = moment::state)]
     pub(crate) at: Option<String>,
-    /// A string or text without quotes and escapes, a counter as its number, a time or bytes as what stands
-    /// for them; anything else as JSON on one line.
+    /// Print strings, text, counters, timestamps and bytes as bare values, and anything else as one line of
+    /// JSON.
     #[arg(long)]
     raw: bool,
     /// Print the document's heads instead of its value.
@@ -51,11 +51,11 @@ pub(crate) async fn run(global: &Global, args: GetArgs, out: &mut Output) -> Out
     let options = ReadOptions { at: args.at.clone(), pointer: args.pointer.clone(), unless_etag: None };
     match session.client.read(&space, &args.doc, &options).await? {
         Read::Found(document) if args.heads && document.heads.is_empty() => {
-            return Err(Failure::failed("the document has more heads than the node tells with it")
+            return Err(Failure::failed("the document has too many heads to return in a read")
                 .next("`starling ls --output json` lists them all"));
         }
         Read::Found(document) => print(&args, &document, out)?,
-        Read::NotModified => return Err(Failure::failed("the node answered without the document")),
+        Read::NotModified => return Err(Failure::failed("the node's response did not include the document")),
     }
     Ok(Exit::Done)
 }

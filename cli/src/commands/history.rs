@@ -15,23 +15,23 @@ use crate::output::{Colour, Output};
 /// Changes asked for at once.
 const PAGE_ITEMS: u64 = 1_000;
 
-/// List the changes of a document, or of every document, newest first.
+/// List the changes to one or all documents, newest first.
 ///
-/// Each change comes before all that it knew of: that order is sure. Times are what each author's clock
-/// said, and no more. Every change that is listed was checked against its author's signature. In a pipe
-/// each is one line: document, change, time, author, place in its author's run, and what it did.
+/// The order is causal: a change is listed before the changes it depends on. Times are by each author's
+/// clock. The signature of each listed change is verified.
+///
+/// Piped columns: document, change, time, author, sequence number, description.
 #[derive(Debug, Args)]
 pub(crate) struct HistoryArgs {
-    /// The document's name. Without it: all documents, the one that changed last on this node first.
+    /// Document name. Default: all documents, most recently changed first.
     pub(crate) doc: Option<String>,
-    /// Only changes by this member: its name, its key, or a unique beginning of the key.
+    /// Only changes by this member (name, key or key prefix).
     #[arg(long, value_name = "MEMBER")]
     pub(crate) author: Option<String>,
-    /// Only changes that claim this time or a later one: 2026-01-31, 2026-01-31T12:00:00Z, or a span such
-    /// as 24h for so long ago.
+    /// Only changes dated at or after this time: 2026-01-31, 2026-01-31T12:00:00Z, or an age such as 24h.
     #[arg(long, value_name = "TIME")]
     pub(crate) since: Option<String>,
-    /// At most so many.
+    /// Maximum number of changes.
     #[arg(long, value_name = "N")]
     pub(crate) limit: Option<u64>,
 }
@@ -114,9 +114,9 @@ impl Printer {
             return out.rows(&[], [[row.to_vec(), vec![item.seq.to_string(), did.join("; ")]].concat()]);
         }
         let doc = if self.several { format!("  {}", item.doc) } else { String::new() };
-        let time = item.writer.claimed_time.as_deref().unwrap_or("no time of any calendar");
+        let time = item.writer.claimed_time.as_deref().unwrap_or("invalid time");
         let change = out.id(&item.writer.change);
-        let by = format!("  {}  claims {time}", name(&item.writer, out));
+        let by = format!("  {}  dated {time}", name(&item.writer, out));
         out.pieces(&[(Some(Colour::Yellow), &change), (None, &doc), (Some(Colour::Dim), &by)])?;
         words(item).try_for_each(|line| out.pieces(&[(None, "    "), (None, &line)]))
     }

@@ -12,7 +12,9 @@ use crate::connect::{Session, data_directory};
 use crate::failure::Outcome;
 use crate::output::Output;
 
-/// Print this node's public key, PeerId and addresses; works before the first start.
+/// Print this node's public key, peer ID and addresses.
+///
+/// Also works before the node's first start.
 #[derive(Debug, Args)]
 pub(crate) struct IdArgs {}
 

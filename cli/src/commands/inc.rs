@@ -8,17 +8,17 @@ use crate::commands::write;
 use crate::failure::Outcome;
 use crate::output::{Output, note};
 
-/// Add to a counter; concurrent additions on any number of hosts all count.
+/// Add to a counter.
 ///
-/// An absent counter is created. Two hosts that create the same counter at once hold two, of which one
-/// shows: create the document once and let others add to it.
+/// Concurrent increments on different nodes all count. A missing counter is created. If two nodes create the
+/// same counter concurrently, only one of the two is visible, so create it on one node first.
 #[derive(Debug, Args)]
 pub(crate) struct IncArgs {
     /// The document's name.
     doc: String,
-    /// Where the counter is, as a JSON pointer such as /visits.
+    /// JSON pointer to the counter, such as /visits.
     pointer: String,
-    /// How much to add; negative numbers subtract.
+    /// Amount to add; a negative number subtracts.
     #[arg(default_value_t = 1, allow_negative_numbers = true)]
     by: i64,
     #[command(flatten)]

@@ -8,12 +8,14 @@ use crate::commands::{input, write};
 use crate::failure::Outcome;
 use crate::output::Output;
 
-/// Insert an element into a list; what others insert meanwhile stays.
+/// Insert an element into a list.
+///
+/// Concurrent insertions on other nodes are kept.
 #[derive(Debug, Args)]
 pub(crate) struct InsertArgs {
     /// The document's name.
     doc: String,
-    /// Before which element, as a JSON pointer such as /hosts/0; /hosts/- appends.
+    /// JSON pointer to the element to insert before, such as /hosts/0. /hosts/- appends.
     pointer: String,
     /// The element as JSON (a string needs its quotes), `@FILE`, or `-` for standard input.
     #[arg(value_name = "JSON|@FILE|-", allow_hyphen_values = true)]

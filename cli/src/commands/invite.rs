@@ -14,20 +14,20 @@ use crate::output::{Output, hint};
 
 /// Print a ticket that lets other hosts join the space.
 ///
-/// Who holds the ticket may join with it: pass it on as you would a password. Whoever witnesses a join
-/// checks expiry by its own clock; across a partition more hosts may join than `--uses` says.
+/// Treat the ticket like a password. The member that approves a join checks expiry by its own clock. During a
+/// partition, more hosts can join than `--uses` allows.
 #[derive(Debug, Args)]
 pub(crate) struct InviteArgs {
-    /// What those who join may do.
+    /// Role of the nodes that join.
     #[arg(long, value_enum, default_value_t = RoleArg::Writer)]
     role: RoleArg,
     /// Limit the role to documents whose names start with this.
     #[arg(long, value_name = "PREFIX")]
     prefix: Option<String>,
-    /// How many hosts may join by it; any number unless said.
+    /// Maximum number of nodes that can join (default: unlimited).
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     uses: Option<u32>,
-    /// How long it is good for, such as 90m, 24h or 7d, or `never`: nobody can take a ticket back.
+    /// How long the ticket is valid, such as 90m, 24h, 7d or `never`.
     #[arg(long, value_name = "TIME|never", default_value = "24h", value_parser = lifetime)]
     expires: Lifetime,
 }
@@ -46,7 +46,7 @@ fn lifetime(text: &str) -> Result<Lifetime, String> {
     }
     match duration(text).map_err(|error| error.to_string())? {
         time if time.as_secs() == 0 => {
-            Err("a ticket cannot expire in less than a second; write 24h, say".to_owned())
+            Err("a ticket must be valid for at least a second; try 24h".to_owned())
         }
         time => Ok(Lifetime::For(time)),
     }
@@ -58,7 +58,7 @@ enum RoleArg {
     Reader,
     /// Read and write documents.
     Writer,
-    /// Also invite others.
+    /// Read, write and invite other nodes.
     Admin,
 }
 
@@ -85,7 +85,8 @@ pub(crate) async fn run(global: &Global, args: InviteArgs, out: &mut Output) -> 
         out.line(&invite.ticket)?;
         hint(&reach(&wanted));
         hint(
-            "on the other host: `starling join TICKET`, or STARLING_JOIN=TICKET for the first `starling up`",
+            "next: on the other host, run `starling join TICKET`, or set STARLING_JOIN=TICKET for its \
+             first `starling up`",
         );
     }
     Ok(Exit::Done)
@@ -100,9 +101,9 @@ fn reach(invite: &CreateInvite) -> String {
     };
     let until = match invite.expires_in_s {
         Some(seconds) => format!("within {}", told(Duration::from_secs(seconds))),
-        None => "at any time".to_owned(),
+        None => "no expiry".to_owned(),
     };
-    format!("whoever has it may join as {}: {hosts}, {until}", invite.role)
+    format!("anyone with this ticket can join as {}: {hosts}, {until}", invite.role)
 }
 
 #[cfg(test)]
@@ -113,9 +114,9 @@ mod tests {
     fn a_ticket_says_whom_it_lets_in_and_until_when() {
         let invite =
             |uses, expires_in_s| CreateInvite { role: Role::Writer, prefix: None, uses, expires_in_s };
-        let said = "whoever has it may join as writer: any number of hosts, within 1 d 0 h";
+        let said = "anyone with this ticket can join as writer: any number of hosts, within 1 d 0 h";
         assert_eq!(reach(&invite(None, Some(86_400))), said);
-        assert!(reach(&invite(Some(1), None)).ends_with("one host, at any time"));
+        assert!(reach(&invite(Some(1), None)).ends_with("one host, no expiry"));
         assert_eq!(lifetime("never"), Ok(Lifetime::Endless));
         assert_eq!(lifetime("90m"), Ok(Lifetime::For(Duration::from_secs(5_400))));
         assert!(lifetime("10ms").is_err() && lifetime("tomorrow").is_err());

@@ -8,13 +8,13 @@ use crate::connect::Session;
 use crate::failure::Outcome;
 use crate::output::Output;
 
-/// Show what the running node logs, or change it until the node stops.
+/// Show or change a running node's log filter.
 ///
-/// The filter is a level, or parts of the program with a level each: `info`, `debug`,
-/// `info,starling_node::network=trace`. After the next start the configuration counts again.
+/// The filter is a level, optionally with levels for modules: `info`, `debug`,
+/// `info,starling_node::network=trace`. A change lasts until the node stops.
 #[derive(Debug, Args)]
 pub(crate) struct LogLevelArgs {
-    /// The new filter; without it the one in force is shown.
+    /// New filter. Omit it to show the current one.
     filter: Option<String>,
 }
 

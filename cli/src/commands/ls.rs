@@ -12,22 +12,22 @@ use crate::connect::Session;
 use crate::failure::Outcome;
 use crate::output::Output;
 
-/// List documents, in the order of their names.
+/// List documents by name.
 #[derive(Debug, Args)]
 pub(crate) struct LsArgs {
     /// Only names that start with this.
     pub(crate) prefix: Option<String>,
-    /// Also changes, time, author and heads of each; in a pipe tab-separated in this order after the name
-    /// and state.
+    /// Also show each document's change count, time, author and heads. Piped output has them in this order,
+    /// after the name and state.
     #[arg(long, short = 'l', conflicts_with = "count")]
     long: bool,
-    /// Deleted documents too.
+    /// Include deleted documents.
     #[arg(long)]
     pub(crate) deleted: bool,
-    /// At most so many.
+    /// Maximum number of documents.
     #[arg(long, value_name = "N")]
     pub(crate) limit: Option<u64>,
-    /// Only how many there are.
+    /// Print only the number of documents.
     #[arg(long)]
     count: bool,
 }

@@ -4,26 +4,23 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use crate::args;
 use crate::failure::{Failure, Outcome};
 use crate::output::Output;
 use starling_api::ExitCode as Exit;
 
-/// Write the manual pages of every command into a directory.
+/// Write the manual pages to a directory.
 #[derive(Debug, Args)]
-#[command(after_help = "starling man ~/.local/share/man/man1 && man starling-up")]
+#[command(after_help = "Examples:\n  starling man ~/.local/share/man/man1 && man starling-up")]
 pub(crate) struct ManArgs {
-    /// The directory, made if need be; pages of the same names in it are replaced.
+    /// Output directory, created if missing. Existing pages are overwritten.
     dir: PathBuf,
 }
 
-pub(crate) fn run(args: &ManArgs, out: &mut Output) -> Outcome {
+pub(crate) fn run(args: &ManArgs, mut command: clap::Command, out: &mut Output) -> Outcome {
     let refused = |error: &std::io::Error| {
-        Failure::failed(format!("the manual pages cannot be written into {}", args.dir.display()))
-            .caused_by(error)
+        Failure::failed(format!("cannot write manual pages to {}", args.dir.display())).caused_by(error)
     };
     std::fs::create_dir_all(&args.dir).map_err(|error| refused(&error))?;
-    let mut command = args::command();
     command.build();
     let pages = pages(&command)?;
     for (file, page) in &pages {
@@ -43,7 +40,7 @@ fn pages(command: &clap::Command) -> Result<Vec<(String, Vec<u8>)>, Failure> {
     let page = clap_mangen::Man::new(command.clone());
     let mut text = Vec::new();
     page.render(&mut text)
-        .map_err(|error| Failure::failed("a manual page cannot be made").caused_by(&error))?;
+        .map_err(|error| Failure::failed("cannot render a manual page").caused_by(&error))?;
     pages.push((page.get_filename(), text));
     for below in command.get_subcommands().filter(|below| !below.is_hide_set() && below.get_name() != "help")
     {

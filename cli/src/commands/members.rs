@@ -12,8 +12,28 @@ use crate::connect::Session;
 use crate::failure::Outcome;
 use crate::output::Output;
 
-/// List the members of the space, how each stands, and how old that news is.
+const STATES_HELP: &str = "\
+States, as seen from this node:
+  self     this node
+  alive    connected, or its heartbeats are arriving
+  suspect  may be down: a heartbeat is overdue or a connection was lost
+  away     considered down; `--confirm all` does not wait for it
+  left     shut down cleanly or left the space
+  unknown  not seen yet
+
+Reasons, shown in parentheses:
+  connected        this node has a direct connection to it
+  heard            a heartbeat arrived, possibly through other members
+  connection_lost  this node lost its connection to it
+  reported_lost    another member lost its connection to it
+  silent           its heartbeats stopped
+  farewell         it announced that it was stopping or leaving
+  remembered       last seen before this node restarted
+  never_heard      no heartbeat has ever arrived";
+
+/// List members with their status and last-seen time.
 #[derive(Debug, Args)]
+#[command(after_help = STATES_HELP)]
 pub(crate) struct MembersArgs {
     /// Only members in this state.
     #[arg(long, value_name = "STATE", value_parser = ["alive", "suspect", "away", "left", "unknown", "self"])]

@@ -33,8 +33,8 @@ pub(crate) fn state(text: &str) -> Result<String, String> {
         return Ok(asked);
     }
     Err(format!(
-        "write heads of {HASH_DIGITS_MIN} to {HASH_DIGITS} hex digits, a time such as 2026-01-31T12:00:00Z, a span \
-such as 24h, or now"
+        "expected heads of {HASH_DIGITS_MIN} to {HASH_DIGITS} hex digits, a time such as \
+         2026-01-31T12:00:00Z, an age such as 24h, or `now`"
     ))
 }
 

@@ -58,9 +58,9 @@ fn directory_or_own(global: &Global, failure: Failure) -> Result<PathBuf, Failur
 /// The id of a store that takes another one's place: whoever kept a position in that one must not go on from it.
 fn new_store_id() -> Result<StoreId, Failure> {
     let mut id = [0; 16];
-    File::open("/dev/urandom")
-        .and_then(|mut random| random.read_exact(&mut id))
-        .map_err(|error| Failure::failed("the system gives no randomness").caused_by(&error))?;
+    File::open("/dev/urandom").and_then(|mut random| random.read_exact(&mut id)).map_err(|error| {
+        Failure::failed("cannot get random bytes from the operating system").caused_by(&error)
+    })?;
     Ok(StoreId(id))
 }
 
@@ -83,7 +83,8 @@ fn give_to_owner(made: &Path, name: &Path, like: &Path) -> io::Result<()> {
         {
             let name = name.display();
             note(&format!(
-                "{name} could not be given to its node's user ({error}): run `chown {uid}:{gid} {name}` before the start"
+                "cannot change the owner of {name} ({error}); run `chown {uid}:{gid} {name}` before \
+                 starting the node"
             ));
             Ok(())
         }

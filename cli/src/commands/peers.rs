@@ -12,7 +12,7 @@ use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
 use crate::output::Output;
 
-/// List the peers of the node, add and remove addresses that it dials, or block and unblock a peer.
+/// List, add, remove, block or unblock peers.
 #[derive(Debug, Args)]
 pub(crate) struct PeersArgs {
     #[command(subcommand)]
@@ -21,37 +21,39 @@ pub(crate) struct PeersArgs {
 
 #[derive(Debug, Subcommand)]
 enum PeersCommand {
-    /// List peers that are connected or blocked, or did wrong of late; also without a subcommand.
+    /// List peers that are connected, blocked or recently misbehaved (the default).
     ///
-    /// Bytes are those of protocols since the connection began, before encryption. Offences give points,
-    /// the score, which fade, ten in a quarter of an hour: ten close the connection, thirty block the peer
-    /// for a while. In a pipe: name, state, address, who dialled, transport, round trip, since when, offences, PeerId, bytes
+    /// Byte counts cover the current connection, before encryption. Protocol violations (offences) raise a
+    /// peer's score, which decays by 10 every 15 minutes. At 10 the connection is closed; at 30 the peer is
+    /// blocked temporarily.
+    ///
+    /// Piped columns: name, state, address, direction, transport, round trip, since, offences, peer ID, bytes
     /// received, bytes sent.
     List,
-    /// Dial an address now, and again whenever the connection is lost, also after a restart.
+    /// Connect to an address, and reconnect after a lost connection or a restart.
     Add {
         /// A multiaddr such as /ip4/192.0.2.7/tcp/4710, or HOST, or HOST:PORT.
         address: String,
     },
-    /// Forget an address that was added.
+    /// Remove an address added with `peers add`.
     ///
-    /// A connection that stands stays, and a member is still dialled where it says that it is. What `join` names in the
-    /// configuration is dialled again after a restart. If the address was not added, the node names those it dials.
+    /// Open connections stay open, and members are still dialled at their advertised addresses. An address in
+    /// the `join` setting is dialled again after a restart.
     Remove {
         /// The address, as it was added.
         address: String,
     },
-    /// Close the connection with a peer and open none.
+    /// Disconnect a peer and refuse new connections.
     Block {
-        /// Its name, key, PeerId or a unique beginning of one.
+        /// Peer name, key, peer ID, or a unique prefix of one.
         peer: String,
-        /// For how long, such as 30s or 24h; without it until it is unblocked.
+        /// Duration, such as 30s or 24h (default: until unblocked).
         #[arg(long = "for", value_name = "TIME", value_parser = duration)]
         time: Option<Duration>,
     },
     /// Let a peer connect again.
     Unblock {
-        /// Its name, key, PeerId or a unique beginning of one.
+        /// Peer name, key, peer ID, or a unique prefix of one.
         peer: String,
     },
 }
@@ -96,7 +98,7 @@ pub(crate) async fn run(global: &Global, args: PeersArgs, out: &mut Output) -> O
         PeersCommand::Remove { address } => client.remove_peer(&address).await?,
         PeersCommand::Block { peer, time } => {
             let for_s = match time.map(|time| time.as_secs()) {
-                Some(0) => return Err(Failure::usage("a block lasts at least a second")),
+                Some(0) => return Err(Failure::usage("the duration must be at least a second")),
                 seconds => seconds,
             };
             client.block_peer(&peer, &BlockPeer { for_s }).await?;

@@ -12,15 +12,17 @@ use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Colour, Output, note};
 
-/// List the changes that are kept out of their documents: who wrote each, why it is kept out, what to do.
+/// List changes that were excluded from their documents.
 ///
-/// Such a change is signed and kept as evidence, and shown nowhere. Its author was checked. In a pipe each
-/// is one line: document, change, author, place in its author's run, code, reason, since when.
+/// A quarantined change has a valid signature but cannot be applied. It is kept as evidence, and listed with
+/// its author, the reason and a next step.
+///
+/// Piped columns: document, change, author, sequence number, code, reason, since.
 #[derive(Debug, Args)]
 pub(crate) struct QuarantineArgs {
     /// Only this document.
     pub(crate) doc: Option<String>,
-    /// End with exit code 8 if there is any.
+    /// Exit with 8 if any change is quarantined.
     #[arg(long)]
     pub(crate) fail_if_any: bool,
 }
@@ -72,7 +74,7 @@ impl Printer {
         page.items.iter().try_for_each(|item| print(item, out))?;
         if page.more > 0 {
             out.flush()?;
-            note(&format!("{} more, of documents that have over a thousand", counted(page.more, "change")));
+            note(&format!("{} omitted; at most 1,000 are listed per document", counted(page.more, "change")));
         }
         query.after = page.next;
         self.ended = query.after.is_none();
@@ -81,11 +83,14 @@ impl Printer {
 
     pub(crate) fn end(self, args: &QuarantineArgs, out: &mut Output) -> Outcome {
         if self.found == 0 && out.is_terminal() && !out.is_json() {
-            out.line(&format!("nothing is kept out of {}", args.doc.as_deref().unwrap_or("any document")))?;
+            out.line(&format!(
+                "no quarantined changes in {}",
+                args.doc.as_deref().unwrap_or("any document")
+            ))?;
         }
         if self.found > 0 && args.fail_if_any {
             out.flush()?;
-            let what = format!("{} kept out of documents", counted(self.found, "change"));
+            let what = format!("{} in quarantine", counted(self.found, "change"));
             return Err(Failure::new(Exit::CheckFailed, "quarantine-found", what));
         }
         Ok(Exit::Done)
@@ -109,18 +114,15 @@ fn print(item: &QuarantineItem, out: &mut Output) -> io::Result<()> {
         (None, "  "),
         (Some(Colour::Yellow), &change),
         (None, &format!("  by {author}")),
-        (Some(Colour::Dim), &claims.map_or(String::new(), |time| format!("  claims {time}"))),
+        (Some(Colour::Dim), &claims.map_or(String::new(), |time| format!("  dated {time}"))),
     ])?;
     out.prose((None, "    "), (None, &format!("{} ({})", item.reason, item.code)))?;
     if let Some(held) = item.holds_back.filter(|held| *held > 0) {
-        out.prose(
-            (None, "    "),
-            (None, &format!("holds back {} that rest on it", counted(held, "change"))),
-        )?;
+        out.prose((None, "    "), (None, &format!("blocks {} depending on it", counted(held, "change"))))?;
     }
     for below in &item.rests_on {
         let below = out.id(below);
-        out.prose((None, "    "), (None, &format!("rests on {below}")))?;
+        out.prose((None, "    "), (None, &format!("depends on {below}")))?;
     }
     if !since.is_empty() {
         out.prose((None, "    "), (None, &format!("since {since} on this node")))?;

@@ -8,17 +8,17 @@ use crate::commands::{input, write};
 use crate::failure::{Failure, Outcome};
 use crate::output::Output;
 
-/// Settle a conflict: leave one value where there are several.
+/// Resolve a conflict by choosing one value.
 ///
-/// `starling conflicts` lists the places. The values that lose stay in the history.
+/// `starling conflicts` lists the conflicts. The other values stay in the history.
 #[derive(Debug, Args)]
 pub(crate) struct ResolveArgs {
     /// The document's name.
     doc: String,
-    /// Where the values are, as `conflicts` prints it; an empty one is the document itself, when its
-    /// deletion ran into edits.
+    /// JSON pointer to the conflict, as printed by `conflicts`. Use an empty pointer for a conflict between a
+    /// deletion and edits.
     pointer: String,
-    /// The value that stands: JSON, `@FILE`, or `-` for standard input. Without it, the one that is shown.
+    /// Value to keep: JSON, `@FILE`, or `-` for standard input. Default: the value that reads return.
     #[arg(value_name = "JSON|@FILE|-", allow_hyphen_values = true)]
     json: Option<String>,
     #[command(flatten)]
@@ -28,8 +28,7 @@ pub(crate) struct ResolveArgs {
 pub(crate) async fn run(global: &Global, args: ResolveArgs, out: &mut Output) -> Outcome {
     let text = args.json.as_deref().map(|json| input::argument(Some(json))).transpose()?;
     let value = text.map(|text| crate::import::strict_json(&text)).transpose().map_err(|why| {
-        Failure::usage(format!("the value is no JSON that can be stored: {why}"))
-            .next("a string needs its quotes, as in '\"text\"'")
+        Failure::usage(format!("invalid JSON value: {why}")).next("a string needs quotes, as in '\"text\"'")
     })?;
     let operation = Operation::Resolve { pointer: args.pointer, value };
     let written = write::operate(global, &args.doc, &operation, args.write).await?;

@@ -11,15 +11,15 @@ use crate::connect::Session;
 use crate::failure::Outcome;
 use crate::output::Output;
 
-/// Make a document what it was, by one new change.
+/// Restore an earlier version of a document.
 ///
-/// What was written since stays in the history and can be gone back to in the same way; a deletion is
-/// undone, too. What others write meanwhile without knowledge of it is kept beside it.
+/// Writes one new change, so later versions stay in the history. Also undoes a deletion. Concurrent edits on
+/// other nodes are kept.
 #[derive(Debug, Args)]
 pub(crate) struct RevertArgs {
     /// The document's name.
     doc: String,
-    /// The state to go back to: heads, unique beginnings of them, a time, or a span such as 24h.
+    /// Version to restore: heads, unique prefixes of heads, a time, or an age such as 24h.
     #[arg(long, value_name = "HEADS|TIME", value_parser = moment::state)]
     to: String,
     /// Only print what would change.

@@ -15,22 +15,21 @@ use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Output, Printed, note, progress};
 
-/// Delete a document, every document below a prefix, or all of a space.
+/// Delete one or more documents.
 ///
-/// A deleted document can be written again; an edit made elsewhere without knowledge of the deletion
-/// brings it back.
+/// A deleted document can be written again. A concurrent edit on another node brings it back.
 #[derive(Debug, Args)]
 pub(crate) struct RmArgs {
     /// The document's name.
     #[arg(required_unless_present = "many", conflicts_with = "many")]
     doc: Option<String>,
-    /// No failure if the document does not exist.
+    /// Succeed even if the document does not exist.
     #[arg(long, conflicts_with = "many")]
     if_exists: bool,
     /// Delete every document whose name starts with this.
     #[arg(long, value_name = "PREFIX", group = "many")]
     prefix: Option<String>,
-    /// Delete every document of the space.
+    /// Delete every document in the space.
     #[arg(long, group = "many")]
     all: bool,
     /// Do not ask before deleting with --prefix or --all.
@@ -39,10 +38,10 @@ pub(crate) struct RmArgs {
     /// Only print what would be deleted.
     #[arg(long)]
     dry_run: bool,
-    /// Delete only if the document's heads on this node are these.
+    /// Delete only if the document has these heads on this node.
     #[arg(long, value_name = "HEADS", conflicts_with = "many")]
     if_heads: Option<Heads>,
-    /// A name of your own for this deletion: repeating it within 24 hours changes nothing.
+    /// Idempotency key: repeating a deletion with the same ID within 24 hours has no effect.
     #[arg(long, value_name = "ID", conflicts_with = "many")]
     request_id: Option<String>,
     #[command(flatten)]
@@ -52,16 +51,16 @@ pub(crate) struct RmArgs {
 pub(crate) async fn run(global: &Global, args: RmArgs, out: &mut Output) -> Outcome {
     let below = if args.all { Some("") } else { args.prefix.as_deref() };
     if below == Some("") && !args.all {
-        return Err(Failure::usage("an empty prefix is every document of the space; nothing was deleted")
-            .because("a variable of the shell that is not set leaves it empty")
-            .next("say which prefix, or --all where every document is meant"));
+        return Err(Failure::usage("an empty prefix matches every document; nothing was deleted")
+            .because("this often means that a shell variable is unset")
+            .next("give a prefix, or use --all to delete every document"));
     }
     let session = Session::open(global)?;
     let space = session.space().await?;
     match (below, &args.doc) {
         (Some(prefix), _) => remove_below(&session, &space, prefix, &args, out).await,
         (None, Some(doc)) => remove_one(&session, &space, doc, &args, out).await,
-        (None, None) => Err(Failure::usage("say which document, --prefix or --all")),
+        (None, None) => Err(Failure::usage("specify a document, --prefix or --all")),
     }
 }
 
@@ -156,17 +155,16 @@ async fn count_below(session: &Session, space: &str, prefix: &str) -> Result<u64
 }
 
 fn confirm(prefix: &str, count: u64) -> Result<(), Failure> {
-    let refused =
-        |what: &str| Err(Failure::usage(what).next("repeat with --yes, or look first with --dry-run"));
+    let refused = |what: &str| Err(Failure::usage(what).next("pass --yes, or preview with --dry-run"));
     let stdin = std::io::stdin();
     if !stdin.is_terminal() {
-        return refused("deleting many documents needs --yes where nobody can be asked");
+        return refused("deleting multiple documents without a terminal requires --yes");
     }
     let mut err = std::io::stderr();
     let count = counted(count, "document");
     match prefix {
-        "" => write!(err, "delete {count}, all that the space has? [y/N] ")?,
-        prefix => write!(err, "delete {count} below {}? [y/N] ", crate::escape::one_line(prefix))?,
+        "" => write!(err, "delete everything in the space ({count})? [y/N] ")?,
+        prefix => write!(err, "delete {count} under {}? [y/N] ", crate::escape::one_line(prefix))?,
     }
     err.flush()?;
     let mut answer = String::new();

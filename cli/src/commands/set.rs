@@ -13,7 +13,7 @@ use crate::output::Output;
 pub(crate) struct SetArgs {
     /// The document's name.
     doc: String,
-    /// Where, as a JSON pointer such as /limits/cpu.
+    /// JSON pointer to the value, such as /limits/cpu.
     pointer: String,
     /// The value as JSON (a string needs its quotes), `@FILE`, or `-` for standard input.
     #[arg(value_name = "JSON|@FILE|-", allow_hyphen_values = true)]

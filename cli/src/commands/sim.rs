@@ -10,7 +10,9 @@ use starling_simulations::report::terminal::Colour;
 use crate::failure::Outcome;
 use crate::output::Output;
 
-/// Rehearse partitions, crashes and hostile peers with the code of this binary.
+/// Simulate partitions, crashes and hostile peers.
+///
+/// The simulator runs the same replication code as a real node.
 #[derive(Debug, Args)]
 pub(crate) struct SimArgs {
     #[command(subcommand)]

@@ -12,7 +12,9 @@ use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Output, hint};
 
-/// Make a space, list those of this node, show one, or leave one.
+/// Create, list, show or leave spaces.
+///
+/// A space is a set of documents and the nodes (members) that replicate them.
 #[derive(Debug, Args)]
 pub(crate) struct SpaceArgs {
     #[command(subcommand)]
@@ -21,50 +23,49 @@ pub(crate) struct SpaceArgs {
 
 #[derive(Debug, Subcommand)]
 enum SpaceCommand {
-    /// Make a space with this node as its founder and admin.
+    /// Create a space with this node as its founder and admin.
     ///
-    /// Refused, with exit code 5, where this node already holds a space of that name: from then on neither
-    /// could be named by it.
+    /// Exits with 5 if this node already has a space with that name.
     Create(CreateArgs),
-    /// List the spaces of this node.
+    /// List this node's spaces.
     List,
     /// Show one space.
     Show {
-        /// Its name or the beginning of its id; needless where the node has one space.
+        /// Space name or ID prefix. Optional if the node has only one space.
         #[arg(id = "shown", value_name = "SPACE")]
         space: Option<String>,
     },
-    /// Leave a space: say farewell to its members and remove what this node holds of it.
+    /// Leave a space: notify its members and delete this node's copy.
     ///
-    /// The other members keep what they hold, and the charter goes on naming this node as a member. To
-    /// come back, join again with a ticket.
+    /// Other members keep their copies, and this node stays on the member list. To return, join again with a
+    /// ticket.
     Leave(LeaveArgs),
 }
 
 #[derive(Debug, Args)]
 struct CreateArgs {
-    /// What people call it; not unique across nodes, its id is.
+    /// Name of the space. Only its ID is unique across nodes.
     name: String,
-    /// Where this node holds a space of that name, print that one and make none: for scripts that run again.
+    /// If this node already has a space with that name, print it and succeed.
     #[arg(long, conflicts_with = "another")]
     exist_ok: bool,
-    /// Make one more, although this node holds a space of that name.
+    /// Create a space even if this node already has one with that name.
     #[arg(long)]
     another: bool,
 }
 
 #[derive(Debug, Args)]
 struct LeaveArgs {
-    /// Its name or the beginning of its id; needless where the node has one space.
+    /// Space name or ID prefix. Optional if the node has only one space.
     #[arg(id = "left", value_name = "SPACE")]
     space: Option<String>,
     /// Do not ask before removing.
     #[arg(long)]
     yes: bool,
-    /// Leave even if no other node confirms that it holds everything this one holds.
+    /// Leave even if no other node confirms that it has all of this node's changes.
     #[arg(long)]
     force: bool,
-    /// Only say what would be removed.
+    /// Only print what would be removed.
     #[arg(long)]
     dry_run: bool,
 }
@@ -114,12 +115,10 @@ async fn create(session: &Session, args: &CreateArgs) -> Result<Space, Failure> 
 }
 
 fn name_taken(space: &Space) -> Failure {
-    let what = format!("this node already holds a space {:?} ({:.12}); none was made", space.name, space.id);
+    let what = format!("this node already has a space named {:?} ({:.12})", space.name, space.id);
     Failure::new(Exit::Precondition, "space-exists", what)
-        .because("two of one name could only be told apart by their ids")
-        .next(
-            "go on with that one, in a script with --exist-ok; or make one more of that name with --another",
-        )
+        .because("spaces with the same name can be selected only by ID")
+        .next("pass --exist-ok to use the existing space, or --another to create a second one")
 }
 
 async fn leave(session: &Session, args: &LeaveArgs, out: &mut Output) -> Result<(), Failure> {
@@ -160,10 +159,9 @@ async fn leave(session: &Session, args: &LeaveArgs, out: &mut Output) -> Result<
 }
 
 fn ask(question: &str) -> Result<(), Failure> {
-    let refused =
-        |what: &str| Err(Failure::usage(what).next("repeat with --yes, or look first with --dry-run"));
+    let refused = |what: &str| Err(Failure::usage(what).next("pass --yes, or preview with --dry-run"));
     if !io::stdin().is_terminal() {
-        return refused("leaving a space needs --yes where nobody can be asked");
+        return refused("leaving a space without a terminal requires --yes");
     }
     let mut err = io::stderr();
     write!(err, "{} [y/N] ", crate::escape::one_line(question))?;
@@ -182,7 +180,9 @@ fn print_created(space: &Space, out: &mut Output) -> io::Result<()> {
     } else {
         out.line(&space.id)?;
     }
-    hint("next: `starling invite` prints a ticket for other hosts; `starling put DOC JSON` writes");
+    hint(
+        "next: `starling invite` prints a ticket for other hosts; `starling put DOC JSON` writes a document",
+    );
     Ok(())
 }
 

@@ -8,21 +8,21 @@ use crate::commands::write;
 use crate::failure::Outcome;
 use crate::output::Output;
 
-/// Replace characters of a text; what others type elsewhere in it meanwhile stays.
+/// Insert or delete characters in a text value.
 ///
-/// The value must be a text, which is written {"$text": "…"}; a plain string is replaced as a whole with
-/// `starling set`.
+/// Concurrent edits to the same text are merged. The value must be a text, written as {"$text": "…"}. To
+/// replace a plain string, use `starling set`.
 #[derive(Debug, Args)]
 pub(crate) struct SpliceArgs {
     /// The document's name.
     doc: String,
-    /// Where the text is, as a JSON pointer such as /notes.
+    /// JSON pointer to the text, such as /notes.
     pointer: String,
-    /// Position of the first character replaced, from 0, in Unicode code points.
+    /// Start position, counted from 0 in Unicode code points.
     at: u64,
-    /// How many characters are removed.
+    /// Number of characters to delete.
     delete: u64,
-    /// What takes their place; without it nothing does.
+    /// Text to insert (default: none).
     #[arg(default_value = "", hide_default_value = true, allow_hyphen_values = true)]
     text: String,
     #[command(flatten)]

@@ -16,11 +16,10 @@ use crate::connect::Session;
 use crate::failure::Outcome;
 use crate::output::{Colour, Output};
 
-/// Show what the node says about itself: addresses, spaces, peers, store, and what needs a look, the most
-/// urgent first.
+/// Show this node's addresses, spaces, store and warnings.
 #[derive(Debug, Args)]
 pub(crate) struct StatusArgs {
-    /// Also show the other nodes of each space, as each was last heard; every figure says how old it is.
+    /// Also list the members of each space, as of their last heartbeat.
     #[arg(long)]
     all: bool,
 }
@@ -62,7 +61,7 @@ pub(crate) async fn run(global: &Global, args: StatusArgs, out: &mut Output) -> 
     for space in &fleet {
         if out.is_terminal() {
             out.line("")?;
-            out.line(&format!("nodes of {}", space.name))?;
+            out.line(&format!("members of {}", space.name))?;
         }
         members::print(&space.members, out)?;
     }
@@ -81,7 +80,7 @@ pub(crate) fn print(status: &Status, out: &mut Output) -> io::Result<()> {
         ("listening", some(status.listen.join(" "))),
         ("advertised", some(status.advertise.join(" "))),
         ("peers", Some(status.peers.to_string())),
-        ("store", Some(store(&status.store))),
+        ("store", Some(store(&status.store, out))),
         ("started", Some(format!("{} ({} ago)", status.started, age(status.uptime_ms)))),
     ])?;
     print_spaces(&status.spaces, out)?;
@@ -94,7 +93,7 @@ pub(crate) fn print(status: &Status, out: &mut Output) -> io::Result<()> {
         }
         out.prose((Some(Colour::Yellow), "warning  "), (None, &told))?;
         out.prose((None, "         "), (Some(Colour::Dim), &warning.why))?;
-        out.line(&format!("         run: {}", warning.command))?;
+        out.line(&format!("         next: {}", warning.command))?;
     }
     Ok(())
 }
@@ -109,7 +108,7 @@ pub(crate) fn print_stopped(status: &StoppedStatus, out: &mut Output) -> io::Res
         ("version", Some(status.version.to_owned())),
         ("key", status.key.clone()),
         ("peer id", status.peer_id.clone()),
-        ("store", Some(store(&status.store))),
+        ("store", Some(store(&status.store, out))),
     ])?;
     print_spaces(&status.spaces, out)
 }
@@ -137,10 +136,11 @@ fn print_lag(status: &Status, out: &mut Output) -> io::Result<()> {
     for lag in &status.lag {
         let space = status.spaces.iter().find(|space| space.id == lag.space);
         let mut told = format!(
-            "{}: {} of {} held the same when last heard",
+            "{}: {} of {} {}",
             space.map_or(lag.space.as_str(), |space| space.name.as_str()),
             lag.in_sync,
             counted(lag.others, "other member"),
+            out.wording("in sync at the last heartbeat", "held the same when last heard"),
         );
         for (distance, way) in [(&lag.behind, "behind"), (&lag.ahead, "ahead")] {
             if let Some(Distance { name, changes, age_ms }) = distance {
@@ -153,13 +153,19 @@ fn print_lag(status: &Status, out: &mut Output) -> io::Result<()> {
     Ok(())
 }
 
-fn store(store: &StoreStatus) -> String {
-    let mut text = format!("{} at {}", bytes(store.bytes as f64), store.position);
+fn store(store: &StoreStatus, out: &Output) -> String {
+    let mut text =
+        format!("{} {} {}", bytes(store.bytes as f64), out.wording("at position", "at"), store.position);
     if let Some(grown) = store.grown {
-        text += &format!(", {} more since the start", bytes(grown as f64));
+        text += &format!(
+            ", {} {}",
+            bytes(grown as f64),
+            out.wording("added since start", "more since the start")
+        );
     }
     if let Some(room) = store.room {
-        text += &format!(", room for {}", bytes(room as f64));
+        let free = bytes(room as f64);
+        text += &if out.is_terminal() { format!(", {free} free") } else { format!(", room for {free}") };
     }
     text
 }

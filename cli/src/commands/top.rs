@@ -38,18 +38,17 @@ const EVENTS_MAX: usize = 256;
 /// Keys read ahead.
 const KEYS_MAX: usize = 16;
 
-/// Show live what the node and its peers do: members and lag, throughput, documents that change, the mesh,
-/// offences, and a document's history.
+/// Show a live dashboard of this node and its peers.
 ///
-/// The keys are on the screen's last line. A node that goes away is waited for. NO_COLOR is respected.
+/// Shows members, lag, throughput, changing documents, connections, protocol violations and document history.
+/// Keys are listed on the last line. Reconnects if the node restarts. Respects NO_COLOR.
 #[derive(Debug, Args)]
 pub(crate) struct TopArgs {}
 
 pub(crate) async fn run(global: &Global, _args: TopArgs, out: &mut Output) -> Outcome {
     if !(io::stdin().is_terminal() && io::stdout().is_terminal()) {
-        return Err(Failure::usage("top needs a terminal").next(
-            "for scripts there are `starling status`, `members`, `peers` and `watch` with --output json",
-        ));
+        return Err(Failure::usage("top needs a terminal")
+            .next("in scripts, use `starling status`, `members`, `peers` or `watch` with --output json"));
     }
     let session = Session::open(global)?;
     let space = session.client.space(&session.space().await?).await?.id;
@@ -75,7 +74,7 @@ pub(crate) async fn run(global: &Global, _args: TopArgs, out: &mut Output) -> Ou
                 Some(Pressed::Interrupt) => return Ok(Exit::Interrupted),
                 #[cfg(debug_assertions)]
                 Some(Pressed::Panic) => panic!("F12 was pressed, as a test does"),
-                None => return Err(Failure::failed("the terminal cannot be read any more")),
+                None => return Err(Failure::failed("cannot read from the terminal")),
             },
             _ = pictures.tick() => {}
             () = &mut feed => {}
@@ -93,7 +92,7 @@ pub(crate) async fn run(global: &Global, _args: TopArgs, out: &mut Output) -> Ou
 }
 
 fn cannot(error: &io::Error) -> Failure {
-    Failure::failed("the terminal cannot be used").caused_by(error)
+    Failure::failed("cannot use the terminal").caused_by(error)
 }
 
 /// The terminal while it is ours; given back when it is dropped, and before a panic is told.

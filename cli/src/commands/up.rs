@@ -31,13 +31,13 @@ const STORE_LOOK_PAUSE: Duration = Duration::from_millis(50);
 
 /// Run a node on this host.
 ///
-/// It stores everything below the data directory, listens for other nodes on port 4710 (TCP and QUIC), finds
-/// nodes on the same network by itself, and serves the commands of this program on a Unix socket.
+/// The node keeps its state in the data directory, listens for peers on port 4710 (TCP and QUIC), discovers
+/// local nodes by mDNS, and serves its API on a Unix socket.
 #[derive(Debug, Args)]
 pub(crate) struct UpArgs {
     #[command(flatten)]
     settings: Settings,
-    /// Stop when standard input closes, so that the node never outlives the program that started it.
+    /// Stop when standard input closes, so that the node does not outlive its parent process.
     #[arg(long, hide = true)]
     exit_with_parent: bool,
 }
@@ -45,47 +45,46 @@ pub(crate) struct UpArgs {
 /// What a node can be told on the command line: the configuration keys.
 #[derive(Debug, Args)]
 pub(crate) struct Settings {
-    /// What this node calls itself; without it the host's name.
+    /// Node name (default: the host name).
     #[arg(long)]
     name: Option<NodeName>,
-    /// Listen for other nodes at this address, such as /ip4/0.0.0.0/tcp/4710; repeatable. Port 0 takes a
-    /// free one.
+    /// Address to listen on for peers, such as /ip4/0.0.0.0/tcp/4710. Repeatable. Port 0 picks a free port.
     #[arg(long, value_name = "MULTIADDR")]
     listen: Vec<String>,
-    /// Tell others this address instead of the ones found, as behind a port forward; repeatable.
+    /// Address to advertise instead of the detected ones, for example behind a port forward. Repeatable.
     #[arg(long, value_name = "MULTIADDR")]
     advertise: Vec<String>,
-    /// Join the space of a ticket, or stay in touch with the node at an address; repeatable.
+    /// Ticket of a space to join, or address of a peer to stay connected to. Repeatable.
     #[arg(long, value_name = "TICKET|MULTIADDR|HOST[:PORT]")]
     join: Vec<String>,
     /// Serve the HTTP API at this loopback address too, such as 127.0.0.1:4711.
     #[arg(long, value_name = "ADDR")]
     http: Option<HttpAddress>,
-    /// Do not look for nodes on the same network.
+    /// Disable mDNS discovery on the local network.
     #[arg(long)]
     no_mdns: bool,
-    /// What kind of network this is: lan, wan (no mDNS) or local (loopback and free ports, no mDNS).
+    /// Network profile: lan, wan (no mDNS) or local (loopback, free ports, no mDNS).
     #[arg(long, value_name = "PROFILE")]
     profile: Option<Profile>,
-    /// Keep no more than so many bytes of changes of each space, such as 2GiB; without it as many as the disk holds.
+    /// Maximum size of each space's history on this node, such as 2GiB (default: unlimited).
     #[arg(long, value_name = "SIZE")]
     space_quota: Option<ByteSize>,
-    /// Keep built documents in no more memory than this, such as 64MiB; without it 256MiB.
+    /// Size of the document cache, such as 64MiB (default: 256MiB).
     #[arg(long, value_name = "SIZE")]
     documents_memory: Option<ByteSize>,
-    /// The configuration file; without it starling.toml in the data directory, if there is one.
+    /// Configuration file (default: starling.toml in the data directory, if present).
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// The API socket; without it api.sock in the data directory.
+    /// API socket path (default: api.sock in the data directory).
     #[arg(long, value_name = "PATH")]
     api_socket: Option<PathBuf>,
-    /// A group that may use the API socket too.
+    /// Group that may also use the API socket.
     #[arg(long, value_name = "GROUP")]
     api_socket_group: Option<String>,
-    /// What is logged to stderr, such as info or starling_node=debug.
+    /// Log filter, such as info or starling_node=debug. Logs go to stderr.
     #[arg(long, value_name = "FILTER")]
     log_level: Option<String>,
-    /// The form of log lines: text or json.
+    /// Log format: text or json.
     #[arg(long, value_name = "FORMAT")]
     log_format: Option<LogFormat>,
 }

@@ -16,16 +16,15 @@ use crate::output::Output;
 /// Longest time asked of the node in one request, so that a connection lost meanwhile is noticed.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(20);
 
-/// Wait until other nodes hold what this node holds now.
+/// Wait until other nodes have this node's current changes.
 ///
-/// Ends with exit code 6 when fewer than asked hold it in time; what this node holds stays durable here
-/// either way.
+/// Exits with 6 on timeout. The changes are still durable on this node.
 #[derive(Debug, Args)]
 pub(crate) struct WaitArgs {
-    /// The document; without it everything in the space.
+    /// Document to wait for (default: the whole space).
     doc: Option<String>,
-    /// How many nodes, this one among them, or `all` members that are neither away nor left, one other at least
-    /// where there are others.
+    /// Number of nodes, including this one (`--confirm N` on a write counts only other nodes). `all` means
+    /// every member that is not away and has not left, and at least one other if the space has any.
     #[arg(long, value_name = "N|all", default_value = "all")]
     nodes: Nodes,
     /// How long to wait.
@@ -50,7 +49,7 @@ pub(crate) async fn run(global: &Global, args: WaitArgs, out: &mut Output) -> Ou
         return Ok(Exit::Done);
     }
     out.flush()?;
-    let what = format!("too few nodes hold it: {}, asked for {}", waited.holders.len(), args.nodes);
+    let what = format!("too few nodes have the changes: {}, required: {}", waited.holders.len(), args.nodes);
     Err(unconfirmed(what, &waited.missing, &waited.not_waited_for))
 }
 
@@ -66,7 +65,7 @@ fn print(waited: &Waited, out: &mut Output) -> io::Result<()> {
         return out.json(waited);
     }
     let groups = [
-        ("holds it", &waited.holders),
+        (out.wording("confirmed", "holds it"), &waited.holders),
         ("missing", &waited.missing),
         ("not waited for", &waited.not_waited_for),
     ];

@@ -35,47 +35,43 @@ const JOBS_MAX: u16 = 64;
 /// keeps what comes.
 const TOLD_MAX: usize = 64;
 
-/// Print every change of a document as it happens, or run a command for each, until interrupted.
+/// Print changes as they happen, or run a command for each.
 ///
-/// Each line is position, `changed` or `deleted`, the document's name and its author, on a terminal by name,
-/// in a pipe by key. When the node goes away, the watch comes back at the last position, so nothing is missed.
+/// Each line has the position, `changed` or `deleted`, the document and the author (a name on a terminal, a
+/// key in a pipe). If the node restarts, the watch resumes from its last position.
 ///
-/// With --exec a command runs for each change, as `sh -c CMD`, with STARLING_DOCUMENT, STARLING_SPACE,
-/// STARLING_POSITION, STARLING_HEADS, STARLING_AUTHOR, STARLING_TRY, STARLING_DELETED (1, or not set),
-/// STARLING_NODE, and the change as JSON on standard input. Commands for one document never run at once;
-/// what changes meanwhile is one more run. A command that fails is tried again with growing pauses, so it
-/// must bear to be run twice for one change.
+/// --exec runs `sh -c CMD` with the change as JSON on standard input, and sets STARLING_DOCUMENT,
+/// STARLING_SPACE, STARLING_POSITION, STARLING_HEADS, STARLING_AUTHOR, STARLING_TRY, STARLING_DELETED (1 or
+/// unset) and STARLING_NODE. Only one command runs per document at a time; changes during a run trigger one
+/// more run. A failed command is retried with backoff, so it must be idempotent.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  \
-starling watch config/ --exec '[ -n \"$STARLING_DELETED\" ] || {\n      \
-starling get \"$STARLING_DOCUMENT\" > /etc/app.json.new && mv /etc/app.json.new /etc/app.json &&\n      \
-systemctl reload app; }'\n  \
-starling watch --resume mirror --exec ./mirror.sh    # goes on where it ended\n  \
-starling --output json watch | jq .name")]
+#[command(
+    after_help = "Examples:\n  starling watch config/ --exec '[ -n \"$STARLING_DELETED\" ] || {\n      starling get \"$STARLING_DOCUMENT\" > /etc/app.json.new && mv /etc/app.json.new /etc/app.json &&\n      systemctl reload app; }'\n  starling watch --resume mirror --exec ./mirror.sh    # continues where it stopped\n  starling --output json watch | jq .name"
+)]
 pub(crate) struct WatchArgs {
     /// Only documents whose name starts with this.
     prefix: Option<String>,
     /// Start after this position (the first column) instead of now.
     #[arg(long, value_name = "POSITION", conflicts_with = "resume")]
     since: Option<String>,
-    /// Keep the last handled position under this name and go on there at the next start; the first start
-    /// begins now. If the node's store is another one by then, every document is told anew.
+    /// Save the last handled position under this name and resume from it next time. The first run starts from
+    /// now. If the node's store was replaced, every document is reported again.
     #[arg(long, value_name = "NAME", value_parser = place::name)]
     resume: Option<String>,
-    /// Where --resume keeps positions; else $XDG_STATE_HOME/starling or ~/.local/state/starling.
+    /// Directory for --resume positions (default: $XDG_STATE_HOME/starling or ~/.local/state/starling).
     #[arg(long, value_name = "DIR", requires = "resume")]
     state_dir: Option<PathBuf>,
     /// Run this with `sh -c` for each change instead of printing it.
     #[arg(long, value_name = "CMD")]
     exec: Option<String>,
-    /// So many commands at once, each for another document.
+    /// Maximum number of commands running at once, each for a different document.
     #[arg(long, value_name = "N", requires = "exec", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=i64::from(JOBS_MAX)))]
     jobs: u16,
-    /// A command that takes longer is ended and counts as failed.
+    /// Kill a command after this long and count it as failed.
     #[arg(long, value_name = "TIME", requires = "exec", default_value = "60s", value_parser = duration)]
     exec_timeout: Duration,
-    /// Failures in a row after which a change is given up, 0 for never. With --resume that ends the watch
-    /// with exit code 1 before that change; otherwise the document's next change starts anew.
+    /// Give up on a change after this many consecutive failures; 0 retries forever. With --resume, the watch
+    /// then exits with 1 and keeps its position. Otherwise it waits for the document's next change.
     #[arg(long, value_name = "N", requires = "exec", default_value_t = 10)]
     tries: u32,
 }
@@ -97,7 +93,7 @@ pub(crate) async fn run(global: &Global, args: WatchArgs, out: &mut Output) -> O
         let directory = place::directory(args.state_dir)?;
         let opened = Place::open(&directory, name, &space, query.prefix.as_deref())?;
         let from = opened.position().map_or_else(|| "now".to_owned(), |position| format!("after {position}"));
-        note(&format!("watch: from {from}; the position is kept in {}", opened.path().display()));
+        note(&format!("watch: from {from}; the position is saved in {}", opened.path().display()));
         query.since = opened.position().map(ToString::to_string);
         place = Some(opened);
     }

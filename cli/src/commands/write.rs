@@ -71,11 +71,11 @@ fn print(out: &mut Output, document: &str, written: &Written) -> std::io::Result
     out.line(&format!("{document}: {what}, heads {}", written.heads))?;
     if let Some(confirmed) = written.confirmed.as_ref().filter(|confirmed| confirmed.satisfied) {
         match confirmed.holders.as_slice() {
-            [] => out.line("there was nobody to wait for")?,
-            holders => out.line(&format!("held by {} too", names(holders)))?,
+            [] => out.line("no other node to wait for")?,
+            holders => out.line(&format!("confirmed by {}", names(holders)))?,
         }
         if !confirmed.not_waited_for.is_empty() {
-            out.line(&format!("not waited for, being away: {}", names(&confirmed.not_waited_for)))?;
+            out.line(&format!("away, not waited for: {}", names(&confirmed.not_waited_for)))?;
         }
     }
     Ok(())
@@ -83,36 +83,35 @@ fn print(out: &mut Output, document: &str, written: &Written) -> std::io::Result
 
 fn too_few(confirmed: &Confirmed) -> Failure {
     let asked = match confirmed.asked {
-        Nodes::All => "all that are not away".to_owned(),
+        Nodes::All => (confirmed.count + confirmed.missing.len() as u64).max(1).to_string(),
         Nodes::AtLeast(count) => count.to_string(),
     };
-    let what = format!("written here, but confirmed by {} others, asked for {asked}", confirmed.count);
+    let what = format!("written locally, but confirmed by {} of {asked} other nodes", confirmed.count);
     if let Some(problem) = &confirmed.problem {
         let failure = Failure::new(Exit::Unconfirmed, "unconfirmed", what);
-        return failure.because(format!("nobody could be asked: {problem}")).next(SPREADS);
+        return failure.because(format!("cannot request confirmation: {problem}")).next(SPREADS);
     }
     let failure = unconfirmed(what, &confirmed.missing, &confirmed.not_waited_for);
     if confirmed.holders.is_empty() {
         return failure;
     }
-    failure.because(format!("holds it: {}", names(&confirmed.holders)))
+    failure.because(format!("confirmed by: {}", names(&confirmed.holders)))
 }
 
 /// What becomes of something that too few hold.
-const SPREADS: &str =
-    "it is durable on this node and spreads when the others can be reached; see `starling members`";
+const SPREADS: &str = "check `starling members`; the data is durable on this node and will replicate when the others are \
+     reachable";
 
 /// That too few others hold something, and why.
 pub(crate) fn unconfirmed(what: String, missing: &[Holder], not_waited_for: &[Holder]) -> Failure {
     let mut failure = Failure::new(Exit::Unconfirmed, "unconfirmed", what);
-    for (why, holders) in [("not heard from in time", missing), ("away, and not waited for", not_waited_for)]
-    {
+    for (why, holders) in [("missing", missing), ("away, not waited for", not_waited_for)] {
         if !holders.is_empty() {
             failure = failure.because(format!("{why}: {}", names(holders)));
         }
     }
     if missing.is_empty() && not_waited_for.is_empty() {
-        failure = failure.because("this node knows of no other member that lacks it");
+        failure = failure.because("there are no more members to wait for");
     }
     failure.next(SPREADS)
 }
@@ -129,14 +128,14 @@ pub(crate) async fn confirm_all(session: &Session, space: &str, args: ConfirmArg
     let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
     let waited = session.client.wait(space, &Wait { doc: None, nodes: counted, timeout_ms }).await;
     let waited = waited.map_err(|error| {
-        let what = "written here, but whether others hold it is not known";
+        let what = "written locally, but confirmation failed";
         Failure::new(Exit::Unconfirmed, "unconfirmed", what).caused_by(&error).next(SPREADS)
     })?;
     // The first holder is this node.
     let holders: Vec<Holder> = waited.holders.into_iter().skip(1).collect();
     if waited.satisfied {
         if !waited.not_waited_for.is_empty() {
-            note(&format!("not waited for, being away: {}", names(&waited.not_waited_for)));
+            note(&format!("away, not waited for: {}", names(&waited.not_waited_for)));
         }
         return Ok(());
     }
@@ -177,6 +176,6 @@ mod tests {
         let args = ConfirmArgs { confirm: Some(Nodes::All), timeout: None };
         let failure = confirm_all(&session, "s", args).await.unwrap_err();
         assert_eq!(failure.exit(), Exit::Unconfirmed, "{}", failure.told());
-        assert!(failure.told().starts_with("written here"), "{}", failure.told());
+        assert!(failure.told().starts_with("written locally"), "{}", failure.told());
     }
 }

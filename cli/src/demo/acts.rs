@@ -21,58 +21,60 @@ pub(super) const STOCK: &str = "demo/stock";
 pub(super) const ALL: &[Act] = &[
     Act {
         title: "Five nodes, one space",
-        sentence: "Five processes with an identity each start on this machine; one makes a space, four join it by ticket, and no server is involved.",
+        sentence: "Five nodes start on this machine; one creates a space and four join it with a ticket, so there is \
+         no server.",
         claims: &[
-            claim("nodes-start", "five nodes run and answer", 20, gather::nodes_start),
-            claim("space-created", "the first node makes a space", 5, gather::space_created),
+            claim("nodes-start", "five nodes are running", 20, gather::nodes_start),
+            claim("space-created", "the first node creates a space", 5, gather::space_created),
             claim(
                 "four-joined",
-                "four nodes join by one ticket, and all five list five members",
+                "four nodes join with one ticket, and every node lists five members",
                 20,
                 gather::four_joined,
             ),
-            claim("all-connected", "each node finds the other four and connects", 20, gather::all_connected),
+            claim("all-connected", "each node connects to the other four", 20, gather::all_connected),
         ],
     },
     Act {
-        title: "Real data arrives everywhere",
-        sentence: "The MIME type registry is imported at one node, a document a type, and spreads to the other four.",
+        title: "Real data replicates to every node",
+        sentence: "One node imports the MIME type registry, one document per type, and the other four receive it.",
         claims: &[
             claim(
                 "registry-imported",
-                "the first node makes every record durable through the bulk route",
+                "the first node stores every record through the batch API",
                 60,
                 registry::imported,
             ),
             claim(
                 "registry-everywhere",
-                "all five nodes hold every document with equal heads",
+                "all five nodes have every document, with equal heads",
                 60,
                 registry::everywhere,
             ),
         ],
     },
     Act {
-        title: "The network is cut, three against two",
-        sentence: "Block lists keep the two sides from talking, as a broken cable between two sites would.",
+        title: "The network is partitioned, three against two",
+        sentence: "Block lists separate the two sides, like a broken link between two sites.",
         claims: &[
             claim(
                 "common-ground",
-                "three shared documents are on all five nodes before the cut",
+                "three shared documents are on all five nodes before the partition",
                 10,
                 cut::common_ground,
             ),
-            claim("cut", "no connection crosses the cut", 10, cut::cut),
+            claim("cut", "no connection crosses the partition", 10, cut::cut),
         ],
     },
     Act {
-        title: "Both sides work on",
-        sentence: "Every node reads and writes locally, so neither side has to wait for the other, and each sees only its own work.",
+        title: "Both sides keep working",
+        sentence: "Every node reads and writes locally; neither side waits for the other, and each sees only its \
+         own writes.",
         claims: &[
             claim("written-on-both-sides", "both sides write to the same three documents", 5, sides::written),
             claim(
                 "served",
-                "each side serves at least 200 reads and 200 writes, none of which fails",
+                "each side serves at least 200 reads and 200 writes without a failure",
                 20,
                 load::served,
             ),
@@ -84,7 +86,7 @@ pub(super) const ALL: &[Act] = &[
             ),
             claim(
                 "absence-noticed",
-                "each side sees that the other side's nodes do not answer",
+                "each side detects that the other is unreachable",
                 30,
                 sides::absence_noticed,
             ),
@@ -92,29 +94,34 @@ pub(super) const ALL: &[Act] = &[
     },
     Act {
         title: "A node is killed in the middle of writes",
-        sentence: "SIGKILL gives a process no chance to tidy up; what it acknowledged must be on its disk already.",
-        claims: &[claim("killed", "a node dies while eight writers write to it", 15, crash::killed)],
+        sentence: "SIGKILL allows no cleanup, so every acknowledged write must already be on disk.",
+        claims: &[claim("killed", "a node is killed while eight clients write to it", 15, crash::killed)],
     },
     Act {
         title: "The network heals",
-        sentence: "The blocks are lifted, the sides find each other and exchange what differs; no work of either is lost.",
+        sentence: "The blocks are removed; the two sides reconnect and exchange their changes, and no write is lost.",
         claims: &[
             claim(
                 "converged",
-                "the four running nodes hold the same documents with equal heads",
+                "the four running nodes have the same documents, with equal heads",
                 30,
                 heal::converged,
             ),
             claim(
                 "conflict-shown",
-                "every node shows the same value of the conflict and keeps the other, each with its author",
+                "every node picks the same winner of the conflict and keeps both values with their authors",
                 5,
                 heal::conflict_shown,
             ),
-            claim("counter-summed", "the counter holds what both sides added", 5, heal::counter_summed),
+            claim(
+                "counter-summed",
+                "the counter includes the increments of both sides",
+                5,
+                heal::counter_summed,
+            ),
             claim(
                 "members-merged",
-                "the document that both sides edited in different places holds both edits",
+                "edits to different fields of one document are merged",
                 5,
                 heal::members_merged,
             ),
@@ -122,18 +129,18 @@ pub(super) const ALL: &[Act] = &[
     },
     Act {
         title: "The killed node comes back",
-        sentence: "It starts on the same directory; every write it ever acknowledged must be there, and it catches up with the rest.",
+        sentence: "It restarts with the same data directory, recovers every acknowledged write and catches up.",
         claims: &[
-            claim("restarted", "the killed node runs again on its own directory", 15, crash::restarted),
+            claim("restarted", "the killed node restarts with its data directory", 15, crash::restarted),
             claim(
                 "nothing-lost",
-                "the killed node itself holds every write it had acknowledged",
+                "the restarted node has every write it acknowledged",
                 10,
                 crash::nothing_lost,
             ),
             claim(
                 "all-equal",
-                "all five nodes hold the same documents with equal heads, those writes among them",
+                "all five nodes have the same documents, including those writes",
                 30,
                 crash::all_equal,
             ),

@@ -70,7 +70,7 @@ impl Claim {
             Ok(Err(Refuted(why))) => (false, why),
             Err(_) => {
                 let seconds = self.within.as_secs();
-                (false, format!("passed its deadline of {seconds} s; last seen: {}", world.observed()))
+                (false, format!("missed its deadline of {seconds} s; last seen: {}", world.observed()))
             }
         };
         Checked { claim: self.name, ok, took_ms, detail, says: self.says }

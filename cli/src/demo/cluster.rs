@@ -128,10 +128,10 @@ impl DemoNode {
             let process = self
                 .process
                 .as_mut()
-                .ok_or_else(|| Refuted::because(format!("{} does not run", self.name)))?;
+                .ok_or_else(|| Refuted::because(format!("{} is not running", self.name)))?;
             if let Some(status) = process.try_wait()? {
                 let end = log_end(&self.log_path()).unwrap_or_default();
-                return Err(Refuted::because(format!("{} ended with {status}: {}", self.name, end.trim())));
+                return Err(Refuted::because(format!("{} exited with {status}: {}", self.name, end.trim())));
             }
             if self.client.ready().await.is_ok() {
                 self.key = self.client.status().await?.key;
@@ -143,7 +143,7 @@ impl DemoNode {
 
     /// Gives the process away, for the one who kills it: from now on the node counts as not running.
     pub(super) fn take_process(&mut self) -> Result<Child, Refuted> {
-        self.process.take().ok_or_else(|| Refuted::because(format!("{} does not run", self.name)))
+        self.process.take().ok_or_else(|| Refuted::because(format!("{} is not running", self.name)))
     }
 
     /// True while the process was started and not killed.

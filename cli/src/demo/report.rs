@@ -62,6 +62,6 @@ impl<'a> Report<'a> {
         }
         let seconds = self.started.elapsed().as_secs_f64();
         self.out.line("")?;
-        self.out.line(&format!("All {} claims held, in {seconds:.1} s.", acts::count()))
+        self.out.line(&format!("All {} checks passed in {seconds:.1} s.", acts::count()))
     }
 }

@@ -52,6 +52,8 @@ fn a_healthy_node_passes_and_a_lonely_one_does_not() {
     {
         assert_eq!(check(&well, code).0, "ok", "{well:#}");
     }
+    let checks = well["checks"].as_array().expect("checks");
+    assert!(checks.iter().all(|check| check["check"] != "mdns"), "the node runs with --no-mdns: {well:#}");
     let lines = one.run(&["doctor"]).expect(0).stdout;
     assert!(lines.lines().all(|line| line.split('\t').count() == 4), "{lines}");
 
@@ -91,20 +93,16 @@ fn faults_of_a_running_node_are_named() {
     let identity = directory.path().join("identity.pem");
     fs::set_permissions(&identity, fs::Permissions::from_mode(0o644)).expect("its mode can be set");
     let ran = node.run(&["--output", "json", "doctor"]).expect(8);
-    fails(&report(&ran), "identity", "open to others (mode 0644)");
+    fails(&report(&ran), "identity", "accessible to other users (mode 0644)");
     let (_, _, command) = check(&report(&ran), "identity");
     assert_eq!(command, Some(format!("chmod 600 {}", identity.display())));
     fs::remove_file(&identity).expect("it can be removed");
-    fails(&report(&node.run(&["--output", "json", "doctor"]).expect(8)), "identity", "is gone");
+    fails(&report(&node.run(&["--output", "json", "doctor"]).expect(8)), "identity", "is missing");
     let other = tempfile::tempdir().expect("a directory");
     run(["--data-dir", &other.path().display().to_string(), "id"]).expect(0);
     fs::copy(other.path().join("identity.pem"), &identity).expect("it can be copied");
     fs::set_permissions(&identity, fs::Permissions::from_mode(0o600)).expect("its mode can be set");
-    fails(
-        &report(&node.run(&["--output", "json", "doctor"]).expect(8)),
-        "identity",
-        "the node that answers is",
-    );
+    fails(&report(&node.run(&["--output", "json", "doctor"]).expect(8)), "identity", "the running node is");
 
     fs::write(directory.path().join("starling.toml"), "log_level = \"=\"\n").expect("a file");
     fails(&report(&node.run(&["--output", "json", "doctor"]).expect(8)), "configuration", "starling.toml:1");
@@ -127,12 +125,12 @@ fn a_stopped_nodes_directory_is_checked() {
     let port = listener.local_addr().expect("an address").port();
     fs::write(at.join("starling.toml"), format!("listen = [\"/ip4/127.0.0.1/tcp/{port}\"]\n"))
         .expect("a file");
-    fails(&report(&doctor(&[]).expect(8)), "ports", "taken by another program");
+    fails(&report(&doctor(&[]).expect(8)), "ports", "in use by another program");
     drop(listener);
     let stopped = report(&doctor(&[]).expect(0));
     assert_eq!(stopped["running"], false);
     assert_eq!(check(&stopped, "node").0, "warning");
-    assert!(check(&stopped, "node").1.contains("did not end in order"), "{stopped:#}");
+    assert!(check(&stopped, "node").1.contains("did not shut down cleanly"), "{stopped:#}");
     for (code, said) in [("store", "with 1 space"), ("charter", "admin of shop"), ("ports", "is free")] {
         let (state, message, _) = check(&stopped, code);
         assert!(state == "ok" && message.contains(said), "{code}: {message}");
@@ -140,7 +138,7 @@ fn a_stopped_nodes_directory_is_checked() {
 
     let (identity, kept) = (at.join("identity.pem"), directory.path().join("kept.pem"));
     fs::rename(&identity, &kept).expect("own file");
-    fails(&report(&doctor(&[]).expect(8)), "identity", "is gone");
+    fails(&report(&doctor(&[]).expect(8)), "identity", "is missing");
     let refused = run(["--data-dir", &at.display().to_string(), "id"]).expect(3);
     assert!(refused.stderr.contains("from a backup") && !identity.exists(), "{}", refused.stderr);
     fs::rename(&kept, &identity).expect("own file");
@@ -167,7 +165,7 @@ fn a_node_that_hangs_is_told_from_one_that_does_not_run() {
     // The kernel takes connections for a process that stands still.
     let _stands_still = UnixListener::bind(directory.path().join("api.sock")).expect("a socket");
     let hanging = report(&run(["--data-dir", &at, "--output", "json", "doctor"]).expect(8));
-    fails(&hanging, "node", "the node hangs");
+    fails(&hanging, "node", "the node is hung");
     assert_eq!(check(&hanging, "identity").0, "ok", "files are looked at all the same: {hanging:#}");
 }
 

@@ -231,7 +231,7 @@ fn a_second_node_joins_by_ticket_and_both_hold_everything() {
     let members = one.run(&["--output", "json", "members"]).expect(0).json();
     assert_eq!(members["items"].as_array().map(Vec::len), Some(2), "{members}");
     let too_many = one.run(&["wait", "--nodes", "3", "--timeout", "1s"]).expect(6);
-    assert!(too_many.stderr.contains("asked for 3"), "{}", too_many.stderr);
+    assert!(too_many.stderr.contains("required: 3"), "{}", too_many.stderr);
 
     let peers = one.run(&["--output", "json", "peers"]).expect(0).json();
     let peer = peers["items"][0]["peer_id"].as_str().expect("a peer").to_owned();

@@ -162,7 +162,7 @@ fn evidence_is_told_of_a_stopped_node_and_a_running_one_and_proven_without_eithe
 
     // What is said of one document is not said of all, and nothing of one that is not there.
     for (command, doc, said) in
-        [("quarantine", "config/web", "out of config/web"), ("forks", "config/db", "of config/db with")]
+        [("quarantine", "config/web", "in config/web"), ("forks", "config/db", "of config/db found")]
     {
         stopped(&[command, "config/absent", "--fail-if-any"]).expect(3);
         let shown = on_terminal(&[command, doc], 100, home.path(), &data).expect(0).stdout;

@@ -153,7 +153,7 @@ fn the_command_of_the_guide_bears_a_deletion_and_leaves_the_file_whole() {
     until("the second is handled", PATIENCE, || place.text("reloads").lines().count() == 2);
     assert_eq!(written(), json!({ "n": 2 }));
     let log = place.text("watch.log");
-    assert!(!log.contains("again in"), "no command failed: {log}");
+    assert!(!log.contains("retrying in"), "no command failed: {log}");
     watch.signal("-INT");
     watch.ends_with(130);
 }
@@ -186,7 +186,10 @@ fn a_command_that_fails_is_told_of_and_tried_again() {
     fits("handled", &handled);
     assert_eq!((&handled["outcome"], &handled["tries"]), (&json!("done"), &json!(3)));
     let log = place.text("watch.log");
-    assert!(log.contains("watch: a: the command ended with exit code 3, try 1 of 10; again in "), "{log}");
+    assert!(
+        log.contains("watch: a: the command failed with exit code 3, try 1 of 10; retrying in "),
+        "{log}"
+    );
     watch.signal("-TERM");
     watch.ends_with(130);
 }
@@ -205,8 +208,8 @@ fn a_change_that_cannot_be_handled_ends_the_watch_before_it_and_the_next_start_t
     place.put("bad", 1);
     watch.ends_with(1);
     let log = place.text("watch.log");
-    assert!(log.contains("error: bad: given up after 2 tries"), "{log}");
-    assert!(log.contains("watch-t.json stays before this change"), "{log}");
+    assert!(log.contains("error: bad: gave up after 2 tries"), "{log}");
+    assert!(log.contains("watch-t.json was not advanced"), "{log}");
 
     place.put("later", 1);
     let mut watch = watching("echo $STARLING_DOCUMENT >> handled");
@@ -343,8 +346,8 @@ fn a_watch_survives_a_restart_and_tells_everything_anew_after_a_restore() {
     place.put("c", 1);
     until("it came back", PATIENCE, || place.text("handled").ends_with("c\n"));
     let log = place.text("watch.log");
-    assert_eq!(log.matches("answers again").count(), 1, "{log}");
-    assert!(log.contains("trying again, to go on after "), "{log}");
+    assert_eq!(log.matches("reconnected to").count(), 1, "{log}");
+    assert!(log.contains("reconnecting to resume after "), "{log}");
 
     let Place { directory, node } = place;
     node.kill();
@@ -356,7 +359,7 @@ fn a_watch_survives_a_restart_and_tells_everything_anew_after_a_restore() {
     until("everything is told anew", PATIENCE, || place.text("handled").lines().count() == 3);
     assert_eq!(place.text("handled"), "a\nb\ngone 1\n");
     let log = place.text("watch.log");
-    assert!(log.contains("every document is told anew"), "{log}");
+    assert!(log.contains("reporting every document again"), "{log}");
     place.put("d", 1);
     until("it goes on", PATIENCE, || place.text("handled").ends_with("d\n"));
     watch.signal("-INT");

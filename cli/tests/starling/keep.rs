@@ -43,7 +43,7 @@ fn a_configuration_that_cannot_work_ends_with_2_and_names_its_line() {
         ("name = \"a\"\nlog_levle = \"info\"\n", ":2: unknown key `log_levle`; did you mean `log_level`?"),
         ("\nlisten = [\"nowhere\"]\n", ":2: listen: "),
         ("log_level = \"x=y=z\"\n", ":1: log_level: "),
-        ("log_level = \"inof\"\n", ":1: log_level: \"inof\" is no log level"),
+        ("log_level = \"inof\"\n", ":1: log_level: invalid log level \"inof\""),
         ("join = [\"starling-ticket-bad\"]\n", ":1: join: "),
         ("advertise = [\"/ip4/x\"]\n", ":1: advertise: "),
         ("api_socket_group = \"no such group\"\n", ":1: api_socket_group: "),
@@ -82,7 +82,7 @@ fn a_running_node_logs_by_the_filter_it_is_given() {
     assert!(node.log().contains("log_level"), "the change itself is logged: {}", node.log());
     let wrong = node.run(&["log-level", "a=b=c"]).expect(2);
     assert!(
-        wrong.stderr.contains("is no log filter") && wrong.stderr.contains("starling log-level"),
+        wrong.stderr.contains("invalid log filter") && wrong.stderr.contains("starling log-level"),
         "{}",
         wrong.stderr
     );

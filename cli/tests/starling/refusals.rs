@@ -120,7 +120,7 @@ fn a_ticket_that_is_used_up_is_refused_with_the_reason() {
         said.clone_from(&ran.stderr);
         ran.code == Some(4)
     });
-    assert!(said.contains("as often as it may be") && said.contains("new one"), "{said}");
+    assert!(said.contains("no uses left") && said.contains("new one"), "{said}");
     let status = three.run(&["status"]).expect(0).stdout;
     assert!(status.contains("run: starling join TICKET"), "{status}");
 }

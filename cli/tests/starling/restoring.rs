@@ -111,7 +111,7 @@ fn bad_backups_change_nothing_and_say_what_is_wrong() {
     node.run(&["put", "a", "{}"]).expect(0);
     let file = directory.path().join("good");
     let ran = node.run(&["backup", &file.display().to_string()]).expect(0);
-    assert!(ran.stderr.contains("private key is not in the file"), "{}", ran.stderr);
+    assert!(ran.stderr.contains("does not contain the node's private key"), "{}", ran.stderr);
     let good = fs::read(&file).expect("a file");
     let (mut altered, mut newer, mut older) = (good.clone(), good.clone(), good.clone());
     let middle = good.len() / 2;
@@ -121,12 +121,12 @@ fn bad_backups_change_nothing_and_say_what_is_wrong() {
     assert_eq!(good[version], 2);
     (newer[version], older[version]) = (9, 1);
     for (bytes, said) in [
-        (good[..good.len() - 1].to_vec(), "cut short"),
+        (good[..good.len() - 1].to_vec(), "truncated"),
         (altered, "altered"),
         (newer, "version 9"),
         (older, "use the release that made it"),
-        (b"something else".to_vec(), "no backup"),
-        (Vec::new(), "no backup"),
+        (b"something else".to_vec(), "not a Starling backup"),
+        (Vec::new(), "not a Starling backup"),
     ] {
         let bad = directory.path().join("bad");
         fs::write(&bad, bytes).expect("a file");
@@ -194,7 +194,7 @@ fn a_damaged_store_is_found_repaired_and_fetches_the_rest_from_its_peer() {
     assert!(!status.success() && refused.log().contains("starling verify --repair"), "{}", refused.log());
     drop(refused);
     let found = on(&b_at, &["verify"]).expect(8);
-    assert!(found.stdout.contains("wrong pages: the store's file is damaged"), "{}", found.stdout);
+    assert!(found.stdout.contains("wrong pages: the store file is damaged"), "{}", found.stdout);
     assert!(found.stdout.contains("wrong delta: ") && found.stdout.contains("d/7: "), "{}", found.stdout);
     let repaired = on(&b_at, &["verify", "--repair"]).expect(0);
     assert!(repaired.stdout.contains("lost ") && repaired.stderr.contains("aside-"), "{repaired:?}");

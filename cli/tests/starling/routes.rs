@@ -104,8 +104,7 @@ fn asked(node: &Node, lines: usize) -> Vec<Asked> {
 /// The commands that `starling --help` lists.
 pub fn commands() -> BTreeSet<String> {
     let help = run(["--help"]).expect(0).stdout;
-    let listed =
-        help.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
+    let listed = help.lines().take_while(|line| *line != "Global options:");
     let named = listed.filter_map(|line| line.strip_prefix("  ").filter(|line| !line.starts_with(' ')));
     named.filter_map(|line| line.split_whitespace().next()).map(str::to_owned).collect()
 }

@@ -41,8 +41,10 @@ fn table() -> BTreeMap<String, BTreeSet<String>> {
 /// The commands that help lists below these words, and those below them.
 fn commands(words: &[&str]) -> Vec<String> {
     let help = run([words, &["--help"]].concat()).expect(0).stdout;
-    let listed =
-        help.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
+    let listed = help
+        .lines()
+        .skip_while(|line| !line.to_lowercase().ends_with("commands:"))
+        .take_while(|line| !line.to_lowercase().ends_with("options:"));
     let named = listed.filter_map(|line| line.strip_prefix("  ").filter(|line| !line.starts_with(' ')));
     let names: Vec<&str> =
         named.filter_map(|line| line.split_whitespace().next()).filter(|name| *name != "help").collect();

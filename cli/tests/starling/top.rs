@@ -149,7 +149,7 @@ fn top_shows_changes_a_history_and_that_the_node_went_away_and_came_back() {
         terminal.press("\u{1b}");
     }
     node.kill();
-    terminals.iter().for_each(|terminal| terminal.shows("answer"));
+    terminals.iter().for_each(|terminal| terminal.shows("retrying"));
     let _node = Node::start(directory.path(), &["--name", "harbour"]);
     for terminal in &mut terminals {
         let before = terminal.sent().len();

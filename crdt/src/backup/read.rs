@@ -63,14 +63,14 @@ impl Order {
             Read::End(end) if self.header && !self.ended => {
                 let hash: [u8; 32] = hash.clone().finalize().into();
                 if hash != end.hash || self.rows != end.rows {
-                    return Err(BackupError::Altered("its checksum does not fit"));
+                    return Err(BackupError::Altered("checksum mismatch"));
                 }
                 self.ended = true;
                 Ok(Part::End { rows: end.rows })
             }
             Read::Identity(identity) if self.ended && !self.identity => {
                 if <[u8; 32]>::from(Sha256::digest(&identity.pem)) != identity.hash {
-                    return Err(BackupError::Altered("the checksum of its identity does not fit"));
+                    return Err(BackupError::Altered("checksum mismatch in its identity"));
                 }
                 self.identity = true;
                 Ok(Part::Identity(identity.pem))
@@ -143,7 +143,7 @@ fn frame_at(bytes: &[u8]) -> Result<Option<(u8, &[u8])>, BackupError> {
     let Some((head, rest)) = bytes.split_first_chunk::<5>() else { return Ok(None) };
     let length = u32::from_be_bytes([head[1], head[2], head[3], head[4]]) as usize;
     if length > FRAME_BYTES_MAX {
-        return Err(BackupError::Altered("a part is longer than any that is written"));
+        return Err(BackupError::Altered("a part exceeds the maximum size"));
     }
     Ok(rest.get(..length).map(|content| (head[0], content)))
 }

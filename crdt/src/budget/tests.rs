@@ -18,7 +18,7 @@ fn one_peer_at_its_limit_takes_nothing_from_another() {
     while budget.charge(at(0), who(1), Usage::Request).is_ok() {}
     let over = budget.charge(at(0), who(1), Usage::Request).unwrap_err();
     assert_eq!(over.retry_after, Duration::from_millis(5));
-    assert_eq!(over.to_string(), "over its share: try again after 5 ms");
+    assert_eq!(over.to_string(), "rate limit exceeded: try again after 5 ms");
     assert!(budget.charge(at(0), who(2), Usage::Request).is_ok());
     assert!(budget.charge(at(0), who(1), Usage::Join).is_ok(), "each use has its own share");
     assert!(budget.charge(at(1), who(1), Usage::Request).is_ok());

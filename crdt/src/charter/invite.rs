@@ -162,13 +162,13 @@ pub enum JoinRefused {
     #[error("the request is for space {0}")]
     ForeignSpace(SpaceId),
     /// The invite is not known here. It may be on its way.
-    #[error("the invite is not known here, or not yet")]
+    #[error("the invite is unknown to this node, or has not reached it yet")]
     UnknownInvite,
     /// A signature in the request is wrong.
     #[error("the request is not signed by the ticket's secret and the joining node")]
     BadSignature,
     /// The ticket's own key asks to become a member.
-    #[error("the key of the ticket itself cannot join")]
+    #[error("a ticket's own key cannot join")]
     InviteKeyJoins,
     /// An admin closed the invite.
     #[error("the invite was closed")]
@@ -177,10 +177,10 @@ pub enum JoinRefused {
     #[error("the invite has expired")]
     Expired,
     /// Nobody else may join by it.
-    #[error("the invite was used as often as it may be")]
+    #[error("the invite has no uses left")]
     UsedUp,
     /// This node has less than the invited right: ask another.
-    #[error("this node has less than the invited right and cannot witness; ask another member")]
+    #[error("this node's role is too limited to approve the join; ask another member")]
     WitnessTooWeak,
 }
 

@@ -20,7 +20,7 @@ pub enum LabelError {
     #[error("name starts or ends with white space")]
     OuterSpace,
     /// Would garble or reorder what a terminal shows.
-    #[error("name holds a control character")]
+    #[error("name contains a control character")]
     Control,
 }
 

@@ -218,7 +218,7 @@ pub enum StatementError {
     #[error(transparent)]
     Codec(#[from] CodecError),
     /// More bytes than any statement of this version has.
-    #[error("a statement of {0} bytes is longer than {STATEMENT_BYTES_MAX}")]
+    #[error("a statement of {0} bytes exceeds the limit of {STATEMENT_BYTES_MAX}")]
     TooLong(usize),
     /// Made by a newer version. Nobody's offence: what cites it waits until this node is updated.
     #[error("unknown kind {0} of statement, made by a newer version")]

@@ -24,19 +24,19 @@ const CHECKSUM_BYTES: usize = 4;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TicketError {
     /// Something else altogether.
-    #[error("this is no ticket: a ticket starts with `{PREFIX}{VERSION}:`")]
+    #[error("invalid ticket: a ticket starts with `{PREFIX}{VERSION}:`")]
     NotATicket,
     /// More text than any ticket has.
-    #[error("this is no ticket: it is longer than {TICKET_TEXT_BYTES_MAX} bytes")]
+    #[error("invalid ticket: longer than {TICKET_TEXT_BYTES_MAX} bytes")]
     TooLong,
     /// Made by a newer version.
-    #[error("the ticket has version {0}, this program reads version {VERSION}: update it")]
+    #[error("the ticket has version {0}, but this program reads version {VERSION}: upgrade Starling")]
     Newer(u32),
     /// Characters are missing, added or changed.
-    #[error("the ticket is cut off or mistyped: copy it again as a whole")]
+    #[error("the ticket is truncated or mistyped: copy all of it again")]
     Mistyped,
     /// Unharmed, but its content makes no sense.
-    #[error("the ticket was made wrongly: {0}")]
+    #[error("malformed ticket: {0}")]
     Malformed(#[from] CodecError),
 }
 

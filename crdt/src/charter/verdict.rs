@@ -13,25 +13,25 @@ pub enum VoidReason {
     #[error("it cites a statement that has no effect")]
     CitesVoid,
     /// By what it cites, its issuer was no admin where it grants, invites or closes.
-    #[error("its issuer is no admin there by the statements it cites")]
+    #[error("its issuer is not an admin according to the statements it cites")]
     NotAdmin,
     /// By what it cites there is no such invite.
-    #[error("it names an invite that the statements it cites do not hold")]
+    #[error("its invite is not among the statements it cites")]
     UnknownInvite,
     /// The signature in the join is by another key than the invite's.
-    #[error("the join is signed by another key than the invite's")]
+    #[error("the join is not signed by the invite's key")]
     WrongInviteKey,
     /// The invite's key joins itself: everyone with the ticket would be that member.
-    #[error("the key of the invite itself joins")]
+    #[error("an invite's own key cannot join")]
     InviteKeyJoins,
     /// By what it cites, its issuer lacks the right the invite gives, and cannot witness.
-    #[error("its witness has less than the invited right by the statements it cites")]
+    #[error("the member that approved the join lacks the invited role")]
     WitnessTooWeak,
     /// By what it cites, the invite was closed.
-    #[error("the statements it cites close the invite")]
+    #[error("the invite was already closed")]
     InviteClosed,
     /// By what it cites, the invite had been used as often as it may be.
-    #[error("the statements it cites use the invite up")]
+    #[error("the invite had no uses left")]
     InviteUsedUp,
 }
 

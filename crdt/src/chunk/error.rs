@@ -11,22 +11,22 @@ use crate::limits::{
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ChunkError {
     /// More bytes than a change may have.
-    #[error("a change of {bytes} bytes, where {CHANGE_BYTES_MAX} are allowed")]
+    #[error("a change of {bytes} bytes (maximum {CHANGE_BYTES_MAX})")]
     TooLong {
         /// Bytes given.
         bytes: usize,
     },
     /// The bytes end before the change does.
-    #[error("the bytes end before the change does")]
+    #[error("the change is truncated")]
     Truncated,
     /// The first four bytes are not automerge's.
-    #[error("no automerge chunk: the first four bytes differ")]
+    #[error("not an automerge chunk: wrong magic bytes")]
     Magic,
     /// A deflated change: how much it inflates to has no bound.
-    #[error("a compressed change, where only uncompressed ones are taken")]
+    #[error("compressed changes are not supported")]
     Compressed,
     /// A document, a bundle or an unknown type.
-    #[error("a chunk of type {chunk_type}, where only changes (type 1) are taken")]
+    #[error("a chunk of type {chunk_type} (expected type 1, a change)")]
     NotAChange {
         /// The type byte found.
         chunk_type: u8,
@@ -53,7 +53,7 @@ pub enum ChunkError {
     #[error("a text that is not UTF-8")]
     NotUtf8,
     /// More dependencies than allowed.
-    #[error("{dependencies} dependencies, where {CHANGE_DEPENDENCIES_MAX} are allowed")]
+    #[error("{dependencies} dependencies (maximum {CHANGE_DEPENDENCIES_MAX})")]
     TooManyDependencies {
         /// Dependencies announced.
         dependencies: usize,
@@ -62,13 +62,13 @@ pub enum ChunkError {
     #[error("dependencies that are not sorted and distinct")]
     DependencyOrder,
     /// An actor is not 16 bytes long.
-    #[error("an actor of {bytes} bytes, where 16 are required")]
+    #[error("an actor of {bytes} bytes (expected 16)")]
     ActorLength {
         /// Bytes found.
         bytes: usize,
     },
     /// More other actors than allowed.
-    #[error("{actors} other actors, where {CHANGE_ACTORS_MAX} are allowed")]
+    #[error("{actors} other actors (maximum {CHANGE_ACTORS_MAX})")]
     TooManyActors {
         /// Actors announced.
         actors: usize,
@@ -77,7 +77,7 @@ pub enum ChunkError {
     #[error("other actors that are not sorted and distinct, or contain the author's own")]
     ActorOrder,
     /// An operation refers to an actor that the change does not list.
-    #[error("an operation refers to actor {place} of a shorter list")]
+    #[error("actor index {place} is out of range")]
     UnknownActor {
         /// The place in the list of actors.
         place: u64,
@@ -86,25 +86,25 @@ pub enum ChunkError {
     #[error("sequence number 0")]
     ZeroSequence,
     /// The first operation's counter is 0, or the last one's too large.
-    #[error("operation counters from {start_op} on, where 1 to below {OP_COUNTER_MAX} are allowed")]
+    #[error("operation counters starting at {start_op} (must be at least 1 and below {OP_COUNTER_MAX})")]
     OpCounter {
         /// Counter of the first operation.
         start_op: u64,
     },
     /// The time it claims lies too far from 1970.
-    #[error("a time of {seconds} s from 1970, where {CHANGE_TIME_SECONDS_MAX} either way are allowed")]
+    #[error("a time of {seconds} s from 1970 (maximum {CHANGE_TIME_SECONDS_MAX} either way)")]
     Time {
         /// Seconds since 1970.
         seconds: i64,
     },
     /// The message is too long.
-    #[error("a message of {bytes} bytes, where {CHANGE_MESSAGE_BYTES_MAX} are allowed")]
+    #[error("a message of {bytes} bytes (maximum {CHANGE_MESSAGE_BYTES_MAX})")]
     MessageTooLong {
         /// Bytes announced.
         bytes: usize,
     },
     /// More columns than allowed.
-    #[error("{columns} columns, where {CHANGE_COLUMNS_MAX} are allowed")]
+    #[error("{columns} columns (maximum {CHANGE_COLUMNS_MAX})")]
     TooManyColumns {
         /// Columns announced.
         columns: usize,
@@ -131,7 +131,7 @@ pub enum ChunkError {
     #[error("more than {CHANGE_OPS_MAX} operations")]
     TooManyOps,
     /// Long names, acted at very often.
-    #[error("names of {bytes} bytes in all its operations, where {CHANGE_NAME_BYTES_MAX} are allowed")]
+    #[error("field names totalling {bytes} bytes (maximum {CHANGE_NAME_BYTES_MAX})")]
     Names {
         /// Bytes of the names, each as often as it is named.
         bytes: u64,

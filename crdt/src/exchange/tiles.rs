@@ -97,10 +97,10 @@ impl Tiles {
     fn push(&mut self, cut: ItemKey, tile: Option<u32>) -> Result<(), &'static str> {
         let last = self.rest.last().copied().unwrap_or((ItemKey::LOWEST, self.first));
         if cut <= last.0 {
-            return Err("cuts of ranges that do not rise");
+            return Err("range boundaries are not ascending");
         }
         if last.1.is_none() && tile.is_none() {
-            return Err("two gaps side by side between ranges");
+            return Err("two adjacent gaps between ranges");
         }
         self.rest.push((cut, tile));
         Ok(())
@@ -143,13 +143,14 @@ impl<C> Encode<C> for Tiles {
 impl<'b, C> Decode<'b, C> for Tiles {
     fn decode(d: &mut Decoder<'b>, _: &mut C) -> Result<Self, decode::Error> {
         let refused = decode::Error::message;
-        let length = d.array()?.ok_or_else(|| refused("ranges in an array of no stated length"))?;
+        let length = d.array()?.ok_or_else(|| refused("ranges in an indefinite-length array"))?;
         if length % 2 == 0 || length > ELEMENTS_MAX {
-            return Err(refused("ranges that are too many, or end with a cut"));
+            return Err(refused("too many ranges, or a trailing boundary"));
         }
         let mut tiles = Self { first: d.decode()?, rest: Vec::new() };
         for _ in 0..length / 2 {
-            let cut = heard(d.bytes()?).ok_or_else(|| refused("a cut that is no key in its short form"))?;
+            let cut = heard(d.bytes()?)
+                .ok_or_else(|| refused("a range boundary is not a key in its shortest form"))?;
             tiles.push(cut, d.decode()?).map_err(refused)?;
         }
         let gaps = tiles.rest.iter().filter(|(_, tile)| tile.is_none()).count();
@@ -228,9 +229,9 @@ mod tests {
             ("a zero at the end of a cut", &[0x83, 1, 0x42, 8, 0, 2]),
             ("a cut that falls", &[0x85, 1, 0x41, 8, 2, 0x41, 7, 3]),
             ("a cut that stays", &[0x85, 1, 0x41, 8, 2, 0x41, 8, 3]),
-            ("two gaps", &[0x83, 0xf6, 0x41, 8, 0xf6]),
+            ("two adjacent gaps", &[0x83, 0xf6, 0x41, 8, 0xf6]),
             ("a fingerprint of five bytes", &[0x81, 0x1b, 0, 0, 0, 1, 0, 0, 0, 0]),
-            ("no stated length", &[0x9f, 1, 0xff]),
+            ("indefinite-length", &[0x9f, 1, 0xff]),
         ];
         for (what, bytes) in refused {
             assert!(decode::<Tiles>(bytes, "tiles").is_err(), "{what}");

@@ -36,7 +36,7 @@ pub enum Misfit {
     },
     /// It rests on what is not there, and not on its actor's previous change: it belongs to the other
     /// side of a fork, of which this is not the proof.
-    #[error("the change does not rest on {known}, its actor's change {seq} here")]
+    #[error("the change does not depend on {known}, its actor's change {seq} on this node")]
     OtherRun {
         /// The sequence number before its own.
         seq: u64,
@@ -47,7 +47,7 @@ pub enum Misfit {
     #[error("the change does not depend on exactly its actor's previous change")]
     Sequence,
     /// Its first operation is not numbered one above the highest of its dependencies.
-    #[error("the change starts at operation {found}, its dependencies make that {expected}")]
+    #[error("the change starts at operation {found}, but its dependencies require {expected}")]
     StartOp {
         /// One above the highest operation of its dependencies.
         expected: u64,

@@ -141,7 +141,7 @@ fn actor_changes(
     let mut next = after + 1;
     while next <= tip.seq {
         let (first_seq, delta) = stored_delta(store, space, document, actor, next)?
-            .ok_or_else(|| corrupt(document, "a delta that its frontier promises is missing"))?;
+            .ok_or_else(|| corrupt(document, "a delta listed in the frontier is missing"))?;
         let last = delta.last_admitted(first_seq).min(tip.seq);
         for (seq, bytes) in (first_seq..=last).zip(delta.changes) {
             if seq < next {
@@ -150,7 +150,7 @@ fn actor_changes(
             let chunk =
                 ChangeChunk::parse_stored(&bytes).map_err(|error| corrupt(document, &error.to_string()))?;
             if chunk.actor != actor || chunk.seq != seq || (seq == tip.seq && chunk.hash != tip.hash) {
-                return Err(corrupt(document, "a delta holds another change than its frontier says"));
+                return Err(corrupt(document, "a delta does not match its frontier"));
             }
             each(StoredChange { chunk, bytes: bytes.into(), arrival: (delta.arrival, seq) });
             next = seq + 1;

@@ -107,10 +107,7 @@ impl<'c> DocumentCheck<'c> {
         let last = good.iter().map(|good: &Good| good.stored.arrival).max().unwrap_or(0);
         self.done.arrival = last;
         if last > meta.arrival {
-            self.found(
-                "arrival",
-                format!("a delta arrived as number {last}, after the last the store counts"),
-            );
+            self.found("arrival", format!("a delta has arrival number {last}, beyond the store's counter"));
             let counted = MetaRecord { arrival: last, ..meta };
             self.done.wrong.mend.put(Table::Meta, crate::store::tables::META_KEY.to_vec(), &counted);
         }
@@ -150,7 +147,7 @@ impl<'c> DocumentCheck<'c> {
         }
         let unfounded: usize = waiting.values().map(Vec::len).sum();
         if unfounded > 0 {
-            self.found("dependency", format!("{unfounded} changes rest on changes that are not there"));
+            self.found("dependency", format!("{unfounded} changes depend on missing changes"));
         }
         misfits.into_iter().for_each(|what| self.found("misfit", what));
     }
@@ -239,14 +236,17 @@ impl<'c> DocumentCheck<'c> {
                     self.done.wrong.mend.put(Table::Quarantine, key, &row);
                 }
                 None => {
-                    self.found("quarantine", "a change is in quarantine that is not in history");
+                    self.found("quarantine", "a quarantined change is missing from history");
                     self.done.wrong.mend.set_aside(Table::Quarantine, &key, &value);
                 }
             }
         }
         for hash in self.history.exclude(hashes.clone()) {
             if !hashes.contains(&hash) {
-                self.found("quarantine", format!("change {hash} rests on a quarantined one and is shown"));
+                self.found(
+                    "quarantine",
+                    format!("change {hash} is visible but depends on a quarantined change"),
+                );
                 let row = QuarantineRecord::of_what_rests(None);
                 let key = self.space.index.quarantined(&self.name, hash);
                 self.done.wrong.mend.put(Table::Quarantine, key, &row);
@@ -265,7 +265,7 @@ impl<'c> DocumentCheck<'c> {
             Ok(())
         })?;
         for (key, value) in damaged {
-            self.found("fork", "a fork proof proves nothing");
+            self.found("fork", "a fork proof is invalid");
             self.done.wrong.mend.set_aside(Table::Forks, &key, &value);
         }
         Ok(())
@@ -309,7 +309,7 @@ impl<'c> DocumentCheck<'c> {
         if let Some(right) = &right {
             let place = index.changed(right.commit, &self.name);
             if store.value(Table::Changed, &place)?.is_none() {
-                self.found("order", "the document is missing in the order of changes");
+                self.found("order", "the document is missing from the change index");
                 self.done.wrong.mend.put(Table::Changed, place, &());
             }
         }
@@ -330,7 +330,7 @@ fn record_fault(old: &Option<Result<DocumentRecord, StoreError>>, right: Option<
         (Some(Err(error)), _) => format!("its record cannot be read: {error}"),
         (Some(Ok(_)), None) => "the document has a record and no change".to_owned(),
         (Some(Ok(old)), Some(right)) => format!(
-            "its record tells of {} changes with {} heads, its history has {} with {}",
+            "its record lists {} changes and {} heads, but its history has {} and {}",
             old.changes,
             old.heads.len(),
             right.changes,
@@ -341,7 +341,7 @@ fn record_fault(old: &Option<Result<DocumentRecord, StoreError>>, right: Option<
 
 /// Reads and checks one row of deltas; otherwise what is wrong with it.
 fn verified(space: &Authors, name: &DocumentName, key: &[u8], value: &[u8]) -> Result<Good, String> {
-    let (actor, first_seq) = delta_key(key).ok_or("a key of the deltas is malformed")?;
+    let (actor, first_seq) = delta_key(key).ok_or("a delta key is malformed")?;
     let place = format!("the delta of actor {actor} from change {first_seq}");
     let stored: DeltaRecord =
         record(value, "delta record").map_err(|error| format!("{place} cannot be read: {error}"))?;
@@ -349,10 +349,10 @@ fn verified(space: &Authors, name: &DocumentName, key: &[u8], value: &[u8]) -> R
     let delta = stored.clone().into_delta(space.space, name.clone(), actor, first_seq);
     let delta = screen_stored_delta(delta, incarnation).map_err(|error| format!("{place}: {error}"))?;
     if stored.admitted > delta.chunks().len() as u64 {
-        return Err(format!("{place} says that more of it is in history than it holds"));
+        return Err(format!("{place} records more accepted changes than it contains"));
     }
     if !space.may_write(actor, name) {
-        return Err(format!("{place} is by an author whom the charter does not let write here"));
+        return Err(format!("{place} is by an author without write permission"));
     }
     Ok(Good { key: key.to_vec(), stored, delta })
 }

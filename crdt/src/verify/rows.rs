@@ -159,7 +159,7 @@ pub(super) fn small_records(verifier: &mut Verifier<'_, '_>) -> Result<(), Store
     let mut wrong = Wrong::default();
     walk_prefix(verifier.store, Table::Requests, &[], |key, value| {
         if let Err(error) = record::<RequestRecord>(value, "request record") {
-            wrong.find("request", format!("a remembered request: {error}"));
+            wrong.find("request", format!("a stored request ID: {error}"));
             wrong.mend.set_aside(Table::Requests, key, value);
         }
         Ok(())
@@ -175,7 +175,7 @@ pub(super) fn small_records(verifier: &mut Verifier<'_, '_>) -> Result<(), Store
     walk_prefix(verifier.store, Table::Sightings, &[], |key, value| {
         let member = key.get(4..).and_then(AuthorKey::from_slice);
         if member.is_none() || record::<SightingRecord>(value, "sighting record").is_err() {
-            wrong.find("sighting", "what was seen of a member last cannot be read");
+            wrong.find("sighting", "a member's last-seen record cannot be read");
             wrong.mend.set_aside(Table::Sightings, key, value);
         }
         Ok(())

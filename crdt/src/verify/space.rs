@@ -12,7 +12,7 @@ use crate::store::{StoreError, StoreRead, Table};
 
 /// The space and record of a row in [`Table::Spaces`].
 pub(super) fn record_of(key: &[u8], value: &[u8]) -> Result<(SpaceId, SpaceRecord), String> {
-    let id = SpaceId::from_slice(key).ok_or("a key of the spaces is malformed")?;
+    let id = SpaceId::from_slice(key).ok_or("a space key is malformed")?;
     let damaged = |error: StoreError| format!("space {id} cannot be read: {error}");
     let stored: SpaceRecord = record(value, "space record").map_err(damaged)?;
     let genesis: Genesis = record(&stored.genesis, "genesis").map_err(damaged)?;
@@ -67,7 +67,10 @@ impl SpaceCheck {
                     statements.insert(statement.id(), statement);
                 }
                 Ok(statement) => {
-                    self.found("statement", format!("statement {} lies at a wrong place", statement.id()));
+                    self.found(
+                        "statement",
+                        format!("statement {} is stored under the wrong key", statement.id()),
+                    );
                     self.wrong.mend.set_aside(Table::Statements, &key, &value);
                 }
                 Err(error) => {
@@ -84,7 +87,7 @@ impl SpaceCheck {
             let known =
                 self.charter.statement(id).is_some() || self.charter.void().any(|(void, _)| void == id);
             if !known {
-                self.found("statement", format!("statement {id} rests on statements that are not there"));
+                self.found("statement", format!("statement {id} depends on missing statements"));
                 self.wrong.mend.set_aside(Table::Statements, &key, &value);
             }
         }
@@ -137,7 +140,7 @@ impl SpaceCheck {
             Ok(())
         })?;
         for (key, value) in stale {
-            self.found("order", "a row of the order of changes belongs to no document's last change");
+            self.found("order", "a change index entry does not match any document's last change");
             self.wrong.mend.set_aside(Table::Changed, &key, &value);
         }
         Ok(())

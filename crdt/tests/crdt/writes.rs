@@ -473,7 +473,7 @@ fn a_join_that_cannot_be_is_refused_with_its_reason() {
     let once = limited(&mut mesh, space, Some(1), None);
     mesh.run(seconds(1));
     assert_eq!(join(&mut mesh, 1, &once), None);
-    assert_eq!(join(&mut mesh, 2, &once).as_deref(), Some("the invite was used as often as it may be"));
+    assert_eq!(join(&mut mesh, 2, &once).as_deref(), Some("the invite has no uses left"));
     let brief = limited(&mut mesh, space, None, Some(seconds(1)));
     mesh.run(seconds(10));
     assert_eq!(join(&mut mesh, 2, &brief).as_deref(), Some("the invite has expired"));

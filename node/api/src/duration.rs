@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// Why a text is no time span.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is no duration: write a number and ms, s, m, h or d, such as 90s or 24h")]
+#[error("invalid duration `{0}`: expected a number followed by ms, s, m, h or d, such as 90s or 24h")]
 pub struct DurationError(String);
 
 /// Reads a number and its unit, without anything between.

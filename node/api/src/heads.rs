@@ -19,7 +19,7 @@ pub enum HeadsError {
     #[error("{0:?} is not a change hash of 64 hex digits")]
     NotAHash(String),
     /// More hashes than one request may name.
-    #[error("{0} hashes, more than the {HEADS_MAX} one request may name")]
+    #[error("{0} hashes exceed the limit of {HEADS_MAX} per request")]
     TooMany(usize),
 }
 

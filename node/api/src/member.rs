@@ -149,7 +149,7 @@ impl<'de> Deserialize<'de> for Nodes {
         match Wire::deserialize(deserializer) {
             Ok(Wire::Count(count)) => Ok(Self::AtLeast(count)),
             Ok(Wire::Word(word)) if word == "all" => Ok(Self::All),
-            _ => Err(serde::de::Error::custom("nodes is a count or \"all\"")),
+            _ => Err(serde::de::Error::custom("nodes must be a count or \"all\"")),
         }
     }
 }

@@ -64,37 +64,37 @@ codes! {
     /// The body is not JSON.
     BadJson = "bad-json", 400, Usage, "body is not valid JSON";
     /// The document name breaks the rules for names.
-    BadDocumentName = "bad-document-name", 400, Usage, "not a document name";
+    BadDocumentName = "bad-document-name", 400, Usage, "invalid document name";
     /// The space name breaks the rules for names.
-    BadSpaceName = "bad-space-name", 400, Usage, "not a space name";
+    BadSpaceName = "bad-space-name", 400, Usage, "invalid space name";
     /// The pointer is not an RFC 6901 pointer, or cannot lead where it was used.
-    BadPointer = "bad-pointer", 400, Usage, "not a usable pointer";
+    BadPointer = "bad-pointer", 400, Usage, "invalid pointer";
     /// The root of a document must be an object.
     RootNotObject = "root-not-object", 400, Usage, "a document's root must be an object";
     /// A value this store cannot hold: an integer out of range, a malformed special form, a duplicate member.
     BadValue = "bad-value", 400, Usage, "value cannot be stored";
     /// A document nests deeper than the protocol allows.
-    DocumentTooDeep = "document-too-deep", 400, Usage, "document nests too deep";
+    DocumentTooDeep = "document-too-deep", 400, Usage, "document is nested too deeply";
     /// Heads that are not comma separated hashes in hex.
-    BadHeads = "bad-heads", 400, Usage, "not heads";
+    BadHeads = "bad-heads", 400, Usage, "invalid heads";
     /// More than one change of the document begins with the digits given.
     AmbiguousHeads = "ambiguous-heads", 400, Usage, "more than one change matches";
     /// A time that is not RFC 3339.
-    BadTime = "bad-time", 400, Usage, "not a time";
+    BadTime = "bad-time", 400, Usage, "invalid time";
     /// A position that is not one.
-    BadPosition = "bad-position", 400, Usage, "not a position";
+    BadPosition = "bad-position", 400, Usage, "invalid position";
     /// The operation does not fit the value it was aimed at, such as an increment of a string.
     BadOperation = "bad-operation", 400, Usage, "operation does not fit the value";
     /// The body is not a JSON Patch.
-    BadPatch = "bad-patch", 400, Usage, "not a JSON Patch";
+    BadPatch = "bad-patch", 400, Usage, "invalid JSON Patch";
     /// More than one space answers to the name or id prefix.
     AmbiguousSpace = "ambiguous-space", 400, Usage, "more than one space matches";
     /// More than one peer or member answers to the name or prefix.
     AmbiguousPeer = "ambiguous-peer", 400, Usage, "more than one peer matches";
     /// The ticket cannot be read.
-    BadTicket = "bad-ticket", 400, Usage, "not a ticket";
+    BadTicket = "bad-ticket", 400, Usage, "invalid ticket";
     /// The address cannot be read.
-    BadAddress = "bad-address", 400, Usage, "not an address";
+    BadAddress = "bad-address", 400, Usage, "invalid address";
     /// The key of an earlier write was sent again with another request.
     RequestIdReused = "request-id-reused", 400, Usage, "request id belongs to another request";
     /// The document has used up its operation counters: it can be read, never written again.
@@ -118,13 +118,13 @@ codes! {
     /// The document has nothing at that pointer.
     UnknownPointer = "unknown-pointer", 404, NotFound, "nothing at that pointer";
     /// A change named in heads is not held here.
-    UnknownHeads = "unknown-heads", 404, NotFound, "heads not held here";
+    UnknownHeads = "unknown-heads", 404, NotFound, "version not found";
     /// No peer answers to the name, key or prefix.
     UnknownPeer = "unknown-peer", 404, NotFound, "no such peer";
     /// The route exists, but not for this method.
     MethodNotAllowed = "method-not-allowed", 405, Usage, "method not allowed here";
     /// The request did not arrive in time.
-    RequestTimeout = "request-timeout", 408, TryLater, "request did not arrive in time";
+    RequestTimeout = "request-timeout", 408, TryLater, "request timed out";
     /// A position of another store, of another node or from before a restore.
     PositionOfAnotherStore = "position-of-another-store", 410, NotFound, "position of another store";
     /// If-Match, If-None-Match or if_heads did not hold; nothing was written.
@@ -138,7 +138,7 @@ codes! {
     /// The write would be one change above the protocol's limit.
     ChangeTooLarge = "change-too-large", 413, Usage, "change too large";
     /// The body is of a media type that the route does not take.
-    UnsupportedMediaType = "unsupported-media-type", 415, Usage, "media type not taken here";
+    UnsupportedMediaType = "unsupported-media-type", 415, Usage, "unsupported media type";
     /// The node is busy; the answer carries Retry-After.
     Busy = "busy", 503, TryLater, "busy";
     /// As many watchers as the node serves are connected.
@@ -146,7 +146,7 @@ codes! {
     /// The node is shutting down.
     Stopping = "stopping", 503, TryLater, "node is stopping";
     /// A bound on what this node keeps is reached.
-    LimitReached = "limit-reached", 507, TryLater, "a limit of this node is reached";
+    LimitReached = "limit-reached", 507, TryLater, "node limit reached";
     /// The disk is full; reads go on.
     StorageFull = "storage-full", 507, TryLater, "storage is full";
     /// The space holds as much as this node keeps of one; reads go on.

@@ -17,7 +17,7 @@ impl JsonSchema for Heads {
 
     fn json_schema(_: &mut SchemaGenerator) -> Schema {
         json_schema!({
-            "description": "Hashes of the changes that no other rests on: sorted, lower-case hex.",
+            "description": "Hashes of the latest changes, on which no other change depends: sorted, lower-case hex.",
             "type": "array",
             "items": { "type": "string", "pattern": "^[0-9a-f]{64}$" },
         })

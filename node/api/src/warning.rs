@@ -62,88 +62,98 @@ macro_rules! warnings {
 
 warnings! {
     NO_ROOM "no-room"
-        "Less than 4 MiB are left on the file system of the store.",
-        "Writes may be refused. Nothing is lost, reads go on, and writes work again once there is room.",
+        "The store's file system has less than 4 MiB free.",
+        "Writes may fail until space is freed. Reads still work and no data is lost.",
         "df -h";
     STORE_FAULT "store-fault"
-        "The store could not be read or written within the last ten minutes.",
-        "What was asked then was refused. A disk that fails now and then fails for good later.",
+        "A store read or write failed in the last ten minutes.",
+        "The affected requests were rejected. Intermittent errors often precede a disk failure.",
         "starling verify";
     SPACE_FULL "space-full"
-        "A space holds as much as this node keeps of one.",
-        "Writes to it are refused here and what others write does not arrive. Nothing is lost, and other nodes and spaces go on.",
+        "A space has reached its quota on this node.",
+        "This node rejects writes to the space and stops receiving its changes. No data is lost, and \
+         other nodes and spaces are unaffected.",
         "starling up --space-quota SIZE";
     SAME_IDENTITY "same-identity"
-        "Two processes run with one identity, this node's or a member's.",
-        "Two nodes with one key take each other's place with every peer, so each misses what the other gets. A copied data directory or machine image does that.",
+        "Two processes are using the same identity, either this node's or another member's.",
+        "Nodes that share a key compete for connections, so each misses updates. The usual cause is a \
+         copied data directory or machine image.",
         "starling id";
     TURNED_AWAY "turned-away"
-        "A peer ends each connection with this node as soon as it is made.",
-        "Nothing passes between the two. Either another process runs with this node's key and has its place there, as after copying a data directory, or that peer blocked this node or has no room.",
+        "A peer closes every connection from this node immediately.",
+        "The two nodes cannot sync. Either another process is using this node's key (a copied data \
+         directory), or the peer has blocked this node or reached its connection limit.",
         "starling id";
     DIVERGED "diverged"
-        "This node could not build a change that the rules allow.",
-        "It shows that document without the change, and others may show it. Either the document holds more than a node builds of one, or this is a defect of this program.",
+        "This node could not apply a valid change.",
+        "This node shows the document without the change, while others may include it. Either the \
+         document exceeds the size limit or this is a bug.",
         "starling quarantine";
     FORK "fork"
-        "An author signed two changes with one number.",
-        "That is malice, or one identity that runs twice. Each node keeps the change that reached it first, so they may differ.",
+        "An author signed two different changes with the same sequence number.",
+        "The author is malicious or its identity is running twice. Each node keeps the change it \
+         received first, so nodes may disagree.",
         "starling forks";
     QUARANTINE "quarantine"
-        "Changes are kept out of their documents.",
-        "They break a rule that every node holds to, so every node keeps them out, or they rest on a change that is kept out.",
+        "Some changes are quarantined.",
+        "Quarantined changes are invalid or depend on an invalid change. Every node excludes them from \
+         its documents.",
         "starling quarantine";
     NOT_JOINED "not-joined"
-        "No member has witnessed this node's join yet.",
-        "Until one has, it receives nothing and nothing that it writes is taken.",
+        "No member has approved this node's join yet.",
+        "This node cannot receive or write documents until a member approves its join.",
         "starling peers add HOST";
     BUSY "busy"
-        "Requests were refused within the last ten minutes because too many came at once.",
-        "Whoever was refused was told to come back in a second (503) and may not have. Nothing was lost or done by halves.",
+        "Requests were rejected in the last ten minutes because the node was overloaded.",
+        "Clients received status 503 and may not have retried. No request was partly applied.",
         "starling top";
     LOW_ROOM "low-room"
-        "Less than 256 MiB are left on the file system of the store.",
-        "When they are used up, writes are refused and reads go on.",
+        "The store's file system has less than 256 MiB free.",
+        "When the disk is full, writes fail. Reads keep working.",
         "starling compact";
     SPACE_FILLING "space-filling"
-        "A space holds nine tenths of what this node keeps of one.",
-        "When the rest is used up, writes to it are refused here and what others write does not arrive.",
+        "A space has used 90% of its quota on this node.",
+        "At the quota, this node rejects writes to the space and stops receiving its changes.",
         "starling up --space-quota SIZE";
     NO_PEERS "no-peers"
         "No other node is connected.",
-        "What is written stays here, and what others write does not arrive, until one is.",
+        "This node cannot send or receive changes until a peer connects.",
         "starling peers add HOST";
     BEHIND "behind"
-        "A member said a while ago that it holds more than this node holds now.",
-        "Reads here may be old. If it lasts, repair between the two does not get through.",
+        "A member reported changes that this node has still not received.",
+        "Reads on this node may be stale. If this persists, anti-entropy between the two nodes is failing.",
         "starling compare MEMBER";
     DOCUMENTS_MEMORY "documents-memory"
-        "Within the last ten minutes many documents were built again that had been dropped for want of memory.",
-        "Reads and writes of them take longer, since each is built from its history. Nothing is lost.",
+        "Many documents were evicted from the cache and rebuilt in the last ten minutes.",
+        "Reads and writes are slower because documents must be rebuilt from history. No data is lost.",
         "starling up --documents-memory SIZE";
     SLOW_PEER "slow-peer"
-        "Within the last ten minutes gossip to a peer was dropped because the peer reads too slowly.",
-        "What is written reaches it later, by repair. Its line or its host cannot keep up; nobody else waits for it.",
+        "Gossip to a slow peer was dropped in the last ten minutes.",
+        "The peer's link or host cannot keep up. It receives the changes later through anti-entropy and \
+         does not delay other nodes.",
         "starling peers";
     SLOW_WATCH "slow-watch"
-        "Within the last ten minutes a watch was read more slowly than changes came.",
-        "It misses no document, but of one that changed several times meanwhile it hears only the last state. A narrower prefix or a faster reader helps.",
+        "A watcher fell behind in the last ten minutes.",
+        "The watcher still sees every changed document, but may skip intermediate versions. Use a \
+         narrower prefix or a faster consumer.",
         "starling top";
     MEMBERS_AWAY "members-away"
-        "Members of a space were not heard of for long.",
-        "They neither get what is written here nor does theirs arrive. They catch up by themselves once they are back.",
+        "Some members have stopped sending heartbeats.",
+        "Members that are away cannot exchange changes with this node. They catch up automatically when \
+         they return.",
         "starling members --state away";
     CLOCK "clock"
-        "A member's clock and this node's are far apart.",
-        "No data is harmed, but claimed times mislead whoever reads them, and invites expire early or late.",
+        "A member's clock differs significantly from this node's.",
+        "Data is safe, but timestamps are misleading and invites expire early or late.",
         "starling members";
     VERSIONS "versions"
-        "Members run other versions than this node.",
-        "They work together as far as both know a message. Upgrade the older ones.",
+        "Some members run a different version from this node.",
+        "Different versions replicate using the features they share. Upgrade the older nodes.",
         "starling members";
     LARGE_DOCUMENT "large-document"
-        "A document has more than 5,000 maps, lists and texts, removed ones included.",
-        "The more there are, the longer each write and the first read take, on every node. Removing them does not undo it, since history keeps them; several smaller documents do.",
+        "A document has more than 5,000 maps, lists and texts, including deleted ones.",
+        "Writes and the first read get slower on every node. Deleting values does not help, because \
+         history keeps them. Split the data into smaller documents.",
         "starling history DOC";
 }
 
@@ -151,12 +161,13 @@ warnings! {
 #[must_use]
 pub fn reference() -> String {
     let mut text = String::from(
-        "# Warnings of a node\n\n\
-         `starling status` ends with what needs a look, the most urgent first. `GET /v1/status` has the same under\n\
-         `warnings`; `/metrics` has `starling_warnings{code=\"...\"}`, the number of a kind that stand; and the log has a\n\
-         line with the event `warning` when one comes and `warning_over` when it goes. This file is made from the table\n\
-         in `node/api/src/warning.rs`; a test compares the two.\n\n\
-         | code | what is the matter | why it matters | what to run |\n\
+        "# Warnings\n\n\
+         `starling status` lists active warnings, most urgent first. They also appear:\n\n\
+         - under `warnings` in `GET /v1/status`;\n\
+         - as the metric `starling_warnings{code=\"...\"}`;\n\
+         - in the log, as the event `warning` when raised and `warning_over` when cleared.\n\n\
+         This page is generated from `node/api/src/warning.rs`.\n\n\
+         | code | meaning | impact | next |\n\
          | --- | --- | --- | --- |\n",
     );
     for WarningKind { code, sentence, why, command } in ALL {
@@ -191,7 +202,7 @@ mod tests {
         assert_eq!(
             include_str!("../../../docs/warnings.md"),
             reference(),
-            "write it anew: cargo run --workspace --example warnings > docs/warnings.md"
+            "regenerate it: cargo run -p starling-api --example warnings > docs/warnings.md"
         );
     }
 }

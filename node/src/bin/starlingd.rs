@@ -36,9 +36,7 @@ fn main() -> ExitCode {
             return ExitCode::SUCCESS;
         }
         Some(other) => {
-            eprintln!(
-                "starlingd takes no arguments but --help and --version, and was given {other:?}\n\n{HELP}"
-            );
+            eprintln!("unexpected argument {other:?}: starlingd accepts only --help and --version\n\n{HELP}");
             return ExitCode::from(USAGE);
         }
     }

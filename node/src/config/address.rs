@@ -16,7 +16,7 @@ pub struct HttpAddress(SocketAddr);
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HttpAddressError {
     /// Not an address and a port.
-    #[error("{0:?} is no address; say 127.0.0.1:4711 or [::1]:4711")]
+    #[error("invalid address {0:?}: expected IP:PORT, such as 127.0.0.1:4711 or [::1]:4711")]
     NotAnAddress(String),
     /// Other hosts could reach it.
     #[error(

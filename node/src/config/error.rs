@@ -32,13 +32,13 @@ pub enum ConfigError {
         message: String,
     },
     /// The file in a data directory names another data directory.
-    #[error("{} says data_dir, but it was found in a data directory; remove the line, or pass the file with --config", path.display())]
+    #[error("{} is inside a data directory and cannot set data_dir; remove the line, or pass the file with --config", path.display())]
     DataDirInside {
         /// The file.
         path: PathBuf,
     },
     /// A variable of the environment has a value that cannot be used.
-    #[error("{name} cannot be used: {message}")]
+    #[error("{name}: {message}")]
     Variable {
         /// The variable.
         name: &'static str,
@@ -46,11 +46,12 @@ pub enum ConfigError {
         message: String,
     },
     /// There is no place for files.
-    #[error("there is no data directory: set HOME or XDG_DATA_HOME, or pass --data-dir")]
+    #[error("cannot determine the data directory: set HOME or XDG_DATA_HOME, or pass --data-dir")]
     NoDataDirectory,
     /// The kernel takes no socket path of that length.
     #[error(
-        "the API socket's path has {bytes} bytes and the kernel takes {max}: {}; pass --api-socket with a shorter one",
+        "the API socket path is too long ({bytes} bytes, maximum {max}): {}; pass a shorter one with \
+         --api-socket",
         path.display(), max = super::SOCKET_PATH_BYTES_MAX
     )]
     SocketPathTooLong {

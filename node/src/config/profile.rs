@@ -90,18 +90,14 @@ mod tests {
     fn the_guide_has_the_table_of_what_each_profile_sets() {
         let seconds = |time: std::time::Duration| format!("{} s", time.as_secs_f64());
         let table = [
-            row("what it sets", |profile| format!("`{}`", profile.name())),
+            row("Setting", |profile| format!("`{}`", profile.name())),
             row("---", |_| "---".to_owned()),
-            row("listens at (`listen`)", |profile| {
+            row("Listen addresses (`listen`)", |profile| {
                 profile.listen().iter().map(|address| format!("`{address}`")).collect::<Vec<_>>().join(", ")
             }),
-            row("looks for nodes on its network (`mdns`)", |profile| {
-                if profile.mdns() { "yes" } else { "no" }.to_owned()
-            }),
-            row("pings each connection every", |profile| seconds(profile.patience().ping_period)),
-            row("takes a silent connection for dead after", |profile| {
-                seconds(profile.patience().silence_max)
-            }),
+            row("Local discovery (`mdns`)", |profile| if profile.mdns() { "yes" } else { "no" }.to_owned()),
+            row("Ping interval", |profile| seconds(profile.patience().ping_period)),
+            row("Connection timeout", |profile| seconds(profile.patience().silence_max)),
         ]
         .concat();
         assert!(include_str!("../../../docs/operating.md").contains(&table), "the guide lacks\n{table}");

@@ -16,7 +16,7 @@ pub struct ByteSize(u64);
 
 /// Why a text is no number of bytes.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no size; say a whole number and KiB, MiB, GiB or TiB, such as 500MiB")]
+#[error("invalid size {0:?}: expected a whole number followed by KiB, MiB, GiB or TiB, such as 500MiB")]
 pub struct ByteSizeError(String);
 
 impl ByteSize {

@@ -77,7 +77,7 @@ fn what_is_wrong_in_a_file_is_named_with_file_and_line() {
         ("\n\nmdns = \"yes\"\n", 3, "invalid type"),
         ("profile = \"moon\"", 1, "unknown variant `moon`"),
         ("\nhttp = \"0.0.0.0:4711\"", 2, "is not loopback"),
-        ("http = \"4711\"", 1, "is no address"),
+        ("http = \"4711\"", 1, "invalid address"),
         ("name = \"\"", 1, "1 to 64 bytes"),
         ("name = \"a\"\nlisten = [", 2, ""),
     ];
@@ -176,5 +176,5 @@ fn the_environment_says_the_same_as_flags() {
     }
     let wrong = |name: &str| (name == "STARLING_PROFILE").then(|| OsString::from("moon"));
     let error = ConfigOverrides::from_environment(wrong).expect_err("no such profile").to_string();
-    assert_eq!(error, "STARLING_PROFILE cannot be used: \"moon\" is none of lan, wan, local");
+    assert_eq!(error, "STARLING_PROFILE: invalid value \"moon\": expected one of lan, wan, local");
 }

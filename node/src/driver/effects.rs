@@ -98,7 +98,7 @@ impl Outlet {
             }
             Effect::Dial { target, peer, addresses } => self.dial(target, peer, &addresses),
             Effect::Disconnect { peer, reason } => {
-                tracing::info!(event = "disconnect", %peer, reason, "closing the connections with a peer");
+                tracing::info!(event = "disconnect", %peer, reason, "disconnecting peer");
                 self.send(Command::Disconnect { peer });
             }
             Effect::Block(peer) => self.send(Command::Block { peer }),
@@ -117,7 +117,7 @@ impl Outlet {
     fn send(&self, command: Command) {
         if let Err(error) = self.network.send(command) {
             // Gossip and answers that are lost are repaired; the rest is asked for again by the core.
-            tracing::warn!(event = "network_refused", %error, "the network took no more");
+            tracing::warn!(event = "network_refused", %error, "cannot queue a network command");
         }
     }
 
@@ -258,7 +258,7 @@ impl Intake {
                 Some(self.announced())
             }
             Event::ListenFailed { address, reason } => {
-                tracing::warn!(event = "listen_failed", address, reason, "cannot listen there");
+                tracing::warn!(event = "listen_failed", address, reason, "cannot listen on address");
                 None
             }
             Event::Offence { peer, offence } => match offence {
@@ -302,7 +302,7 @@ impl Intake {
         reason: &DialFailure,
     ) -> Option<Input> {
         let target = self.shared.names().dials.remove(addresses)?;
-        tracing::debug!(event = "dial_failed", ?addresses, %reason, "a dial failed");
+        tracing::debug!(event = "dial_failed", ?addresses, %reason, "dial failed");
         let found = match (reason, &target) {
             (DialFailure::AlreadyConnected, _) => peer,
             // Where a peer should be, its address is merely out of date.

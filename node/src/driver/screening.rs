@@ -141,7 +141,7 @@ impl<C: Fn(Raw) -> Option<Input>> Screen<C> {
             self.metrics.screening_panicked();
             tracing::error!(
                 event = "screening_panicked",
-                "checking a message of a peer failed by a defect of this program; the message is dropped"
+                "internal error while validating a peer's message; message dropped"
             );
             given_up
         })

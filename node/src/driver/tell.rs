@@ -9,14 +9,14 @@ pub(super) fn tell(metrics: &Metrics, effect: &Effect) {
     match effect {
         Effect::Offence { peer, offence, code } => {
             metrics.offence(offence.code());
-            tracing::warn!(event = "offence", %peer, offence = offence.code(), code, "a peer broke a rule");
+            tracing::warn!(event = "offence", %peer, offence = offence.code(), code, "peer violated the protocol");
         }
         Effect::MemberChanged { space, change } => {
             let (member, state, reason) = (change.author, change.to.name(), change.reason.code());
             if change.is_doubt() {
-                tracing::debug!(event = "member_doubt", %space, %member, state, reason, "a member is {state}");
+                tracing::debug!(event = "member_doubt", %space, %member, state, reason, "member is {state}");
             } else {
-                tracing::info!(event = "member", %space, %member, state, reason, "a member is {state}");
+                tracing::info!(event = "member", %space, %member, state, reason, "member is {state}");
             }
         }
         Effect::Count { what, by } => count(metrics, *what, *by),
@@ -36,11 +36,11 @@ fn count(metrics: &Metrics, what: Counted, by: u64) {
         Counted::Admitted => metrics.deltas_admitted(by),
         Counted::Refused(code) => {
             (0..by).for_each(|_| metrics.delta_refused(code));
-            tracing::debug!(event = "refused", code, count = by, "refused what a peer sent");
+            tracing::debug!(event = "refused", code, count = by, "rejected data from peer");
         }
         Counted::Orphaned => {
             metrics.orphans(by);
-            tracing::debug!(event = "orphaned", count = by, "a delta waits for what it rests on");
+            tracing::debug!(event = "orphaned", count = by, "delta is waiting for its dependencies");
         }
         Counted::OrphansDropped => metrics.orphans_dropped(by),
         Counted::Forks => metrics.forks(by),
@@ -53,24 +53,24 @@ fn count(metrics: &Metrics, what: Counted, by: u64) {
 
 fn log(note: &Note) {
     match note {
-        Note::Joined { space } => tracing::info!(event = "joined", %space, "this node is a member now"),
+        Note::Joined { space } => tracing::info!(event = "joined", %space, "joined space"),
         Note::JoinRefused { space, peer, reason } => {
-            tracing::warn!(event = "join_refused", %space, %peer, reason, "a member refused to witness the join");
+            tracing::warn!(event = "join_refused", %space, %peer, reason, "a member refused the join");
         }
         Note::Fork { space, document, author, seq } => {
-            tracing::error!(event = "fork", %space, %document, %author, seq, "an author signed two changes with one number");
+            tracing::error!(event = "fork", %space, %document, %author, seq, "fork detected: an author signed two changes with the same sequence number");
         }
         Note::Quarantined { space, document, change, reason } => {
-            tracing::warn!(event = "quarantined", %space, %document, %change, reason, "a change is kept out of its document");
+            tracing::warn!(event = "quarantined", %space, %document, %change, reason, "change quarantined");
         }
         Note::ExchangeRefused { peer, reason } => {
-            tracing::warn!(event = "exchange_refused", %peer, reason, "a peer refused an exchange");
+            tracing::warn!(event = "exchange_refused", %peer, reason, "peer refused a sync request");
         }
         Note::VoidStatement { space, reason } => {
-            tracing::warn!(event = "void_statement", %space, reason = reason.code(), "a statement is without effect");
+            tracing::warn!(event = "void_statement", %space, reason = reason.code(), "membership statement has no effect");
         }
         Note::StoreFault { error } => {
-            tracing::error!(event = "store_fault", %error, "the store failed; what was asked was refused");
+            tracing::error!(event = "store_fault", %error, "store operation failed; request rejected");
         }
     }
 }

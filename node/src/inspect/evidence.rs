@@ -141,20 +141,21 @@ impl Inspector<'_> {
 }
 
 /// What to do about an author who signed two changes with one number.
-const FORK_ADVICE: &str = "find every process that runs with this author's identity and stop all but one; where there \
-     is none, its key is in other hands";
+const FORK_ADVICE: &str = "stop all but one of the processes that use this author's identity; if there is only one, treat its key \
+ as compromised";
 
 fn advice(code: &str) -> &'static str {
     if code == PoisonReason::Crash.code() {
-        "report it: a defect of this program; other nodes may show the change"
+        "report this as a bug; other nodes may show the change"
     } else if code == PoisonReason::NoRoom.code() {
-        "the document holds as much as a node builds of one: go on in a new one; other nodes may show the change"
+        "the document has reached the size limit: continue in a new one; other nodes may show the change"
     } else if code == RESTS {
-        "nothing by itself: look at what it rests on; write its values again if they are wanted"
+        "inspect the change it depends on, and write its values again if you need them"
     } else if code == LOST {
-        "nothing by itself: a repair of the store lost the reason and keeps the change out"
+        "no action needed: the reason was lost in a store repair, and the change stays quarantined"
     } else {
-        "no Starling node writes such a change: find out what its author's node runs, and write what is wanted again"
+        "Starling never writes such a change: check what software its author runs, and write the values \
+         again if you need them"
     }
 }
 
@@ -171,7 +172,7 @@ fn place_text((document, actor, seq): &ForkPlace) -> String {
 }
 
 fn place(text: &str) -> Inspected<ForkPlace> {
-    let wrong = || problem(Code::BadRequest, "after is no cursor that a page gave");
+    let wrong = || problem(Code::BadRequest, "invalid `after`: pass the `next` value of the previous page");
     let here = cursor_place(text).ok_or_else(wrong)?;
     let mut parts = here.splitn(3, CURSOR_SEPARATOR);
     let seq = parts.next().and_then(|seq| seq.parse().ok()).ok_or_else(wrong)?;

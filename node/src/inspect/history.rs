@@ -95,8 +95,8 @@ impl Inspector<'_> {
         let since = query.since.as_deref().map(|text| {
             let seconds = moment::seconds(text);
             seconds.ok_or_else(|| {
-                let problem = Problem::new(Code::BadTime, format!("{text:?} is no time"));
-                Box::new(problem.with_hint("write it like 2026-01-31 or 2026-01-31T12:00:00Z"))
+                let problem = Problem::new(Code::BadTime, format!("invalid time {text:?}"));
+                Box::new(problem.with_hint("use the form 2026-01-31 or 2026-01-31T12:00:00Z"))
             })
         });
         Ok(Wanted { author, since: since.transpose()?, limit: page_items(query.limit) })
@@ -238,7 +238,8 @@ fn deed(told: &Told) -> Inspected<Deed> {
 }
 
 fn cursor(text: &str) -> Inspected<ChangeHash> {
-    text.parse().map_err(|_| problem(Code::BadHeads, "`after` is not what the page before gave as `next`"))
+    text.parse()
+        .map_err(|_| problem(Code::BadHeads, "invalid `after`: pass the `next` value of the previous page"))
 }
 
 /// How far a walk through a space came.
@@ -256,7 +257,7 @@ fn place_text(commit: u64, name: &DocumentName, last: Option<ChangeHash>) -> Str
 }
 
 fn space_cursor(text: &str) -> Inspected<SpacePlace> {
-    let wrong = || problem(Code::BadRequest, "`after` is not what the page before gave as `next`");
+    let wrong = || problem(Code::BadRequest, "invalid `after`: pass the `next` value of the previous page");
     let place = cursor_place(text).ok_or_else(wrong)?;
     let mut parts = place.split(CURSOR_SEPARATOR);
     let commit = parts.next().and_then(|part| part.parse().ok()).ok_or_else(wrong)?;

@@ -22,7 +22,7 @@ pub(super) fn check(text: &str) -> Inspected<()> {
         return Ok(());
     }
     if parts.is_empty() || parts.len() > HEADS_MAX {
-        return Err(problem(Code::BadHeads, "expected heads, beginnings of heads, or a time"));
+        return Err(problem(Code::BadHeads, "expected heads, prefixes of heads, or a time"));
     }
     let spelt = Document::new().heads_named(parts);
     match spelt {
@@ -68,10 +68,10 @@ fn at_time(document: &Document, text: &str, seconds: i64) -> Inspected<Vec<Chang
         return Ok(heads);
     }
     let earliest = document.earliest_claim().and_then(rfc3339).unwrap_or_else(|| "none".to_owned());
-    let detail =
-        format!("the document has no change that claims a time up to {text}; its earliest is {earliest}");
+    let detail = format!("the document did not exist at {text}; its earliest change is dated {earliest}");
     Err(Box::new(
-        Problem::new(Code::UnknownHeads, detail).with_hint("its history shows the times its authors claim"),
+        Problem::new(Code::UnknownHeads, detail)
+            .with_hint("`starling history` shows the time of each change"),
     ))
 }
 
@@ -84,13 +84,13 @@ fn unnamed(fault: &HeadsFault) -> Box<Problem> {
     let new = |code| Problem::new(code, fault.to_string());
     Box::new(match fault {
         HeadsFault::NotAHash(_) => {
-            new(Code::BadHeads).with_hint("a time is written like 2026-01-31 or 2026-01-31T12:00:00Z")
+            new(Code::BadHeads).with_hint("write a time as 2026-01-31 or 2026-01-31T12:00:00Z")
         }
         HeadsFault::Unknown(_) => {
-            new(Code::UnknownHeads).with_hint("its history shows the changes there are")
+            new(Code::UnknownHeads).with_hint("`starling history` lists the document's changes")
         }
         HeadsFault::Ambiguous { candidates, .. } => new(Code::AmbiguousHeads)
-            .with_hint("say more digits")
+            .with_hint("give more digits")
             .with_candidates(candidates.iter().map(ToString::to_string).collect()),
     })
 }

@@ -29,11 +29,11 @@ impl Inspector<'_> {
         match found.as_slice() {
             [(key, _)] => Ok(**key),
             [] => Err(Box::new(
-                Problem::new(Code::UnknownPeer, format!("no member answers to {text:?}"))
-                    .with_hint("`starling members` lists them; the key of one who left is given whole"),
+                Problem::new(Code::UnknownPeer, format!("no member matches {text:?}"))
+                    .with_hint("see `starling members`; for a former member, give the full key"),
             )),
             several => Err(Box::new(
-                Problem::new(Code::AmbiguousPeer, format!("{} members answer to {text:?}", several.len()))
+                Problem::new(Code::AmbiguousPeer, format!("{} members match {text:?}", several.len()))
                     .with_candidates(several.iter().map(|(key, name)| format!("{name} {key}")).collect()),
             )),
         }

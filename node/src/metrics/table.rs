@@ -62,104 +62,110 @@ macro_rules! figures {
 
 figures! {
     "starling_steps" Counter "steps" []
-        "Steps of the replica",
-        "it stands still while requests wait: the disk hangs";
+        "Replica steps (batches of inputs) processed",
+        "flat while requests are queued: the disk is stalled";
     "starling_step_seconds" Histogram "seconds" []
-        "Time of one step with its commit",
+        "Duration of a step, including its commit",
         "the 99th percentile stays above 0.1: writes wait that long";
     "starling_inputs" Counter "inputs" ["kind"]
-        "Inputs handled, by kind: request, gossip, exchange (repair), other",
-        "never by itself";
+        "Inputs processed, by kind: request, gossip, exchange (anti-entropy), other",
+        "-";
     "starling_inbox_depth" Gauge "inputs" []
         "Inputs waiting for the replica",
-        "above 1,000 for a minute: more comes in than the disk takes; at 4,096 requests get 503";
+        "above 1,000 for a minute: the disk cannot keep up; at 4,096, requests get 503";
     "starling_commits" Counter "commits" []
-        "Durable commits of the store",
-        "never by itself";
+        "Durable store commits",
+        "-";
     "starling_commit_seconds" Histogram "seconds" []
-        "Time of one durable commit",
+        "Duration of a durable commit",
         "the median stays above 0.05: the disk is slow or shared";
     "starling_writes" Counter "writes" []
         "Local writes acknowledged",
-        "never by itself";
+        "-";
     "starling_deltas_admitted" Counter "changes" []
-        "Changes of others taken into history",
-        "it stands still although other nodes write: see `starling members`";
+        "Remote changes accepted",
+        "flat while other nodes write: see `starling members`";
     "starling_deltas_refused" Counter "deltas" ["code"]
-        "Deltas of others refused, by reason",
-        "it rises: a peer is hostile, or runs another version; the log's event `offence` names it";
+        "Remote deltas rejected, by reason",
+        "rising: a peer is hostile or runs another version; see the log event `offence`";
     "starling_offences" Counter "offences" ["kind"]
-        "What peers did wrong, by kind",
-        "it rises: the log's event `offence` names the peer";
+        "Protocol violations by peers, by kind",
+        "rising: the log event `offence` names the peer";
     "starling_orphans" Counter "deltas" []
-        "Deltas that waited for something they need",
-        "it rises much faster than `starling_deltas_admitted`: gossip loses much, and repair does the work";
+        "Deltas that arrived before their dependencies",
+        "rising much faster than `starling_deltas_admitted`: gossip is losing messages";
     "starling_orphans_dropped" Counter "deltas" []
-        "Waiting deltas dropped for room; repair brings them again",
-        "it keeps rising: a peer sends what rests on nothing";
+        "Waiting deltas dropped because the buffer was full; anti-entropy fetches them again",
+        "rising steadily: a peer sends deltas whose dependencies never arrive";
     "starling_forks" Counter "forks" []
-        "Forks of authors found",
-        "above 0: an author signed two changes with one number, by malice or by running a copy";
+        "Forks detected",
+        "above 0: an author is malicious or runs twice; see `starling forks`";
     "starling_quarantined" Counter "changes" []
-        "Changes kept out of their documents",
-        "above 0: the log's event `quarantined` says which and why";
+        "Changes quarantined",
+        "above 0: see `starling quarantine`";
     "starling_exchanges" Counter "exchanges" []
-        "Repair exchanges begun",
-        "never by itself: each peer is asked every half minute";
+        "Anti-entropy sessions started",
+        "-";
     "starling_screening_panics" Counter "messages" []
-        "Messages dropped because checking them failed by a defect of the program",
-        "it is not zero: please report it with the log line `screening_panicked`";
+        "Messages dropped after an internal error in validation",
+        "above 0: report a bug with the log event `screening_panicked`";
     "starling_exchange_bytes" Counter "bytes" ["direction"]
-        "Bytes of repair exchanges",
-        "it rises without end although nobody writes: two nodes do not converge";
+        "Anti-entropy traffic",
+        "rising quickly without writes: two nodes are not converging";
     "starling_gossip_messages" Counter "messages" ["direction"]
         "Gossip messages",
-        "never by itself";
+        "-";
     "starling_peers_connected" Gauge "peers" []
-        "Peers connected now",
-        "0 for minutes in a space of several members: a firewall, an address or the network is wrong";
+        "Connected peers",
+        "0 for minutes in a space with other members: check firewalls and addresses";
+    "starling_mdns_enabled" Gauge "boolean" []
+        "1 if mDNS discovery is on, otherwise 0",
+        "-";
     "starling_network_events" Counter "events" ["event"]
-        "What the network did: gossip published, given on or dropped, requests taken or dropped, connections refused, failed accepts, questions to the directory, peers that read too slowly for their gossip",
-        "`gossip_no_room`, `requests_no_room` or `events_dropped` rise: the node is overloaded; `accept_failures`: it has no file descriptors left; `connections_refused`: somebody blocked keeps trying, or a limit is reached";
+        "Network events: gossip published, forwarded or dropped, requests accepted or dropped, refused \
+         connections, failed accepts, directory lookups, slow peers",
+        "`gossip_no_room`, `requests_no_room` or `events_dropped` rising: overload; `accept_failures`: \
+         out of file descriptors; `connections_refused`: a blocked peer is retrying, or a limit is \
+         reached";
     "starling_documents" Gauge "documents" []
-        "Documents that exist, in all spaces",
-        "never by itself";
+        "Documents in all spaces",
+        "-";
     "starling_changes" Gauge "changes" []
-        "Changes held, in all spaces",
+        "Changes stored in all spaces",
         "it outgrows the disk: see `starling_store_room_bytes`";
     "starling_watchers" Gauge "watches" []
-        "Watches open now",
-        "near 256: further ones get 503";
+        "Open watches",
+        "near 256: further watches get 503";
     "starling_watches_behind" Counter "times" []
-        "Times that a watch fell behind what memory keeps and read on from the store",
-        "it keeps rising: a watcher reads more slowly than documents change; it misses nothing, but the disk is read for it";
+        "Times a watch fell behind the in-memory buffer and resumed from the store",
+        "rising steadily: a slow watcher is causing disk reads";
     "starling_documents_built_bytes" Gauge "bytes" []
-        "Memory of built documents, estimated",
-        "never by itself: it grows to `documents_memory` and stays there";
+        "Estimated size of the document cache",
+        "-";
     "starling_documents_dropped" Counter "documents" []
-        "Built documents, and indexes of histories, that were dropped for room",
-        "never by itself: reading more than memory holds does that";
+        "Documents and history indexes evicted from the cache",
+        "-";
     "starling_documents_built_again" Counter "documents" []
-        "Those of them that were built or loaded again not long after",
-        "it keeps rising: more documents are in use than `documents_memory` holds; `status` warns";
+        "Evicted cache entries that were soon loaded again",
+        "rising steadily: the working set exceeds `documents_memory`";
     "starling_http_requests" Counter "requests" ["route", "status"]
-        "Requests answered, by route and status",
-        "status 503 (too busy), 507 (no room) or 500 (the disk, or a defect)";
+        "HTTP requests, by route and status",
+        "status 503 (overload), 507 (disk or quota full) or 500 (disk error or bug)";
     "starling_store_bytes" Gauge "bytes" []
-        "Size of the store's file",
-        "it grows faster than you planned room for";
+        "Size of the store file",
+        "growing faster than planned";
     "starling_store_room_bytes" Gauge "bytes" []
-        "Room left on the file system of the store",
+        "Free space on the store's file system",
         "under 256 MiB (`status` warns), or under a day's growth";
     "starling_warnings" Gauge "warnings" ["code"]
-        "Warnings that stand, by kind, as `status` gives them; `warnings.md` lists the codes",
-        "above 0: run the command that `status` names";
+        "Active warnings, by code; see `warnings.md`",
+        "above 0: see `starling status`";
     "starling_store_faults" Counter "faults" []
-        "Times that the store could not be read or written",
-        "above 0: the log's event `store_fault` says how; look at the disk";
+        "Failed store reads and writes",
+        "above 0: check the disk and the log event `store_fault`";
     "libp2p_bandwidth_bytes" Counter "bytes" ["protocols", "direction"]
-        "Bytes over all connections, with the overhead of the protocols",
-        "never by itself";
+        "Traffic on all peer connections, including protocol overhead",
+        "-";
 }
 
 /// What a figure says, for its help text in `/metrics`.
@@ -176,12 +182,12 @@ pub fn meaning(name: &str) -> &'static str {
 #[must_use]
 pub fn reference() -> String {
     let mut text = String::from(
-        "# Figures of a node\n\n\
-         `GET /metrics` gives them in the OpenMetrics text form, on the API's socket and, where it is on, on loopback\n\
-         TCP. Counters begin at zero with each start and end in `_total`; histograms end in `_bucket`, `_sum` and\n\
-         `_count`. Labels have few values, all of which the program contains: no name of a document, space or peer is\n\
-         ever one. This file is made from the table in `node/src/metrics/table.rs`; a test compares the two.\n\n\
-         | figure | kind | unit | labels | what it says | look closer when |\n\
+        "# Metrics\n\n\
+         `GET /metrics` serves these in OpenMetrics text format, wherever the API listens. Counters reset at each\n\
+         start and end in `_total`. Histograms end in `_bucket`, `_sum` and `_count`. Labels have a small, fixed set of\n\
+         values and never contain document, space or peer names.\n\n\
+         This page is generated from `node/src/metrics/table.rs`.\n\n\
+         | metric | type | unit | labels | meaning | investigate when |\n\
          | --- | --- | --- | --- | --- | --- |\n",
     );
     for Figure { name, kind, unit, labels, meaning, worry } in FIGURES {

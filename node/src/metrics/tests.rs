@@ -110,6 +110,6 @@ fn the_document_is_made_from_the_table() {
     assert_eq!(
         include_str!("../../../docs/metrics.md"),
         table::reference(),
-        "write it anew: cargo run --workspace --example metrics > docs/metrics.md"
+        "regenerate it: cargo run -p starling-node --example metrics > docs/metrics.md"
     );
 }

@@ -121,7 +121,7 @@ fn a_quota_is_warned_of_at_nine_tenths_and_when_it_is_used_up() {
     };
     assert_eq!(told_at(9 * (1 << 20) - 1), []);
     assert_eq!(told_at(9 << 20)[0].0, "space-filling");
-    let full = ("space-full", "\"shop\" holds 11.0 MiB of changes, and this node keeps 10.0 MiB at most");
+    let full = ("space-full", "\"shop\" uses 11.0 MiB of its 10.0 MiB quota");
     assert_eq!(told_at(11 << 20), [(full.0.to_owned(), full.1.to_owned())]);
 }
 
@@ -144,8 +144,8 @@ fn slow_readers_are_told_of_for_a_while_and_peers_by_name() {
         told(&Picture { slow_peer, slow_watch: Some(ago), ..picture(spaces) })
     };
     let said = [
-        ("slow-peer", "gossip to ship was dropped 3 s ago, since it reads too slowly"),
-        ("slow-watch", "a watch fell behind 3 s ago and read on from the store"),
+        ("slow-peer", "gossip to ship was dropped 3 s ago because the peer is too slow"),
+        ("slow-watch", "a watch fell behind 3 s ago and resumed from the store"),
     ];
     assert_eq!(slow(Duration::from_secs(3)), said.map(|(code, said)| (code.to_owned(), said.to_owned())));
     assert_eq!(slow(TOLD_FOR + Duration::from_millis(1)), []);
@@ -155,7 +155,7 @@ fn slow_readers_are_told_of_for_a_while_and_peers_by_name() {
 fn documents_that_memory_is_too_small_for_are_told_of_for_a_while() {
     let short = |ago| told(&Picture { documents_short: Some(ago), ..picture(Vec::new()) });
     let (code, said) = short(Duration::from_secs(1)).remove(0);
-    assert!(code == "documents-memory" && said.ends_with("3.0 MiB are built now"), "{said}");
+    assert!(code == "documents-memory" && said.ends_with("the cache uses 3.0 MiB"), "{said}");
     assert_eq!(short(TOLD_FOR + Duration::from_millis(1)), []);
 }
 
@@ -180,7 +180,7 @@ fn a_twin_is_warned_of_before_what_follows_from_it() {
     let mut twin = picture(vec![space(vec![member(1, "own"), member(2, "ship")])]);
     (twin.status.has_twin, twin.status.peers) = (true, 0);
     assert_eq!(codes(&twin), ["same-identity", "no-peers"]);
-    assert!(told(&twin)[0].1.contains("stop all but one"), "{:?}", told(&twin));
+    assert!(told(&twin)[0].1.contains("keep one"), "{:?}", told(&twin));
 }
 
 #[test]
@@ -190,14 +190,14 @@ fn an_identity_that_runs_twice_is_told_by_those_who_meet_both_and_by_the_one_tha
         told(&Picture { doubled, ..picture(vec![space(vec![member(2, "ship")])]) })
     };
     let (code, said) = meets(2, TOLD_FOR).remove(0);
-    assert!(code == "same-identity" && said.starts_with("ship runs twice: "), "{said}");
-    assert!(said.contains("dials from /ip4/10.0.0.4/tcp/9; stop one of them"), "{said}");
-    assert!(meets(3, TOLD_FOR)[0].1.starts_with("03030303 runs twice"), "whoever is no member");
+    assert!(code == "same-identity" && said.starts_with("ship is running twice: "), "{said}");
+    assert!(said.contains("dialling from /ip4/10.0.0.4/tcp/9; restart one of them"), "{said}");
+    assert!(meets(3, TOLD_FOR)[0].1.starts_with("03030303 is running twice"), "whoever is no member");
     assert_eq!(meets(2, TOLD_FOR + Duration::from_millis(1)), []);
     let turned_away = Some((Duration::from_secs(2), AuthorKey([2; 32])));
     let (code, said) =
         told(&Picture { turned_away, ..picture(vec![space(vec![member(2, "ship")])]) }).remove(0);
-    assert!(code == "turned-away" && said.starts_with("ship ends each connection"), "{said}");
+    assert!(code == "turned-away" && said.starts_with("ship closes every connection"), "{said}");
 }
 
 #[test]
@@ -246,8 +246,8 @@ fn evidence_is_told_the_gravest_first() {
         told.iter().map(|(code, _)| code.as_str()).collect::<Vec<_>>(),
         ["diverged", "fork", "quarantine"]
     );
-    assert_eq!(told[1].1, "1 fork of authors in \"shop\" proven");
-    assert_eq!(told[2].1, "999 or more changes of \"shop\" kept out of documents", "no more were counted");
+    assert_eq!(told[1].1, "1 fork detected in \"shop\"");
+    assert_eq!(told[2].1, "999 or more changes quarantined in \"shop\"", "no more were counted");
     found.spaces[0].kept_out = KeptOutCounts { quarantined: 2, diverged: 2, forks: 0 };
     assert_eq!(codes(&found), ["diverged"]);
 }
@@ -263,7 +263,7 @@ fn a_node_is_behind_whoever_said_long_enough_ago_that_it_holds_more() {
     };
     let warned = behind(10, 9, State::Alive).warnings();
     assert_eq!((warned[0].code.as_str(), warned[0].command.as_str()), ("behind", "starling compare ship"));
-    assert!(warned[0].message.starts_with("ship said 10 s ago that it holds 2 changes of \"shop\" more"));
+    assert!(warned[0].message.starts_with("ship reported 10 s ago that it has 2 more changes in \"shop\""));
     assert_eq!(codes(&behind(9, 9, State::Alive)), Vec::<String>::new(), "it may be under way");
     assert_eq!(codes(&behind(60, 7, State::Alive)), Vec::<String>::new());
     assert_eq!(codes(&behind(60, 9, State::Suspect)), Vec::<String>::new(), "nobody to catch up from");
@@ -292,7 +292,7 @@ fn clocks_and_versions_that_differ_are_named() {
         found[0],
         (
             "clock".to_owned(),
-            "the clock of ship was 1 min 30 s behind this node's when it was heard 11 s ago".to_owned()
+            "the clock of ship was 1 min 30 s behind this node's when last seen 11 s ago".to_owned()
         )
     );
     assert_eq!(found[1].1, "this node runs 1, in \"shop\" others run: ship 0.9");

@@ -56,8 +56,7 @@ pub(crate) fn look(
             Err(other) => return Err(other),
         }
     }
-    let why =
-        damage.unwrap_or_else(|| "the page that names its last commit is not as it was written".to_owned());
+    let why = damage.unwrap_or_else(|| "its commit header is corrupt".to_owned());
     Err(StoreError::Corrupt(why).into())
 }
 
@@ -133,7 +132,7 @@ impl<'a> Walk<'a> {
     fn level(&mut self, mut pages: Vec<Next>, depth: usize) -> Result<(), Refusal> {
         let count = pages.len() as u64;
         self.left = self.left.checked_sub(count).filter(|_| depth < LEVELS_MAX).ok_or_else(|| {
-            Refusal::Store(StoreError::Corrupt("its pages lead to more pages than there are".to_owned()))
+            Refusal::Store(StoreError::Corrupt("its page tree refers to more pages than exist".to_owned()))
         })?;
         pages.sort_unstable_by_key(|page| page.at);
         let (mut below, mut piece) = (Vec::new(), Vec::new());
@@ -161,7 +160,7 @@ impl<'a> Walk<'a> {
                 break;
             }
             if now > self.len {
-                let what = format!("{}: a page lies behind the end of the file", self.place(page));
+                let what = format!("{}: a page is beyond the end of the file", self.place(page));
                 return Err(StoreError::Corrupt(what).into());
             }
             (end, count) = (end.max(now), count + 1);
@@ -173,7 +172,7 @@ impl<'a> Walk<'a> {
 
     fn page(&mut self, page: &Next, bytes: &[u8], below: &mut Vec<Next>) -> Result<(), Refusal> {
         let damaged = |walk: &Self| {
-            let what = format!("{}: the page does not fit its checksum", walk.place(page));
+            let what = format!("{}: page checksum mismatch", walk.place(page));
             Refusal::Store(StoreError::Corrupt(what))
         };
         let Tree { widths, holds, .. } = self.trees[page.tree];

@@ -13,7 +13,7 @@ pub(crate) fn store_error(error: impl Into<redb::Error>) -> StoreError {
         redb::Error::DatabaseClosed => StoreError::Io("the store was closed".to_owned()),
         redb::Error::Unsupported => StoreError::Io("an operation is not supported".to_owned()),
         redb::Error::ValueTooLarge(bytes) => {
-            StoreError::Io(format!("a value of {bytes} bytes is larger than any store can hold"))
+            StoreError::Io(format!("a value of {bytes} bytes exceeds the store's limit"))
         }
         // What remains says that tables, pages or locks are not as this crate left them.
         other => StoreError::Corrupt(other.to_string()),
@@ -40,7 +40,7 @@ pub(crate) fn contain<T>(work: impl FnOnce() -> Result<T, StoreError>) -> Result
             .map(|text| (*text).to_owned())
             .or_else(|| panic.downcast_ref::<String>().cloned())
             .unwrap_or_else(|| "no reason given".to_owned());
-        Err(StoreError::Corrupt(format!("a page is not as it was written ({why})")))
+        Err(StoreError::Corrupt(format!("a page is corrupt ({why})")))
     })
 }
 
@@ -95,9 +95,6 @@ mod tests {
     #[test]
     fn a_panic_becomes_an_error() {
         let contained = contain::<()>(|| panic!("page {}", 7));
-        assert_eq!(
-            contained,
-            Err(StoreError::Corrupt("a page is not as it was written (page 7)".to_owned()))
-        );
+        assert_eq!(contained, Err(StoreError::Corrupt("a page is corrupt (page 7)".to_owned())));
     }
 }

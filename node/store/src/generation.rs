@@ -67,7 +67,7 @@ fn check_creation(medium: &Medium, layout: Layout) -> Result<(), Refusal> {
     if log.iter().all(|byte| *byte == 0) {
         return Ok(());
     }
-    Err(StoreError::Corrupt("it has a log and no pages".to_owned()).into())
+    Err(StoreError::Corrupt("it has a WAL but no pages".to_owned()).into())
 }
 
 /// What the writer has to itself.

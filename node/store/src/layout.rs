@@ -85,16 +85,14 @@ impl Layout {
         let (version, log_blocks) = (number(8), number(12));
         let found = Self { version, log_blocks };
         if first != found.first_bytes() {
-            return Err(StoreError::Corrupt("its first block is not as it was written".to_owned()).into());
+            return Err(StoreError::Corrupt("its first block is corrupt".to_owned()).into());
         }
         if version > VERSION {
             return Err(Refusal::Newer { found: version, known: VERSION });
         }
         // The log is read into memory, and whoever made the file says how long it is.
         if log_blocks > LOG_BLOCKS_MAX || found.pages_start() > len {
-            return Err(
-                StoreError::Corrupt("its log is longer than it may be, or than the file".to_owned()).into()
-            );
+            return Err(StoreError::Corrupt("its WAL length is invalid".to_owned()).into());
         }
         Ok(found)
     }
@@ -104,7 +102,7 @@ impl Layout {
         let damage = match Self::read(backend) {
             Err(Refusal::Store(damage)) => damage,
             found if !matches!(found, Ok(Self::PAGES_ONLY)) || begins_redb(backend, 0)? => return found,
-            _ => StoreError::Corrupt("nothing says where its pages begin".to_owned()),
+            _ => StoreError::Corrupt("the offset of its pages is missing".to_owned()),
         };
         for log_blocks in 1..=LOG_BLOCKS_MAX {
             let found = Self { version: VERSION, log_blocks };

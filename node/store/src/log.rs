@@ -111,10 +111,8 @@ impl Log {
         let damage = blocks
             .iter()
             .any(is_later)
-            .then(|| format!("its log is damaged after commit {} of those it holds", log.last - kept))
-            .or_else(|| {
-                (unreadable > 0).then(|| format!("{unreadable} of the blocks of its log cannot be read"))
-            });
+            .then(|| format!("its WAL is corrupt after commit {} of those it contains", log.last - kept))
+            .or_else(|| (unreadable > 0).then(|| format!("{unreadable} of its WAL blocks cannot be read")));
         if means == Damage::Refuse
             && let Some(what) = damage
         {
@@ -201,7 +199,7 @@ impl Log {
 
     /// Freezes the part that is written, and begins the other, in which redb lacks nothing.
     pub(crate) fn freeze(&mut self) {
-        assert!(!self.frozen && self.parts > 1, "the other part is in use");
+        assert!(!self.frozen && self.parts > 1, "the other WAL segment is in use");
         (self.current, self.used, self.frozen) = (1 - self.current, 0, true);
     }
 

@@ -118,14 +118,15 @@ pub enum OpenError {
         known: u32,
     },
     /// The disk has no room to open the store.
-    #[error("no room on the disk of {place}; free some and start again, nothing is lost")]
+    #[error("no space left on the disk of {place}; free some and start again, no data is lost")]
     Full {
         /// Path of the store.
         place: String,
     },
     /// The disk reported an error.
     #[error(
-        "the disk of {place} reported an error; look at the system's log, check the disk, then start again; if it lasts, `starling verify --repair` saves what can be read: {why}"
+        "disk I/O error on {place}: {why}; check the system log and the disk, then start again. If the \
+         error persists, `starling verify --repair` recovers the readable data"
     )]
     Io {
         /// Path of the store.
@@ -135,7 +136,8 @@ pub enum OpenError {
     },
     /// The file holds bytes that cannot be what was written.
     #[error(
-        "{place} is damaged; keep a copy of it, then let `starling verify --repair` save what can be read; else restore a backup, or move it away and join the spaces again, whose other nodes hold the history: {why}"
+        "{place} is damaged: {why}; make a copy, then run `starling verify --repair` to recover the \
+         readable data. Otherwise restore a backup, or move the file away and join the spaces again"
     )]
     Corrupt {
         /// Path of the store.

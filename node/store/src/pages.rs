@@ -171,7 +171,7 @@ impl TableShape {
     /// (32), and twice whether there is a width (1) and the width (4). None for a table of a sort that no store has.
     pub(crate) fn read(stored: &[u8], regions: Regions) -> Result<Option<Self>, StoreError> {
         const NORMAL: u8 = 3;
-        let cut = || StoreError::Corrupt("its list of tables holds what is no table".to_owned());
+        let cut = || StoreError::Corrupt("its table list has a malformed entry".to_owned());
         let head: &[u8; 52] = stored.first_chunk().ok_or_else(cut)?;
         if head[0] != NORMAL {
             return Ok(None);

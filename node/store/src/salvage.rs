@@ -150,7 +150,7 @@ impl<'a> Tree<'a> {
         }
         let kept = match self.identity() {
             Ok(identity) => identity.kept,
-            Err(_) => return Ok(Some("nothing says which commits of its log come next".to_owned())),
+            Err(_) => return Ok(Some("the WAL checkpoint position is missing".to_owned())),
         };
         let handle = Handle::through(medium, self.layout);
         let held = match Log::read(&handle, kept, Damage::ReadBefore) {
@@ -268,7 +268,7 @@ impl<'a> Pages<'a> {
             }
         };
         let Some(page) = Page::parse(&bytes, widths) else {
-            faults.note(at, "is none of a table");
+            faults.note(at, "is not a table page");
             return Ok(());
         };
         let mut is_whole = page.fits(&link.checksum);
@@ -285,16 +285,16 @@ impl<'a> Pages<'a> {
             }
         }
         if !is_whole {
-            faults.note(at, "does not fit its checksum");
+            faults.note(at, "has a checksum mismatch");
         }
         Ok(())
     }
 
     fn read(&mut self, link: Link, levels: usize) -> Result<Vec<u8>, String> {
         if link.at.saturating_add(link.bytes) > self.len {
-            return Err("lies behind the end of the file".to_owned());
+            return Err("is beyond the end of the file".to_owned());
         }
-        self.left = self.left.checked_sub(1).filter(|_| levels > 0).ok_or("is one of too many")?;
+        self.left = self.left.checked_sub(1).filter(|_| levels > 0).ok_or("exceeds the page count")?;
         let mut bytes = vec![0; link.bytes as usize];
         self.backend
             .read(self.start + link.at, &mut bytes)

@@ -167,7 +167,7 @@ impl RedbStore {
         drop(current);
         match taken {
             Some(Ok(mut generation)) => contain(|| generation.shrink()),
-            _ => Err(StoreError::Io("somebody still reads the store".to_owned())),
+            _ => Err(StoreError::Io("the store still has readers".to_owned())),
         }
     }
 
@@ -196,8 +196,8 @@ fn refused(refusal: Refusal) -> StoreError {
     match refusal {
         Refusal::Store(error) => error,
         Refusal::Disk(error) => crate::fault::io_error(&error),
-        Refusal::InUse => StoreError::Io("another process took the store".to_owned()),
-        Refusal::Missing | Refusal::NotAStore => StoreError::Corrupt("its first page is gone".to_owned()),
+        Refusal::InUse => StoreError::Io("another process locked the store".to_owned()),
+        Refusal::Missing | Refusal::NotAStore => StoreError::Corrupt("its first page is missing".to_owned()),
         Refusal::Newer { found, .. } | Refusal::Older { found, .. } => {
             StoreError::Corrupt(format!("its schema version became {found}"))
         }
@@ -230,7 +230,7 @@ fn open_log(path: &Path, file: &File) -> Result<File, IoError> {
     if place(&log)? == place(file)? {
         Ok(log)
     } else {
-        Err(IoError::other("another file took its place while it was opened"))
+        Err(IoError::other("the file was replaced while it was being opened"))
     }
 }
 
@@ -262,7 +262,7 @@ impl Shared {
                 broken.retire();
                 return Ok(());
             }
-            Ok(_) => Refusal::Store(StoreError::Corrupt("another store is in its place".to_owned())),
+            Ok(_) => Refusal::Store(StoreError::Corrupt("the file was replaced by another store".to_owned())),
             Err(refusal) => refusal,
         };
         if !shows {

@@ -230,7 +230,7 @@ impl Identity {
         let needed = |key| row(key)?.ok_or_else(|| StoreError::Corrupt(format!("it has no {key}")));
         let wrong = |what: &str| StoreError::Corrupt(what.to_owned());
         let version = needed(SCHEMA)?.try_into().map(u32::from_be_bytes);
-        let version = version.map_err(|_| wrong("its schema version is no number"))?;
+        let version = version.map_err(|_| wrong("its schema version is malformed"))?;
         if version > SCHEMA_VERSION {
             return Err(Refusal::Newer { found: version, known: SCHEMA_VERSION });
         }
@@ -239,7 +239,7 @@ impl Identity {
         }
         let id = StoreId::from_slice(&needed(ID)?).ok_or_else(|| wrong("its id has the wrong length"))?;
         let kept = row(KEPT)?.map_or(Ok(0), |kept| kept.try_into().map(u64::from_be_bytes));
-        let kept = kept.map_err(|_| wrong("the number of its last commit is none"))?;
+        let kept = kept.map_err(|_| wrong("its last commit number is malformed"))?;
         Ok(Self { id, kept })
     }
 }

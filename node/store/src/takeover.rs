@@ -44,7 +44,7 @@ impl Hand {
 
     /// Begins the work; the one before must have been [waited for](Self::wait).
     pub(crate) fn begin(&mut self, work: impl FnOnce() -> Done + Send + 'static) {
-        assert!(matches!(self.state, State::Idle), "a takeover was not waited for");
+        assert!(matches!(self.state, State::Idle), "a checkpoint is still running");
         let work: Work = Box::new(work);
         let given = match self.how {
             Takeover::Beside => self.give(work),
@@ -75,7 +75,7 @@ impl Hand {
             State::Ended(done) => Some(done),
             State::Begun => {
                 let done = self.worker.as_ref().and_then(|worker| worker.done.recv().ok());
-                Some(done.unwrap_or_else(|| Err(StoreError::Io("its takeover never ended".to_owned()))))
+                Some(done.unwrap_or_else(|| Err(StoreError::Io("its checkpoint did not finish".to_owned()))))
             }
         }
     }

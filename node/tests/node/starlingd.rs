@@ -80,7 +80,7 @@ fn it_may_open_as_many_files_as_the_system_allows() {
 fn what_it_cannot_use_it_refuses_with_a_reason() {
     let output = starlingd().arg("--listen").output().unwrap();
     assert_eq!(output.status.code(), Some(2));
-    assert!(String::from_utf8_lossy(&output.stderr).contains("takes no arguments"));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("unexpected argument"));
     let output = starlingd().env("STARLING_PROFILE", "moon").output().unwrap();
     assert_eq!(output.status.code(), Some(2));
     assert!(String::from_utf8_lossy(&output.stderr).contains("moon"), "{output:?}");

@@ -146,12 +146,12 @@ impl Load {
         for (name, at) in seen {
             match sent.get(&name) {
                 Some(sent) => measured.took(at.saturating_duration_since(*sent), 1),
-                None => measured.failed(format!("an event of {name}, which nobody wrote")),
+                None => measured.failed(format!("unexpected event for {name}")),
             }
         }
         // What was written and never seen is no success that took no time.
         let unseen = (sent.len() as u64).saturating_sub(measured.done);
-        (0..unseen).for_each(|_| measured.failed("a write was not seen in time"));
+        (0..unseen).for_each(|_| measured.failed("timed out waiting for a watch event"));
         measured
     }
 

@@ -113,46 +113,46 @@ macro_rules! checks {
 
 checks! {
     ANSWERS "node"
-        "Whether a node answers at its API socket, and how fast.",
+        "The node responds on its API socket.",
         "starling up";
     DIRECTORY "directory"
-        "Whether the data directory is this user's and can be written.",
+        "The data directory is owned by this user and writable.",
         "ls -ld DIR";
     IDENTITY "identity"
-        "Whether the identity file is whole, readable by its owner only, and the running node's.",
+        "The identity file is valid, readable only by its owner, and matches the running node.",
         "chmod 600 DIR/identity.pem";
     STORE "store"
-        "Whether the store opens, of a running node whether it answers.",
+        "The store opens or, on a running node, responds.",
         "starling verify";
     ROOM "room"
-        "Whether the file system of the store has 256 MiB left.",
+        "The store's file system has at least 256 MiB free.",
         "df -h DIR";
     CONFIGURATION "configuration"
-        "Whether every value of the configuration can work.",
+        "The configuration is valid.",
         "starling config check";
     CLOCK "clock"
-        "Whether this host's clock is behind what it wrote itself.",
+        "The system clock is not behind the store's last write.",
         "timedatectl";
     PORTS "ports"
-        "Whether the node's TCP addresses accept connections; of a stopped node, whether they are free.",
+        "The node's TCP ports accept connections or, on a stopped node, are free.",
         "ss -lntup";
     MDNS "mdns"
-        "Whether multicast works here, which finds nodes on the same network.",
+        "Multicast is available for local discovery. Skipped if mDNS is off.",
         "starling config show";
     CHARTER "charter"
-        "Whether this node is a member of its spaces, or waits to be witnessed.",
+        "This node is a member of each of its spaces, with no join pending.",
         "starling peers";
     PEERS "peers"
-        "Whether other nodes are connected, as many as there are or as are aimed at.",
+        "Enough peers are connected.",
         "starling peers add HOST";
     MEMBERS "members"
-        "Whether members are away or hold what this node does not.",
+        "No member is away or out of sync.",
         "starling members";
     VERSIONS "versions"
-        "Whether members run the version of this node.",
+        "All members run the same version as this node.",
         "starling members";
     SEED "seed"
-        "Whether each address of `join`, of the command line, and of members that are not connected answers.",
+        "Addresses from `join`, the command line and disconnected members are reachable.",
         "starling doctor, on that host";
 }
 

@@ -43,7 +43,7 @@ pub(super) fn of_itself(status: &Status) -> Vec<Check> {
     if status.spaces.is_empty() {
         checks.push(
             CHARTER
-                .warning("this node takes part in no space, so it shares nothing")
+                .warning("this node is not in any space, so it replicates nothing")
                 .mended_by("starling space create NAME, or starling join TICKET"),
         );
     }
@@ -52,9 +52,9 @@ pub(super) fn of_itself(status: &Status) -> Vec<Check> {
 
 /// Room on the store's file system.
 pub(crate) fn room(room: u64) -> Check {
-    let left = format!("{} MiB are left on the file system of the store", room / (1024 * 1024));
+    let left = format!("{} MiB free on the store's file system", room / (1024 * 1024));
     if room < ROOM_LOW_BYTES {
-        ROOM.failed(format!("{left}: when they are used up, writes are refused"))
+        ROOM.failed(format!("{left}; writes fail when the disk is full"))
     } else {
         ROOM.ok(left)
     }
@@ -67,13 +67,13 @@ pub(crate) fn charter(space: &Space) -> Check {
             CHARTER.ok(format!("{role} of {}, one of {}", space.name, counted(space.members, "member")))
         }
         (JoinState::Joined, None) => {
-            CHARTER.failed(format!("the charter of {} gives this node no right any more", space.name))
+            CHARTER.failed(format!("this node no longer has a role in {}", space.name))
         }
         (JoinState::Joining, _) => CHARTER.failed(match &space.join_refused {
             Some(reason) => {
-                format!("not yet a member of {}: the last member asked refused: {reason}", space.name)
+                format!("not yet a member of {}: the join was refused: {reason}", space.name)
             }
-            None => format!("not yet a member of {}: no member has witnessed the join", space.name),
+            None => format!("not yet a member of {}: no member has approved the join", space.name),
         }),
     }
 }
@@ -117,13 +117,17 @@ fn connections(spaces: &[(&Space, MemberList)], peers: &PeerList) -> Check {
     };
     let text = format!("{connected} of {} connected{beside}", counted(all.len() as u64, "other member"));
     if all.is_empty() {
-        return PEERS.ok(format!("{connected} connected; nobody else is a member of a space here{beside}"));
+        return PEERS.ok(format!("{connected} connected; this node's spaces have no other members{beside}"));
     }
     if connected == 0 {
-        return mend(PEERS.failed(format!("{text}: what is written here stays here")));
+        return mend(PEERS.failed(format!("{text}: writes on this node are not being replicated")));
     }
     if connected < alive.min(DEGREE) / 2 {
-        return mend(PEERS.warning(format!("{text}, though {alive} are alive: fewer than the mesh aims at")));
+        return mend(
+            PEERS.warning(format!(
+                "{text}, although {alive} are alive: below the target number of connections"
+            )),
+        );
     }
     PEERS.ok(text)
 }
@@ -143,19 +147,20 @@ fn members(space: &Space, list: &MemberList) -> Vec<Check> {
     }
     if !apart.is_empty() {
         let named = named(apart.iter().map(|member| match member.age_ms {
-            Some(heard) => format!("{} (heard {} ago)", member.name, age(heard)),
+            Some(heard) => format!("{} (last seen {} ago)", member.name, age(heard)),
             None => member.name.clone(),
         }));
         // Names are others' words, which a shell might take for commands.
         let keys: Vec<_> = apart.iter().take(NAMES_MAX).map(|member| format!("{:.12}", member.key)).collect();
         checks.push(
             MEMBERS
-                .warning(format!("{}: held other changes when last heard: {named}", space.name))
+                .warning(format!("{}: out of sync at the last heartbeat: {named}", space.name))
                 .mended_by(format!("starling compare {}", keys.join(" "))),
         );
     }
     if checks.is_empty() && others(list).next().is_some() {
-        checks.push(MEMBERS.ok(format!("{}: nobody is away, and all alive hold the same", space.name)));
+        checks
+            .push(MEMBERS.ok(format!("{}: no member is away, and all live members are in sync", space.name)));
     }
     checks
 }
@@ -168,7 +173,7 @@ fn versions(status: &Status, spaces: &[(&Space, MemberList)]) -> Option<Check> {
         .map(|member| format!("{} {}", member.name, member.version.as_deref().unwrap_or_default()))
         .collect();
     Some(if other.is_empty() {
-        VERSIONS.ok(format!("every member heard of runs {}", status.version))
+        VERSIONS.ok(format!("all known members run {}", status.version))
     } else {
         VERSIONS.warning(format!(
             "this node runs {}, others run: {}; upgrade the older ones",
@@ -315,7 +320,7 @@ mod tests {
         let mut left = member("b", MemberState::Left);
         left.in_sync = Some(false);
         let found = members(&joined, &list(vec![left]));
-        assert_eq!(found[0].message, "shop: nobody is away, and all alive hold the same");
+        assert_eq!(found[0].message, "shop: no member is away, and all live members are in sync");
     }
 
     fn status(version: &str, warnings: Vec<starling_api::status::Warning>) -> Status {
@@ -331,7 +336,7 @@ mod tests {
         assert_eq!(charter(&space(JoinState::Joined, Some(Role::Admin))).state, State::Ok);
         assert_eq!(charter(&space(JoinState::Joined, None)).state, State::Failed);
         let mut refused = space(JoinState::Joining, None);
-        assert!(charter(&refused).message.contains("witnessed"));
+        assert!(charter(&refused).message.contains("approved"));
         refused.join_refused = Some("the invite is used up".to_owned());
         let check = charter(&refused);
         assert!(check.state == State::Failed && check.message.contains("used up"), "{check:?}");

@@ -141,17 +141,17 @@ impl Prober {
         }
         let shown = target.shown();
         let Some(spot) = Spot::read(&target.address).filter(|spot| spot.tcp) else {
-            return SEED.warning(format!("{shown}: not connected, and QUIC cannot be tried from here"));
+            return SEED.warning(format!("{shown}: not connected; QUIC addresses cannot be probed"));
         };
         let why = match self.reach(&spot).await {
             Answer::Node(sockets) => return answers(target, &sockets, peers),
-            Answer::Stranger => {
-                "something answers there that is no node: another program has that port".to_owned()
-            }
+            Answer::Stranger => "the port is used by another program, not a Starling node".to_owned(),
             Answer::Unresolved(why) => format!("the name does not resolve: {why}"),
-            Answer::Refused => "refused: the host is there, but no node listens at that port".to_owned(),
+            Answer::Refused => {
+                "connection refused: the host is up, but nothing listens on that port".to_owned()
+            }
             Answer::TimedOut => format!(
-                "no answer within {:?}: the host is down, or a firewall drops what is sent there",
+                "no answer within {:?}: the host is down, or a firewall drops the traffic",
                 self.time_max
             ),
             Answer::Failed(error) => error.to_string(),
@@ -162,21 +162,21 @@ impl Prober {
     /// Whether the node's own TCP addresses accept connections.
     pub(crate) async fn listening(&self, listen: &[String]) -> Check {
         if listen.is_empty() {
-            return PORTS.failed("the node listens nowhere: its ports are taken, or not its to take");
+            return PORTS.failed("the node is not listening: its ports are in use, or it may not bind them");
         }
         let spots: Vec<_> = listen.iter().filter_map(|text| Some((text, Spot::read(text)?))).collect();
         let can_be_tried = |(_, spot): &(_, Spot)| spot.tcp && !spot.is_link_local();
         let tcp: Vec<_> = spots.into_iter().filter(can_be_tried).take(LISTENING_MAX).collect();
         if tcp.is_empty() {
-            return PORTS.ok("it listens, but at no address that can be tried from here, as those of QUIC");
+            return PORTS.ok("the node listens only on addresses that cannot be probed, such as QUIC");
         }
         for (text, spot) in &tcp {
             match self.reach(spot).await {
                 Answer::Node(_) => {}
-                other => return PORTS.failed(format!("{text} is not served: {}", told(&other))),
+                other => return PORTS.failed(format!("{text} is not reachable: {}", told(&other))),
             }
         }
-        PORTS.ok(format!("{} of {} TCP addresses answer here", tcp.len(), tcp.len()))
+        PORTS.ok(format!("{} of {} TCP addresses accept local connections", tcp.len(), tcp.len()))
     }
 
     async fn reach(&self, spot: &Spot) -> Answer {
@@ -207,7 +207,7 @@ fn told(answer: &Answer) -> String {
         Answer::Stranger => "another program answers".to_owned(),
         Answer::Unresolved(why) => why.clone(),
         Answer::Refused => "refused".to_owned(),
-        Answer::TimedOut => "no answer in time".to_owned(),
+        Answer::TimedOut => "timed out".to_owned(),
         Answer::Failed(error) => error.to_string(),
     }
 }
@@ -233,7 +233,7 @@ fn connected(target: &Target, peers: &PeerList) -> Option<Check> {
     let shown = target.shown();
     if peer.blocked.is_some() {
         let command = format!("starling peers unblock {}", peer.peer_id);
-        return Some(SEED.warning(format!("{shown}: this node blocks it")).mended_by(command));
+        return Some(SEED.warning(format!("{shown}: blocked by this node")).mended_by(command));
     }
     peer.connected.then(|| SEED.ok(format!("{shown}: connected")))
 }
@@ -249,11 +249,11 @@ fn answers(target: &Target, sockets: &[SocketAddr], peers: &PeerList) -> Check {
     match (there, &target.peer_id) {
         (Some(peer), Some(wanted)) if peer.peer_id != *wanted => SEED
             .failed(format!("{shown}: wrong key: {} answers there, not {wanted}", peer.peer_id))
-            .mended_by("correct the address, or make a new ticket with starling invite"),
+            .mended_by("correct the address, or create a new ticket with starling invite"),
         (Some(_), _) => SEED.ok(format!("{shown}: connected")),
         (None, Some(wanted)) => SEED.ok(format!(
-            "{shown}: a node answers; no connection with {wanted} is open, because it has another key, is not \
-             needed now, or is tried again later"
+            "{shown}: a node answers, but {wanted} is not connected: the key differs, the connection is \
+             not needed, or a retry is pending"
         )),
         (None, None) => SEED.ok(format!("{shown}: a node answers")),
     }
@@ -262,7 +262,7 @@ fn answers(target: &Target, sockets: &[SocketAddr], peers: &PeerList) -> Check {
 /// Whether a stopped node could listen there.
 pub(crate) fn free(address: &str) -> Check {
     let Some(socket) = Spot::read(address).and_then(|spot| spot.ip().map(|socket| (socket, spot.tcp))) else {
-        return PORTS.failed(format!("{address} names no IP address and port"));
+        return PORTS.failed(format!("{address} has no IP address and port"));
     };
     let bound = match socket {
         (socket, true) => TcpListener::bind(socket).map(drop),
@@ -275,40 +275,51 @@ fn told_bound(address: &str, bound: io::Result<()>) -> Check {
     match bound {
         Ok(()) => PORTS.ok(format!("{address} is free")),
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
-            PORTS.failed(format!("{address} is taken by another program"))
+            PORTS.failed(format!("{address} is in use by another program"))
         }
         Err(error) if Errno::from_io_error(&error) == Some(Errno::AFNOSUPPORT) => PORTS.warning(format!(
-            "{address} is of a kind that this host does not have; a node listens at its other addresses"
+            "{address} uses an address family that this host lacks; the node will use its other addresses"
         )),
-        Err(error) => PORTS.failed(format!("{address} cannot be listened at: {error}")),
+        Err(error) => PORTS.failed(format!("cannot listen on {address}: {error}")),
     }
 }
 
-/// Whether multicast works here: on one network at least, whether or not there is a route out of it.
-pub(crate) fn mdns() -> Check {
-    let sent = |own: Ipv4Addr| -> io::Result<()> {
+/// Checks multicast by sending a query. Only for a node that is known to use mDNS itself.
+pub(crate) fn mdns_query() -> Check {
+    multicast(|own| {
         // The group is joined where this address is, and what is sent from it leaves there.
         let socket = UdpSocket::bind((own, 0))?;
         socket.join_multicast_v4(&MDNS_GROUP, &own)?;
         socket.send_to(MDNS_QUERY, (MDNS_GROUP, MDNS_PORT)).map(drop)
-    };
+    })
+}
+
+/// Checks that multicast has a route, and sends nothing: the node may be started with `--no-mdns`.
+pub(crate) fn mdns_route() -> Check {
+    multicast(|own| UdpSocket::bind((own, 0))?.connect((MDNS_GROUP, MDNS_PORT)))
+}
+
+/// Passes if `probe` succeeds from this host's address on at least one network.
+fn multicast(probe: impl Fn(Ipv4Addr) -> io::Result<()>) -> Check {
     // The system's own choice first. It has none without a route out, though each network may carry it.
     let routes = std::fs::read_to_string(ROUTES_FILE).unwrap_or_default();
     let own = std::iter::once(Ipv4Addr::UNSPECIFIED).chain(networks(&routes).filter_map(own_address));
     let mut refused = None;
     for own in own {
-        match sent(own) {
+        match probe(own) {
             Ok(()) => {
                 return MDNS.ok(
-                    "multicast can be sent here; whether the network carries it shows in `starling peers`",
+                    "multicast is available; `starling peers` shows whether other nodes were discovered",
                 );
             }
             Err(error) => refused = refused.or(Some(error)),
         }
     }
     let why = refused.map(|error| error.to_string()).unwrap_or_default();
-    MDNS.warning(format!("no multicast here ({why}), so nodes on this network are not found by themselves"))
-        .mended_by("name them: starling peers add HOST, or join in starling.toml")
+    MDNS.warning(format!(
+        "multicast is unavailable ({why}), so local nodes cannot be discovered automatically"
+    ))
+    .mended_by("starling peers add HOST, or set join in starling.toml")
 }
 
 /// An address in each network that the kernel's table of IPv4 routes leads to; none of its default route.
@@ -422,7 +433,10 @@ mod tests {
         let listen = ["/ip6/fe80::1/tcp/4710".to_owned(), address];
         let runtime = Builder::new_current_thread().enable_all().build().unwrap();
         let check = runtime.block_on(Prober::new(Duration::from_secs(10)).listening(&listen));
-        assert_eq!((check.state, check.message.as_str()), (State::Ok, "1 of 1 TCP addresses answer here"));
+        assert_eq!(
+            (check.state, check.message.as_str()),
+            (State::Ok, "1 of 1 TCP addresses accept local connections")
+        );
         server.join().unwrap();
     }
 
@@ -443,7 +457,7 @@ mod tests {
     fn a_taken_port_is_not_free() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = format!("/ip4/127.0.0.1/tcp/{}", listener.local_addr().unwrap().port());
-        assert!(free(&address).message.contains("taken"), "{:?}", free(&address));
+        assert!(free(&address).message.contains("in use"), "{:?}", free(&address));
         drop(listener);
         assert_eq!(free(&address).state, State::Ok);
         assert_eq!(free("/ip4/127.0.0.1/udp/0/quic-v1").state, State::Ok);

@@ -25,18 +25,18 @@ use crate::output::{Output, at_work, note};
 /// What stands for standard output in the place of a file.
 const STDOUT: &str = "-";
 
-/// Write everything this node holds into one file, as of one moment, while it goes on working.
+/// Write a consistent backup of this node to a file.
 ///
-/// The file holds the keys of the spaces in clear, so it is made readable for its owner only (0600); keep
-/// it as you keep the data directory. It replaces an older file of that name once it is whole; a second
-/// backup to that name meanwhile ends with exit code 9. In a pipe (`starling backup - | ssh HOST 'cat > FILE'`)
-/// what ends early is no backup: look at the exit code.
+/// The node keeps serving during the backup. The file contains unencrypted space keys and is created with
+/// mode 0600; protect it like the data directory. An existing file is replaced only once the new backup is
+/// complete. A concurrent backup to the same file exits with 9. When writing to a pipe, check the exit code:
+/// a truncated backup cannot be restored.
 #[derive(Debug, Args)]
 pub(crate) struct BackupArgs {
     /// The file, or `-` for standard output.
     file: PathBuf,
-    /// Put this node's private key in as well, so that a restored node is the same member. Without it
-    /// keep identity.pem yourself. The key is read from the data directory, not from the API.
+    /// Include the node's private key, so that the restored node is the same member. Otherwise, back up
+    /// identity.pem separately. Requires access to the data directory.
     #[arg(long)]
     with_identity: bool,
 }
@@ -67,9 +67,13 @@ pub(crate) async fn run(global: &Global, args: &BackupArgs, out: &mut Output) ->
         out.line(&format!("{}: {bytes} bytes, {}", args.file.display(), counted(rows, "row")))?;
     }
     if args.with_identity {
-        note("the file holds the node's private key in clear: whoever has it can write as this node");
+        note(
+            "the backup contains the node's unencrypted private key: anyone who has it can write as this node",
+        );
     } else {
-        note("the node's private key is not in the file: keep identity.pem too, or back up --with-identity");
+        note(
+            "the backup does not contain the node's private key: save identity.pem too, or use --with-identity",
+        );
     }
     Ok(Exit::Done)
 }
@@ -91,13 +95,13 @@ fn identity(directory: &Path, header: &Header) -> Result<Vec<u8>, Failure> {
     match id::known(directory)? {
         Some(key) if key == header.key => {}
         _ => {
-            return Err(Failure::new(Exit::NotFound, "no-identity", "the node's private key is not here")
-                .because(format!("{} has no identity.pem of the key {}", directory.display(), header.key))
-                .next("run this where the node's data directory is, and name it with --data-dir"));
+            return Err(Failure::new(Exit::NotFound, "no-identity", "cannot find the node's private key")
+                .because(format!("{} has no identity.pem for the key {}", directory.display(), header.key))
+                .next("run this on the node's host and pass --data-dir"));
         }
     }
     fs::read(directory.join(starling_node::identity::IDENTITY_FILE))
-        .map_err(|error| Failure::failed("the identity cannot be read").caused_by(&error))
+        .map_err(|error| Failure::failed("cannot read the identity file").caused_by(&error))
 }
 
 /// A backup that is read back as it is written.
@@ -120,8 +124,8 @@ impl BackupFile {
     fn stdout() -> Result<Self, Failure> {
         let stdout = io::stdout();
         if stdout.is_terminal() {
-            return Err(Failure::usage("a backup is no text for a terminal")
-                .next("name a file, or send standard output into a pipe or a file"));
+            return Err(Failure::usage("refusing to write a binary backup to a terminal")
+                .next("name a file, or redirect standard output"));
         }
         let file =
             stdout.as_fd().try_clone_to_owned().map_err(|error| not_written(Path::new(STDOUT), &error))?;
@@ -192,7 +196,7 @@ impl Place {
     fn publish(&self) -> io::Result<()> {
         // On a file system without locks a later backup takes the name all the same.
         if !is_at(&self.held, &self.partial) {
-            return Err(io::Error::other("another backup to the same file began meanwhile"));
+            return Err(io::Error::other("another backup to the same file has started"));
         }
         fs::rename(&self.partial, &self.path)?;
         let parent = self.path.parent().filter(|parent| !parent.as_os_str().is_empty());
@@ -215,17 +219,17 @@ fn is_taken(file: &File, path: &Path) -> bool {
 }
 
 fn in_use(partial: &Path) -> Failure {
-    Failure::new(Exit::TryLater, "already-backing-up", "another backup writes this file")
-        .because(format!("it holds {}", partial.display()))
-        .next("wait for its end, or name another file")
+    Failure::new(Exit::TryLater, "already-backing-up", "another backup is writing this file")
+        .because(format!("{} is locked", partial.display()))
+        .next("wait for it to finish, or choose another file")
 }
 
 /// Which file the backup replaces or becomes: of a link the file it leads to, so that the link stays.
 fn destination(path: &Path) -> Result<PathBuf, Failure> {
     let refused = |why: &str| {
-        Failure::usage(format!("{} is no place for a backup", path.display()))
+        Failure::usage(format!("cannot use {} as a backup file", path.display()))
             .because(why)
-            .next("name a new file or an older backup, or write `-` for standard output")
+            .next("name a new file or an older backup, or `-` for standard output")
     };
     if let Err(error) = path.symlink_metadata()
         && error.kind() == io::ErrorKind::NotFound
@@ -234,23 +238,19 @@ fn destination(path: &Path) -> Result<PathBuf, Failure> {
     }
     match path.metadata() {
         Ok(found) if found.is_file() => path.canonicalize().map_err(|error| not_written(path, &error)),
-        Ok(_) => {
-            Err(refused("it is a directory, a device or a pipe, and a backup takes the place of a file only"))
-        }
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            Err(refused("it is a link that leads nowhere"))
-        }
+        Ok(_) => Err(refused("it is not a regular file")),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Err(refused("it is a broken symbolic link")),
         Err(error) => Err(not_written(path, &error)),
     }
 }
 
 fn not_written(path: &Path, error: &io::Error) -> Failure {
     let place = if path.as_os_str() == STDOUT { "standard output".into() } else { path.to_string_lossy() };
-    Failure::failed(format!("the backup cannot be written to {place}")).caused_by(error)
+    Failure::failed(format!("cannot write the backup to {place}")).caused_by(error)
 }
 
 fn altered(error: &BackupError) -> Failure {
-    Failure::failed("the node did not give a whole backup, and none was made").caused_by(error)
+    Failure::failed("the node sent an incomplete backup; nothing was saved").caused_by(error)
 }
 
 #[cfg(test)]

@@ -10,11 +10,10 @@ use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Output, at_work, hint};
 
-/// Merge small signed runs of changes into larger ones; a stopped node's file is made as small as what
-/// it holds.
+/// Compact the store.
 ///
-/// A running node does the former by itself while it is idle, and uses room that became free again. Every
-/// merged run is verified before it replaces its parts.
+/// On a running node, merges small batches of signed changes and verifies the result. The node also does this
+/// when idle, and reuses the freed space. On a stopped node, shrinks the store file.
 #[derive(Debug, Args)]
 pub(crate) struct CompactArgs {}
 
@@ -31,19 +30,28 @@ pub(crate) async fn run(global: &Global, _args: CompactArgs, out: &mut Output) -
     } else {
         out.fields([
             ("documents", Some(told.documents.to_string())),
-            ("signed runs", Some(format!("{} before, {} after", told.deltas_before, told.deltas_after))),
-            ("their bytes", Some(format!("{} before, {} after", told.bytes_before, told.bytes_after))),
-            ("damaged, left alone", (told.refused > 0).then(|| told.refused.to_string())),
+            (
+                out.wording("deltas", "signed runs"),
+                Some(format!("{} before, {} after", told.deltas_before, told.deltas_after)),
+            ),
+            (
+                out.wording("delta bytes", "their bytes"),
+                Some(format!("{} before, {} after", told.bytes_before, told.bytes_after)),
+            ),
+            (
+                out.wording("damaged, skipped", "damaged, left alone"),
+                (told.refused > 0).then(|| told.refused.to_string()),
+            ),
             ("file", Some(format!("{} bytes", told.store_bytes))),
         ])?;
     }
-    hint("the file shrinks when you run this on the stopped node");
+    hint("to shrink the file, stop the node and run this again");
     Ok(Exit::Done)
 }
 
 fn refused(error: StoreError) -> Failure {
     match error {
-        StoreError::Full => Failure::new(Exit::TryLater, "storage-full", "the store cannot be made smaller")
+        StoreError::Full => Failure::new(Exit::TryLater, "storage-full", "cannot shrink the store")
             .caused_by(&error)
             .next("free 16 MiB on its disk and run this again; nothing is lost"),
         other => stopped::damaged(other),
@@ -55,7 +63,7 @@ fn stopped_node(global: &Global, failure: Failure, out: &mut Output) -> Outcome 
     let path = store_path(&directory);
     let size = || {
         let known = path.metadata().map(|metadata| metadata.len());
-        known.map_err(|error| Failure::failed("the store's size is not known").caused_by(&error))
+        known.map_err(|error| Failure::failed("cannot read the size of the store").caused_by(&error))
     };
     let before = size()?;
     let working = at_work("compacting");

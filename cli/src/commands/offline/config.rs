@@ -10,9 +10,9 @@ use crate::commands::up::Settings;
 use crate::failure::{Failure, Outcome};
 use crate::output::Output;
 
-/// Show the configuration a node would start with, or check it.
+/// Show or validate the configuration.
 ///
-/// It is put together as `starling up` does: flags over environment over file over defaults.
+/// As in `starling up`, flags override environment variables, which override the file.
 #[derive(Debug, Args)]
 pub(crate) struct ConfigArgs {
     #[command(subcommand)]
@@ -21,9 +21,9 @@ pub(crate) struct ConfigArgs {
 
 #[derive(Debug, Subcommand)]
 enum ConfigCommand {
-    /// Show every value and where it came from. Tickets are not shown.
+    /// Show each setting and its source. Tickets are hidden.
     Show(Settings),
-    /// Check every value; exit code 2 with file and line where one cannot work.
+    /// Validate the configuration. Exits with 2 and names the file and line of each invalid setting.
     Check(Settings),
 }
 
@@ -90,7 +90,7 @@ fn explain(global: &Global, settings: &Settings) -> Result<Explained, Failure> {
 }
 
 fn bad_config() -> Failure {
-    Failure::new(Exit::Usage, "bad-config", "a node cannot start with this configuration")
+    Failure::new(Exit::Usage, "bad-config", "invalid configuration")
 }
 
 /// Where the value of a key came from that is not in the file.

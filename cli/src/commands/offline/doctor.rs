@@ -84,19 +84,21 @@ impl<'a> Directory<'a> {
         let look = format!("ls -ld {shown}");
         let owner = match fs::metadata(self.path) {
             Ok(metadata) if metadata.is_dir() => metadata.uid(),
-            Ok(_) => return DIRECTORY.failed(format!("{shown} is no directory")).mended_by(look),
+            Ok(_) => return DIRECTORY.failed(format!("{shown} is not a directory")).mended_by(look),
             Err(error) => return DIRECTORY.failed(format!("{shown}: {error}")).mended_by(look),
         };
         let own = rustix::process::geteuid();
         if owner != own.as_raw() && !own.is_root() {
-            let message = format!("{shown} belongs to user {owner}: what it holds cannot be checked as you");
+            let message = format!("{shown} belongs to user {owner}, so its contents cannot be checked");
             return DIRECTORY.warning(message).mended_by("run this as that user, or with sudo");
         }
         match access(self.path, Access::WRITE_OK | Access::EXEC_OK) {
-            Ok(()) => DIRECTORY.ok(format!("{shown} can be written")),
-            Err(error) => DIRECTORY
-                .failed(format!("{shown} cannot be written: {}", io::Error::from(error)))
-                .mended_by(format!("chmod u+rwx {shown}; or the file system is mounted read-only")),
+            Ok(()) => DIRECTORY.ok(format!("{shown} is writable")),
+            Err(error) => {
+                DIRECTORY.failed(format!("{shown} is not writable: {}", io::Error::from(error))).mended_by(
+                    format!("chmod u+rwx {shown}, and check that the file system is not mounted read-only"),
+                )
+            }
         }
     }
 
@@ -106,12 +108,15 @@ impl<'a> Directory<'a> {
             Ok(Some(identity)) => identity.key(),
             Ok(None) if running.is_some() || store_path(self.path).exists() => {
                 return IDENTITY
-                    .failed(format!("{} is gone: the next start would be a new node", file.display()))
-                    .mended_by("put identity.pem back from a backup before the next start");
+                    .failed(format!(
+                        "{} is missing: the next start would create a new identity",
+                        file.display()
+                    ))
+                    .mended_by("restore identity.pem from a backup before the next start");
             }
             Ok(None) => {
                 return IDENTITY
-                    .warning("there is none yet; the first start makes one")
+                    .warning("not created yet; the first start creates it")
                     .mended_by("starling up");
             }
             Err(error @ IdentityError::OpenToOthers { .. }) => {
@@ -119,17 +124,17 @@ impl<'a> Directory<'a> {
             }
             Err(IdentityError::Io { source, .. }) if source.kind() == io::ErrorKind::PermissionDenied => {
                 return IDENTITY
-                    .warning(format!("{} cannot be read as you", file.display()))
+                    .warning(format!("no permission to read {}", file.display()))
                     .mended_by("run this as the node's user, or with sudo");
             }
             Err(error) => return IDENTITY.failed(error.to_string()).mended_by("starling restore FILE"),
         };
         match running {
             Some(running) if *running != key.to_string() => IDENTITY
-                .failed(format!("the file holds {key}, but the node that answers is {running}"))
+                .failed(format!("the file contains {key}, but the running node is {running}"))
                 .mended_by(
-                    "keep the node running, for its key may be on no disk: put its identity.pem back, or let another \
-                     node in first with starling invite --role admin",
+                    "keep the node running, because its key may exist only in memory; restore its \
+                     identity.pem, or first add another admin with starling invite --role admin",
                 ),
             _ => IDENTITY.ok(format!("{key}, readable by its owner only")),
         }
@@ -142,11 +147,11 @@ impl<'a> Directory<'a> {
         Some(if ahead > CLOCK_LEEWAY {
             let seconds = ahead.as_secs();
             CLOCK.failed(format!(
-                "the store was written {seconds} s from now: this host's clock was set back. No data is harmed, but \
-                 times that it claims mislead, and invites expire late"
+                "the store's last write is {seconds} s in the future: the system clock was set back. \
+                 Data is safe, but timestamps will be wrong and invites will expire late"
             ))
         } else {
-            CLOCK.ok("not behind what this node wrote")
+            CLOCK.ok("not behind the store's last write")
         })
     }
 
@@ -155,7 +160,7 @@ impl<'a> Directory<'a> {
         let path = store_path(self.path);
         if !path.exists() {
             return vec![
-                STORE.warning("there is none yet; the first start makes one").mended_by("starling up"),
+                STORE.warning("not created yet; the first start creates it").mended_by("starling up"),
             ];
         }
         let node = match StoppedNode::open(self.path) {
@@ -193,7 +198,7 @@ impl<'a> Directory<'a> {
         let faults = explained.faults();
         let mut checks: Vec<_> = faults.iter().map(|fault| CONFIGURATION.failed(fault.to_string())).collect();
         if checks.is_empty() {
-            checks.push(CONFIGURATION.ok("every value can work"));
+            checks.push(CONFIGURATION.ok("all settings are valid"));
         }
         let config = explained.config;
         // What cannot be read as an address is among the faults already.

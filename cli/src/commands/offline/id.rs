@@ -24,8 +24,9 @@ pub(crate) fn known_or_made(directory: &Path) -> Result<AuthorKey, Failure> {
 
 /// What to say of a store without its node's key: a new one would be that of another node.
 pub(super) fn gone() -> Failure {
-    Failure::new(Exit::NotFound, "no-identity", "the data directory has a store and no identity.pem").next(
-        "put identity.pem back from a backup; `starling up` without it is a new node, which needs a ticket",
+    Failure::new(Exit::NotFound, "no-identity", "the data directory has a store but no identity.pem").next(
+        "restore identity.pem from a backup; otherwise `starling up` creates a new identity, which \
+         needs a ticket",
     )
 }
 
@@ -39,5 +40,5 @@ fn refused(error: IdentityError) -> Failure {
         IdentityError::OpenToOthers { .. } => Exit::NotAllowed,
         _ => Exit::Failed,
     };
-    Failure::new(exit, "identity-unusable", "this node's identity cannot be used").caused_by(&error)
+    Failure::new(exit, "identity-unusable", "cannot load this node's identity").caused_by(&error)
 }

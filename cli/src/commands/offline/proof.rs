@@ -19,8 +19,12 @@ pub(super) fn verify(path: &Path, out: &mut Output) -> Outcome {
     })?;
     let judged = ForkProof::from_bytes(&bytes).and_then(|proof| proof.verify());
     let fork = judged.map_err(|fault| {
-        Failure::new(Exit::CheckFailed, "proves-nothing", format!("{} proves nothing", path.display()))
-            .caused_by(&fault)
+        Failure::new(
+            Exit::CheckFailed,
+            "proves-nothing",
+            format!("{} is not a valid fork proof", path.display()),
+        )
+        .caused_by(&fault)
     })?;
     print(&fork, out)?;
     Ok(Exit::Done)

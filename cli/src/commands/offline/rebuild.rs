@@ -24,7 +24,7 @@ pub(super) fn look(directory: &Path, why: &str) -> Report {
     let read = RedbStore::read_damaged(&store_path(directory)).and_then(|salvage| salvage.rows()).ok();
     // What cannot be read at all is told by the pages alone.
     let mut report = read.and_then(|rows| verify(rows.as_ref(), None).ok()).unwrap_or_default();
-    let what = format!("the store's file is damaged: {why}");
+    let what = format!("the store file is damaged: {why}");
     report.wrong += 1;
     report.findings.insert(0, Finding { code: "pages", space: None, document: None, what, mendable: true });
     report
@@ -32,10 +32,10 @@ pub(super) fn look(directory: &Path, why: &str) -> Report {
 
 /// Copies what can be read into a new store, which takes the old one's name.
 pub(super) fn rebuild(directory: &Path) -> Result<Rebuilt, Failure> {
-    let _working = at_work("copying what can be read");
+    let _working = at_work("copying readable data");
     let (old, new) = (store_path(directory), directory.join("store.redb.rebuilding"));
     let hopeless = |error: &OpenError| {
-        Failure::new(Exit::CheckFailed, "store-damaged", "nothing of the store can be read")
+        Failure::new(Exit::CheckFailed, "store-damaged", "no part of the store is readable")
             .caused_by(error)
             .next("restore a backup, or move the data directory away, keep identity.pem, and join again")
     };
@@ -48,10 +48,9 @@ pub(super) fn rebuild(directory: &Path) -> Result<Rebuilt, Failure> {
     // Another store to whoever kept a position in the old one: commits behind the damage are gone, and their
     // numbers will be used again.
     let mut to = RedbStore::open(&new, StoreOptions::create(new_store_id()?))
-        .map_err(|error| Failure::failed("no new store can be made").caused_by(&error))?;
-    let copied = from
-        .copy_into(&mut to)
-        .map_err(|error| Failure::failed("the rows cannot be copied").caused_by(&error))?;
+        .map_err(|error| Failure::failed("cannot create a new store").caused_by(&error))?;
+    let copied =
+        from.copy_into(&mut to).map_err(|error| Failure::failed("cannot copy the data").caused_by(&error))?;
     // The old one stays locked until it has another name, or a node that starts just now would go on writing it.
     drop(to);
     let kept = directory.join(format!("store.redb.damaged-{}", jiff::Timestamp::now().as_millisecond()));
@@ -65,5 +64,5 @@ pub(super) fn rebuild(directory: &Path) -> Result<Rebuilt, Failure> {
 }
 
 fn not_made(path: &Path, error: &io::Error) -> Failure {
-    Failure::failed(format!("{} cannot be replaced", path.display())).caused_by(error)
+    Failure::failed(format!("cannot replace {}", path.display())).caused_by(error)
 }

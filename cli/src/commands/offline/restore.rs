@@ -41,14 +41,14 @@ const LOST_AND_FOUND: &str = "lost+found";
 /// Bytes read from a backup at a time.
 const READ_BYTES: usize = 256 * 1024;
 
-/// Make a data directory from a backup; the directory must not exist, or be empty but for starling.toml.
+/// Create a data directory from a backup.
 ///
-/// What was damaged in the backup is put right as `starling verify --repair` does; the command ends with 8 if
-/// something was lost by it or is still wrong.
+/// The directory must be missing, empty, or contain only starling.toml. Damaged data is repaired as by
+/// `starling verify --repair`. Exits with 8 if data was lost or damage remains.
 ///
-/// The node that starts on it is the same member if the backup holds its identity, or if you put
-/// identity.pem there; otherwise it is a new one and needs a ticket. Never let the old node and the
-/// restored one run side by side for long: they are one author.
+/// The restored node is the same member if the backup includes its identity or you copy identity.pem into the
+/// directory. Otherwise it is a new node and needs a ticket. Do not run the original and the restored node at
+/// the same time.
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
     /// The file that `starling backup` wrote.
@@ -84,7 +84,8 @@ pub(crate) fn run(global: &Global, args: &RestoreArgs, out: &mut Output) -> Outc
     }
     if identity.is_none() {
         note(&format!(
-            "the backup holds no private key: put the node's identity.pem into {} before the start, or it is a new node",
+            "the backup has no private key: copy the node's identity.pem into {} before starting it, or \
+             it gets a new identity",
             directory.display()
         ));
     }
@@ -101,7 +102,7 @@ fn must_be_empty(directory: &Path) -> Result<(), Failure> {
         Ok(true) => Ok(()),
         Err(error) if error.kind() == io::ErrorKind::NotFound && !directory.is_symlink() => Ok(()),
         Ok(false) => Err(Failure::new(Exit::Precondition, "not-empty", "the data directory is not empty")
-            .because(format!("{} holds files, and a restore replaces none", directory.display()))
+            .because(format!("{} contains files, and restore never overwrites them", directory.display()))
             .next("move them away, or name another directory with --data-dir")),
         Err(error) => Err(not_made(directory, &error)),
     }
@@ -110,16 +111,12 @@ fn must_be_empty(directory: &Path) -> Result<(), Failure> {
 /// Reads all of a backup, giving each part to `each`.
 fn read(path: &Path, mut each: impl FnMut(Part) -> Result<(), Failure>) -> Result<(), Failure> {
     let unreadable = |error: &io::Error| {
-        Failure::usage(format!("the backup {} cannot be read", path.display())).caused_by(error)
+        Failure::usage(format!("cannot read the backup {}", path.display())).caused_by(error)
     };
     let bad = |error: &BackupError| {
-        Failure::new(
-            Exit::CheckFailed,
-            "bad-backup",
-            format!("the backup {} cannot be restored", path.display()),
-        )
-        .caused_by(error)
-        .next("nothing was changed; restore another backup")
+        Failure::new(Exit::CheckFailed, "bad-backup", format!("cannot restore the backup {}", path.display()))
+            .caused_by(error)
+            .next("nothing was changed; restore another backup")
     };
     let _working = at_work("reading the backup");
     let mut file = File::open(path).map_err(|error| unreadable(&error))?;
@@ -147,15 +144,16 @@ fn check(path: &Path) -> Result<(Header, Option<String>), Failure> {
         Ok(())
     })?;
     let damaged = |why: &str| {
-        Failure::new(Exit::CheckFailed, "bad-backup", "the backup cannot be restored").because(why.to_owned())
+        Failure::new(Exit::CheckFailed, "bad-backup", "cannot restore the backup").because(why.to_owned())
     };
-    let header = header.ok_or_else(|| damaged("it says nothing of itself"))?;
-    let identity = identity.map(|pem| String::from_utf8(pem).map_err(|_| damaged("its identity is no text")));
+    let header = header.ok_or_else(|| damaged("its header is missing"))?;
+    let identity =
+        identity.map(|pem| String::from_utf8(pem).map_err(|_| damaged("its identity is not valid UTF-8")));
     let identity = identity.transpose()?;
     if let Some(pem) = &identity {
         let known = Identity::from_pem(pem).map_err(|error| damaged(&error.to_string()))?;
         if known.key() != header.key {
-            return Err(damaged("its identity is that of another node"));
+            return Err(damaged("its identity belongs to another node"));
         }
     }
     Ok((header, identity))
@@ -173,7 +171,7 @@ struct Damage {
 impl Damage {
     /// Tells it as `verify --repair` does; `own` is the key of the backup's node.
     fn tell(&self, directory: &Path, own: AuthorKey, out: &mut Output) -> Outcome {
-        note("the backup was made of a damaged store");
+        note("the backup was taken from a damaged store");
         let aside = self.aside.as_deref().and_then(Path::file_name);
         let aside = aside.map(|name| directory.join(name).display().to_string());
         let repaired = Repaired { repaired: verified(&self.found, Some(own)), aside };
@@ -188,7 +186,7 @@ impl Damage {
 /// wrong with them.
 fn fill(path: &Path, directory: &Path) -> Result<(u64, Option<Damage>), Failure> {
     let mut store = RedbStore::open(&store_path(directory), StoreOptions::create(new_store_id()?))
-        .map_err(|error| Failure::failed("the store cannot be made").caused_by(&error))?;
+        .map_err(|error| Failure::failed("cannot create the store").caused_by(&error))?;
     let mut count = 0;
     read(path, |part| {
         let Part::Rows(table, rows) = part else { return Ok(()) };
@@ -198,7 +196,7 @@ fn fill(path: &Path, directory: &Path) -> Result<(u64, Option<Damage>), Failure>
         store.commit(&batch).map_err(|error| {
             let exit =
                 if error == starling_crdt::store::StoreError::Full { Exit::TryLater } else { Exit::Failed };
-            Failure::new(exit, "store-failed", "the store cannot be written; nothing was made")
+            Failure::new(exit, "store-failed", "cannot write the store; nothing was restored")
                 .caused_by(&error)
         })
     })?;
@@ -252,10 +250,10 @@ impl Unfinished {
             Err(TryLockError::Error(error)) => return Err(failed(error)),
             // Another one fills it, or did until this moment.
             _ => {
-                let what = "another restore makes this data directory";
+                let what = "another restore into this data directory is running";
                 return Err(Failure::new(Exit::TryLater, "already-restoring", what)
-                    .because(format!("it holds {}", path.display()))
-                    .next("wait for its end, or end it"));
+                    .because(format!("{} is locked", path.display()))
+                    .next("wait for it to finish, or stop it"));
             }
         }
         let taken = Self { path, held };
@@ -328,7 +326,7 @@ impl Drop for Unfinished {
 }
 
 fn not_made(directory: &Path, error: &io::Error) -> Failure {
-    Failure::failed(format!("the data directory {} cannot be made", directory.display())).caused_by(error)
+    Failure::failed(format!("cannot create the data directory {}", directory.display())).caused_by(error)
 }
 
 #[cfg(test)]

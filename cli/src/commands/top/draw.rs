@@ -64,7 +64,7 @@ pub(super) fn draw(frame: &mut Frame<'_>, state: &State, palette: Palette) {
     frame.render_widget(header(state, head.width), head);
     if let Some((since, why)) = &state.lost {
         let ago = age(state.now_ms.saturating_sub(*since));
-        let text = format!("no answer for {ago}, trying again; this is what was known: {why}");
+        let text = format!("no response for {ago}, retrying; data is stale: {why}");
         frame.render_widget(Paragraph::new(safe(&text)).style(palette.bad()), trouble);
     }
     match &state.open {
@@ -86,7 +86,7 @@ fn safe(text: &str) -> String {
 fn header(state: &State, width: u16) -> Paragraph<'_> {
     let bold = Style::new().add_modifier(Modifier::BOLD);
     let Some(status) = &state.status else {
-        return Paragraph::new(Span::styled("starling top: asking the node…", bold));
+        return Paragraph::new(Span::styled("starling top: connecting…", bold));
     };
     let space = status.spaces.iter().find(|space| space.id == state.space);
     let counts = |space: &Space| {
@@ -97,7 +97,7 @@ fn header(state: &State, width: u16) -> Paragraph<'_> {
         space.map(counts),
         Some(counted(status.peers, "peer")),
         Some(format!("store {}", bytes(status.store.bytes as f64))),
-        status.store.room.map(|room| format!("room {}", bytes(room as f64))),
+        status.store.room.map(|room| format!("free {}", bytes(room as f64))),
         Some(format!("up {}", age(status.uptime_ms))),
         Some(status.version.clone()),
     ];
@@ -118,8 +118,8 @@ fn keys(state: &State) -> &'static str {
         return "q quit  Esc back  ↑↓ PgUp PgDn Home End scroll";
     }
     match state.pane {
-        Pane::Documents => "q quit  Tab pane  ↑↓ choose  Enter history",
-        _ => "q quit  Tab pane  ↑↓ choose",
+        Pane::Documents => "q quit  Tab pane  ↑↓ select  Enter history",
+        _ => "q quit  Tab pane  ↑↓ select",
     }
 }
 
@@ -311,7 +311,7 @@ fn history(frame: &mut Frame<'_>, area: Rect, open: &Open, palette: Palette) {
     let block = Block::bordered().title(title);
     let room = usize::from(block.inner(area).height);
     let Some(lines) = &open.lines else {
-        let text = open.why_not.as_deref().map_or("asking the node…".into(), |why| Cow::Owned(safe(why)));
+        let text = open.why_not.as_deref().map_or("loading…".into(), |why| Cow::Owned(safe(why)));
         frame.render_widget(Paragraph::new(text).block(block), area);
         return;
     };
@@ -329,7 +329,7 @@ fn told(line: &Line, palette: Palette) -> TextLine<'static> {
         Line::Change { change, by, time } => TextLine::from(vec![
             Span::styled(safe(change), palette.doubtful()),
             Span::raw(format!("  {}", safe(by))),
-            Span::styled(format!("  claims {}", safe(time)), Palette::dim()),
+            Span::styled(format!("  dated {}", safe(time)), Palette::dim()),
         ]),
         Line::Deed(text) => TextLine::raw(format!("    {}", safe(text))),
     }

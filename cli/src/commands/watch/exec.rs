@@ -123,7 +123,7 @@ impl Work<'_> {
             Verdict::Again(pause) => {
                 let most = self.bounds.tries.map_or_else(String::new, |tries| format!(" of {tries}"));
                 note(&format!(
-                    "watch: {name}: {}, try {tries}{most}; again in {:.1} s",
+                    "watch: {name}: {}, try {tries}{most}; retrying in {:.1} s",
                     done.ending,
                     pause.as_secs_f64()
                 ));
@@ -133,10 +133,7 @@ impl Work<'_> {
                 if let Some(place) = &self.place {
                     return Err(given_up(&done, place));
                 }
-                note(&format!(
-                    "watch: {name}: {}, try {tries}; given up until it changes again",
-                    done.ending
-                ));
+                note(&format!("watch: {name}: {}, try {tries}; skipped until it changes again", done.ending));
             }
         }
         self.keep();
@@ -167,14 +164,14 @@ fn given_up(done: &Done, place: &Place) -> Failure {
     Failure::new(
         Exit::Failed,
         "command-failed",
-        format!("{}: given up after {} tries", done.run.event.name, done.run.attempt),
+        format!("{}: gave up after {} tries", done.run.event.name, done.run.attempt),
     )
     .because(done.ending.to_string())
     .because(format!(
-        "the position in {} stays before this change, so nothing is lost",
+        "the position in {} was not advanced, so this change will be retried",
         place.path().display()
     ))
-    .next("mend the command and start the watch again; `--tries 0` never gives up")
+    .next("fix the command and restart the watch; `--tries 0` retries forever")
 }
 
 /// The signals that end a watch.

@@ -124,12 +124,12 @@ impl<'session> Follower<'session> {
             failures += 1;
             if failures == 1 {
                 let after = self.watch.position().map_or_else(|| "now".to_owned(), ToString::to_string);
-                note(&format!("watch: {error}; trying again, to go on after {after}"));
+                note(&format!("watch: {error}; reconnecting to resume after {after}"));
             }
             tokio::time::sleep(RETRY.pause(failures, random())).await;
             match self.watch.reconnect().await {
                 Ok(()) => {
-                    note(&format!("watch: {} answers again", self.session.address));
+                    note(&format!("watch: reconnected to {}", self.session.address));
                     return Ok(());
                 }
                 Err(refused) => error = refused,
@@ -148,7 +148,7 @@ impl<'session> Follower<'session> {
                 Err(error) if comes_back(&error) => {
                     failures += 1;
                     if failures == 1 {
-                        note(&format!("watch: {error}; trying again"));
+                        note(&format!("watch: {error}; reconnecting"));
                     }
                     tokio::time::sleep(RETRY.pause(failures, random())).await;
                     continue;
@@ -201,7 +201,7 @@ fn is_of_another_store(error: &ClientError) -> bool {
 
 fn say_all_is_told(error: &ClientError) {
     note(&format!("watch: {error}"));
-    note("watch: nobody knows what changed since, so every document is told anew, deleted ones too");
+    note("watch: cannot resume from that position; reporting every document again, including deleted ones");
 }
 
 /// A node that restarts or is busy comes back; one that refuses does not change its mind.

@@ -58,13 +58,13 @@ impl std::fmt::Display for Ending {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Succeeded => f.write_str("the command succeeded"),
-            Self::Failed(code) => write!(f, "the command ended with exit code {code}"),
-            Self::Signalled(signal) => write!(f, "the command was ended by signal {signal}"),
+            Self::Failed(code) => write!(f, "the command failed with exit code {code}"),
+            Self::Signalled(signal) => write!(f, "the command was killed by signal {signal}"),
             Self::TimedOut(time) => {
-                write!(f, "the command took longer than {time:?} (--exec-timeout) and was ended")
+                write!(f, "the command took longer than {time:?} (--exec-timeout) and was killed")
             }
             Self::NotStarted(error) => write!(f, "the command could not be started: {error}"),
-            Self::Stopped => f.write_str("the command was ended with the watch"),
+            Self::Stopped => f.write_str("the command was killed because the watch stopped"),
         }
     }
 }

@@ -45,7 +45,8 @@ pub(super) fn name(text: &str) -> Result<String, String> {
     let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     if text.is_empty() || text.len() > NAME_LENGTH_MAX || text.starts_with('.') || !text.chars().all(plain) {
         return Err(format!(
-            "a name has 1 to {NAME_LENGTH_MAX} letters, digits, `-`, `_` or `.`, and does not begin with `.`"
+            "a name must have 1 to {NAME_LENGTH_MAX} letters, digits, `-`, `_` or `.`, and must not \
+             start with `.`"
         ));
     }
     Ok(text.to_owned())
@@ -60,9 +61,9 @@ pub(super) fn directory(given: Option<PathBuf>) -> Result<PathBuf, Failure> {
         base.map(|base| base.join("starling"))
     };
     given.or_else(own).ok_or_else(|| {
-        Failure::usage("there is no directory to keep the position in")
+        Failure::usage("no directory to save the position in")
             .because("neither XDG_STATE_HOME nor HOME is set")
-            .next("give one with --state-dir DIR")
+            .next("pass --state-dir DIR")
     })
 }
 
@@ -140,30 +141,30 @@ fn lock(path: &Path, name: &str) -> Result<File, Failure> {
         Err(TryLockError::WouldBlock) => Err(Failure::new(
             Exit::TryLater,
             "already-watching",
-            format!("a watch named {name} runs already"),
+            format!("a watch named {name} is already running"),
         )
-        .because(format!("it holds {}", path.display()))
-        .next("end it first, or choose another name")),
+        .because(format!("{} is locked", path.display()))
+        .next("stop it first, or choose another name")),
         Err(TryLockError::Error(error)) => Err(unusable(path, &error)),
     }
 }
 
 fn unusable(path: &Path, error: &io::Error) -> Failure {
-    Failure::failed(format!("the position cannot be kept in {}", path.display()))
+    Failure::failed(format!("cannot save the position in {}", path.display()))
         .caused_by(error)
-        .next("mend that, or choose another directory with --state-dir DIR")
+        .next("fix the cause, or choose another directory with --state-dir DIR")
 }
 
 fn damaged(path: &Path, error: &serde_json::Error) -> Failure {
-    Failure::failed(format!("the kept position in {} cannot be read", path.display()))
+    Failure::failed(format!("cannot read the saved position in {}", path.display()))
         .caused_by(error)
-        .next("remove that file to begin anew; changes since then may then be missed")
+        .next("remove the file to start from now; changes since the saved position will be missed")
 }
 
 fn of_something_else(path: &Path, name: &str, kept: &Kept) -> Failure {
     let prefix = kept.prefix.as_ref().map_or("no prefix".to_owned(), |prefix| format!("prefix {prefix}"));
     Failure::usage(format!("the position named {name} belongs to another watch"))
-        .because(format!("{} is of space {:.12} with {prefix}", path.display(), kept.space))
+        .because(format!("{} is for space {:.12} with {prefix}", path.display(), kept.space))
         .next("choose another name, or remove that file")
 }
 

@@ -43,7 +43,7 @@ pub(super) fn killed(world: &mut World) -> Checking<'_> {
                 "{name} refused a write after {count} acknowledged ones, before it was killed"
             )));
         }
-        Ok(format!("{name} had acknowledged {count} writes; {WRITERS} more were under way"))
+        Ok(format!("{name} had acknowledged {count} writes; {WRITERS} more were in flight"))
     })
 }
 
@@ -113,7 +113,7 @@ pub(super) fn all_equal(world: &mut World) -> Checking<'_> {
     Box::pin(async move {
         let all = world.running();
         if all.len() != world.cluster.nodes.len() {
-            return Err(Refuted::because("not every node runs"));
+            return Err(Refuted::because("not every node is running"));
         }
         let held = world.equal_heads(&all, 1).await?;
         let names = world.heads(0).await?;

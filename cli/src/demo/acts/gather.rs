@@ -29,7 +29,7 @@ pub(super) fn space_created(world: &mut World) -> Checking<'_> {
     Box::pin(async move {
         let space = world.node(0).client.create_space("demo").await?;
         world.space = space.id.clone();
-        Ok(format!("{} made the space {} {:.8}", world.node(0).name, space.name, space.id))
+        Ok(format!("{} created the space {} {:.8}", world.node(0).name, space.name, space.id))
     })
 }
 

@@ -18,10 +18,12 @@ pub(super) fn converged(world: &mut World) -> Checking<'_> {
         let held = world.equal_heads(&running, 1).await?;
         let colour = world.value(0, PLAN).await?["colour"].clone();
         if !WORK.iter().any(|work| colour == work.colour) {
-            return Err(Refuted::because(format!("the plan's colour is {colour}, which nobody wrote last")));
+            return Err(Refuted::because(format!(
+                "the plan's colour is {colour}, which is not the last write of either side"
+            )));
         }
         Ok(format!(
-            "{held} documents on {}, {:.2} s after the cut was lifted",
+            "{held} documents on {}, {:.2} s after the partition ended",
             world.names(&running),
             healed.elapsed().as_secs_f64()
         ))
@@ -68,7 +70,10 @@ pub(super) fn conflict_shown(world: &mut World) -> Checking<'_> {
                 None => first = Some(shown),
                 Some(first) if *first == shown => {}
                 Some(_) => {
-                    return Err(Refuted::because(format!("{} shows it otherwise", world.node(index).name)));
+                    return Err(Refuted::because(format!(
+                        "{} shows a different result",
+                        world.node(index).name
+                    )));
                 }
             }
         }

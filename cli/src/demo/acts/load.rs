@@ -19,7 +19,7 @@ pub(super) fn served(world: &mut World) -> Checking<'_> {
                 serve(world, *node, &mut figures).await?;
             }
             if figures.reads < 200 || figures.writes < 200 {
-                return Err(Refuted::because(format!("{}: too little was asked", side.name)));
+                return Err(Refuted::because(format!("{}: too few requests were made", side.name)));
             }
             said.push(format!(
                 "{}: {} writes, slowest {:.1} ms; {} reads, slowest {:.1} ms; none failed",

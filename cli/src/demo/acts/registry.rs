@@ -35,12 +35,15 @@ pub(super) fn imported(world: &mut World) -> Checking<'_> {
         match refused {
             Some(why) => Err(Refuted::because(format!("the node refused a record: {why}"))),
             None if accepted != count => {
-                Err(Refuted::because(format!("{answered} of {count} records were answered")))
+                Err(Refuted::because(format!("{answered} of {count} records were acknowledged")))
             }
             None => {
                 let rate =
                     f64::from(u32::try_from(count).unwrap_or(u32::MAX)) / started.elapsed().as_secs_f64();
-                Ok(format!("{count} documents at {}, {rate:.0} a second, each durable", world.node(0).name))
+                Ok(format!(
+                    "{count} documents on {}, {rate:.0} durable writes per second",
+                    world.node(0).name
+                ))
             }
         }
     })

@@ -91,7 +91,7 @@ async fn absent_states(world: &mut World, node: usize, others: &[usize]) -> Resu
         for other in others {
             let member = members.iter().find(|member| member.key == world.node(*other).key);
             let member = member
-                .ok_or_else(|| Refuted::because(format!("{} is no member", world.node(*other).name)))?;
+                .ok_or_else(|| Refuted::because(format!("{} is not a member", world.node(*other).name)))?;
             states.push((world.node(*other).name, member.state));
         }
         let said: Vec<_> = states.iter().map(|(name, state)| format!("{name} as {state}")).collect();

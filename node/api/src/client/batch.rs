@@ -36,7 +36,7 @@ pub struct BatchLines {
 
 /// The node no longer takes lines; the results say why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the node no longer takes lines of this batch")]
+#[error("the node has stopped accepting lines for this batch")]
 pub struct BatchClosed;
 
 impl BatchLines {
@@ -93,7 +93,7 @@ impl BatchResults {
             self.given = 0;
             searched = self.read.len();
             if searched > RESULT_BYTES_MAX {
-                return Err(self.not_understood("a line longer than any result may be".to_owned()));
+                return Err(self.not_understood("an oversized result line".to_owned()));
             }
             let Ok(frame) = timeout(self.silence_max, self.body.frame()).await else {
                 self.read_by.close();

@@ -99,7 +99,9 @@ impl Client {
     pub async fn document(&self, space: &str, name: &str) -> Result<Document, ClientError> {
         match self.read(space, name, &ReadOptions::default()).await? {
             Read::Found(document) => Ok(document),
-            Read::NotModified => Err(self.not_understood(304, "no value although none was held".to_owned())),
+            Read::NotModified => {
+                Err(self.not_understood(304, "no value for an unconditional read".to_owned()))
+            }
         }
     }
 

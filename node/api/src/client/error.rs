@@ -15,10 +15,10 @@ pub struct Attempt {
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// No node answers at any address tried; nothing was sent.
-    #[error("no node answers: {}", said(.0))]
+    #[error("cannot reach a node: {}", said(.0))]
     Unreachable(Vec<Attempt>),
     /// The connection broke before the answer was whole; a write may or may not have happened.
-    #[error("the connection to {address} broke")]
+    #[error("the connection to {address} was lost")]
     Lost {
         /// The node.
         address: NodeAddress,
@@ -47,7 +47,7 @@ pub enum ClientError {
         what: String,
     },
     /// The request itself cannot be put on the wire, such as an id with a line break in it.
-    #[error("the request cannot be sent: {0}")]
+    #[error("cannot send the request: {0}")]
     BadRequest(String),
 }
 

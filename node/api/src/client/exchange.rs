@@ -185,7 +185,7 @@ impl Client {
             Ok(collected) => Ok(collected.to_bytes()),
             Err(error) => match error.downcast::<hyper::Error>() {
                 Ok(source) => Err(self.connections.lost(*source)),
-                Err(_) => Err(self.not_understood(status, "a body longer than any answer may be".to_owned())),
+                Err(_) => Err(self.not_understood(status, "an oversized body".to_owned())),
             },
         }
     }
@@ -223,5 +223,5 @@ fn set_json(request: &mut Request<RequestBody>, body: Bytes) {
 
 pub(super) fn header_value(text: &str) -> Result<header::HeaderValue, ClientError> {
     header::HeaderValue::from_str(text)
-        .map_err(|_| ClientError::BadRequest(format!("{text:?} cannot stand in a header")))
+        .map_err(|_| ClientError::BadRequest(format!("{text:?} is not a valid header value")))
 }

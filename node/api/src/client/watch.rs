@@ -201,7 +201,7 @@ impl EventParser {
                 byte => self.line.push(byte),
             }
             if self.line.len() + self.event.data.len() > EVENT_BYTES_MAX {
-                return Err("it is longer than any event may be");
+                return Err("it exceeds the maximum event size");
             }
         }
         Ok(())

@@ -99,7 +99,7 @@ fn damage_is_named_by_table_and_place() {
     let cut = LossyBackend::holding(&bytes[..bytes.len() / 2 / PAGE * PAGE]);
     cut.set_len((bytes.len() / 4) as u64).unwrap();
     let why = damage(&cut);
-    assert!(why.contains("behind the end of the file"), "{why}");
+    assert!(why.contains("beyond the end of the file"), "{why}");
 }
 
 #[test]

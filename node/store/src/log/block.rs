@@ -141,7 +141,7 @@ pub(super) fn decode(mut bytes: &[u8]) -> Result<WriteBatch, StoreError> {
     while !bytes.is_empty() {
         let row = row(&mut bytes);
         let (table, key, value) =
-            row.ok_or_else(|| StoreError::Corrupt("its log holds a row that is none".to_owned()))?;
+            row.ok_or_else(|| StoreError::Corrupt("its WAL contains a malformed row".to_owned()))?;
         match value {
             Some(value) => batch.put(table, key, value),
             None => batch.remove(table, key),

@@ -101,7 +101,7 @@ fn blocks_of_the_log_that_cannot_be_read_are_told_and_cost_what_is_behind_them()
     assert!(matches!(RedbStore::with_backend(disk.clone(), options()), Err(OpenError::Io { .. })));
     let (copied, store) = salvaged(&disk);
     let told = copied.log_damage.unwrap();
-    assert!(told.contains("1 of the blocks of its log cannot be read"), "{told}");
+    assert!(told.contains("1 of its WAL blocks cannot be read"), "{told}");
     assert_eq!(copied.partly, []);
     assert_eq!(count(&store, Table::Deltas), ROWS as usize);
     assert_eq!(store.value(Table::Meta, b"last").unwrap(), None);

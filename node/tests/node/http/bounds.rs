@@ -221,7 +221,7 @@ async fn documents_above_their_memory_are_built_again_and_a_larger_memory_ends_t
     assert_eq!(warnings(&node).await, [], "reading everything once is no want of memory");
     read_all(&node).await;
     let [(code, said)] = warnings(&node).await.try_into().expect("one warning");
-    assert!(code == "documents-memory" && said.ends_with(" MiB are built now"), "{said}");
+    assert!(code == "documents-memory" && said.contains("the cache uses "), "{said}");
     let figures = node.client.metrics().await.expect("figures");
     let figure = |name: &str| -> f64 {
         let line = figures.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));

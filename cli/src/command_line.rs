@@ -1,0 +1,165 @@
+//! Parses the command line and gives each flag an environment variable.
+//!
+//! A global flag `--some-flag` reads `STARLING_SOME_FLAG`. So do the flags of `up` and `config`, which are the
+//! node's configuration keys. A flag of any other command reads `STARLING_<COMMAND>_SOME_FLAG`, so that one
+//! variable never changes the meaning of two commands.
+
+use std::collections::BTreeSet;
+
+use clap::builder::FalseyValueParser;
+use clap::error::{ContextKind, ContextValue};
+use clap::parser::ValueSource;
+use clap::{Arg, ArgAction, ArgMatches, Command as ClapCommand, CommandFactory, FromArgMatches, Parser};
+
+use crate::args::Global;
+use crate::dispatch::Command;
+use crate::help;
+
+const AFTER_HELP: &str = "\
+Exit codes:
+  0 success      3 not found            6 confirmation timed out    9 try again later
+  1 failure      4 permission denied    7 node unreachable        130 interrupted
+  2 usage error  5 precondition failed  8 check failed
+
+Run `starling demo` to see five nodes at work, or `starling up` to start your own.
+Run `starling COMMAND --help` for details and examples.";
+
+/// Starling is a leaderless, replicated JSON document store. Every node reads and writes locally, and syncs
+/// with the nodes it can reach.
+#[derive(Debug, Parser)]
+#[command(name = "starling", version, propagate_version = true, max_term_width = 110)]
+#[command(after_help = AFTER_HELP)]
+pub(crate) struct Cli {
+    #[command(flatten)]
+    pub(crate) global: Global,
+    #[command(subcommand)]
+    pub(crate) command: Command,
+}
+
+/// The command line as clap sees it, every flag with its environment twin.
+pub(crate) fn command() -> ClapCommand {
+    let command = help::extend(Cli::command());
+    let command = command.mut_args(|arg| with_twin(arg, "STARLING_"));
+    command.mut_subcommands(|sub| with_twins(sub, Some("")))
+}
+
+/// Parses the process's arguments, or prints help, a version or what is wrong with them.
+pub(crate) fn parse() -> Result<Cli, clap::Error> {
+    let matches = command().try_get_matches()?;
+    let mut cli = Cli::from_arg_matches(&matches)?;
+    given(&matches, &mut cli.global.given);
+    // Whoever names a directory means its node, whatever a variable says that was set for other commands.
+    let is_given = |flag: &str| cli.global.given.contains(flag);
+    if is_given("data_dir") && !is_given("node") {
+        cli.global.node = None;
+    }
+    Ok(cli)
+}
+
+/// The variable of the environment from which a value came that clap complains about under its flag's name;
+/// nothing where the flag stands on the command line.
+pub(crate) fn variable_at_fault(error: &clap::Error) -> Option<String> {
+    let Some(ContextValue::String(named)) = error.get(ContextKind::InvalidArg) else { return None };
+    let flag = named.strip_prefix("--")?.split([' ', '=', '[']).next()?;
+    let on_the_line =
+        |arg: &String| arg.strip_prefix("--").is_some_and(|given| given.split('=').next() == Some(flag));
+    if std::env::args().any(|arg| on_the_line(&arg)) {
+        return None;
+    }
+    let mut twins = BTreeSet::new();
+    twins_of(flag, &command(), &mut twins);
+    let said = |variable: &String| std::env::var_os(variable).is_some_and(|value| !value.is_empty());
+    let mut said = twins.into_iter().filter(said);
+    // Several commands have a flag of that name: which of their variables it was is not told.
+    said.next().filter(|_| said.next().is_none())
+}
+
+fn twins_of(flag: &str, command: &ClapCommand, found: &mut BTreeSet<String>) {
+    let named = command.get_arguments().filter(|arg| arg.get_long() == Some(flag));
+    found.extend(named.filter_map(|arg| Some(arg.get_env()?.to_str()?.to_owned())));
+    command.get_subcommands().for_each(|sub| twins_of(flag, sub, found));
+}
+
+fn given(matches: &ArgMatches, found: &mut BTreeSet<String>) {
+    let on_the_line = |id: &&clap::Id| matches.value_source(id.as_str()) == Some(ValueSource::CommandLine);
+    found.extend(matches.ids().filter(on_the_line).map(ToString::to_string));
+    if let Some((_, below)) = matches.subcommand() {
+        given(below, found);
+    }
+}
+
+/// `above` is what the names of the commands above add; nothing where the flags are configuration keys.
+fn with_twins(command: ClapCommand, above: Option<&str>) -> ClapCommand {
+    let path = match command.get_name() {
+        "up" | "config" => None,
+        name => above.map(|above| format!("{above}{}_", upper(name))),
+    };
+    let prefix = format!("STARLING_{}", path.as_deref().unwrap_or_default());
+    command.mut_args(|arg| with_twin(arg, &prefix)).mut_subcommands(|sub| with_twins(sub, path.as_deref()))
+}
+
+fn with_twin(arg: Arg, prefix: &str) -> Arg {
+    let Some(flag) = arg.get_long().filter(|flag| !matches!(*flag, "help" | "version")) else {
+        return arg;
+    };
+    let variable = format!("{prefix}{}", upper(flag));
+    // An empty variable says nothing, as in the node's configuration.
+    if std::env::var_os(&variable).is_some_and(|value| value.is_empty()) {
+        return arg;
+    }
+    let switch = matches!(arg.get_action(), ArgAction::SetTrue);
+    let list = matches!(arg.get_action(), ArgAction::Append);
+    let arg = arg.env(variable).hide_env_values(true);
+    let arg = if list { arg.value_delimiter(',') } else { arg };
+    // `STARLING_NO_MDNS=1`, `=yes` and `=true` switch on; empty, `0`, `no`, `off` and `false` do not.
+    if switch { arg.value_parser(FalseyValueParser::new()) } else { arg }
+}
+
+fn upper(name: &str) -> String {
+    name.to_uppercase().replace('-', "_")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ClapCommand, command};
+
+    fn flags_without_twin(command: &ClapCommand, path: &str, found: &mut Vec<String>) {
+        for arg in command.get_arguments() {
+            let Some(flag) = arg.get_long().filter(|flag| !matches!(*flag, "help" | "version")) else {
+                continue;
+            };
+            let twin = arg.get_env().and_then(|name| name.to_str()).unwrap_or_default();
+            if !twin.starts_with("STARLING_") || !twin.ends_with(&flag.to_uppercase().replace('-', "_")) {
+                found.push(format!("{path} --{flag}"));
+            }
+        }
+        for sub in command.get_subcommands() {
+            flags_without_twin(sub, &format!("{path} {}", sub.get_name()), found);
+        }
+    }
+
+    #[test]
+    fn every_flag_has_an_environment_twin() {
+        let mut found = Vec::new();
+        flags_without_twin(&command(), "starling", &mut found);
+        assert_eq!(found, Vec::<String>::new());
+    }
+
+    #[test]
+    fn no_command_that_writes_waits_for_others_longer_than_a_node_does() {
+        for write in [&["put", "a", "{}"][..], &["rm", "--prefix", "a"], &["import", "a"], &["batch"]] {
+            let read = |time: &str| {
+                let words = [&["starling"][..], write, &["--confirm", "all", "--timeout", time]].concat();
+                command().try_get_matches_from(words).map(drop).map_err(|error| error.to_string())
+            };
+            assert_eq!(read("10m"), Ok(()), "{write:?}");
+            let refused = read("601s").expect_err("too long");
+            assert!(refused.contains("10 minutes at most"), "{refused}");
+        }
+    }
+
+    #[test]
+    fn the_definition_is_consistent() {
+        command().debug_assert();
+    }
+}

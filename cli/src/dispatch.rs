@@ -1,0 +1,155 @@
+//! The list of commands, and how each one is run.
+
+use std::future::Future;
+
+use clap::Subcommand;
+use starling_api::ExitCode as Exit;
+use tokio::runtime::{Builder, Runtime};
+
+use crate::args::Global;
+use crate::commands;
+use crate::failure::{Failure, Outcome};
+use crate::output::Output;
+
+/// Builds the definition of the whole command line, for the commands that describe it.
+type Definition = fn() -> clap::Command;
+
+/// The commands.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    Up(commands::up::UpArgs),
+    Id(commands::id::IdArgs),
+    Demo(commands::demo::DemoArgs),
+    Version(commands::version::VersionArgs),
+    Completions(commands::completions::CompletionsArgs),
+    Man(commands::man::ManArgs),
+    Config(commands::offline::config::ConfigArgs),
+    LogLevel(commands::log_level::LogLevelArgs),
+    Space(commands::space::SpaceArgs),
+    Invite(commands::invite::InviteArgs),
+    Join(commands::join::JoinArgs),
+    Put(commands::put::PutArgs),
+    Get(commands::get::GetArgs),
+    Ls(commands::ls::LsArgs),
+    Set(commands::set::SetArgs),
+    Inc(commands::inc::IncArgs),
+    Patch(commands::patch::PatchArgs),
+    Splice(commands::splice::SpliceArgs),
+    Insert(commands::insert::InsertArgs),
+    Rm(commands::rm::RmArgs),
+    Watch(commands::watch::WatchArgs),
+    Import(commands::import::ImportArgs),
+    Export(commands::export::ExportArgs),
+    Batch(commands::batch::BatchArgs),
+    Bench(commands::bench::BenchArgs),
+    Status(commands::status::StatusArgs),
+    Members(commands::members::MembersArgs),
+    Peers(commands::peers::PeersArgs),
+    Doctor(commands::doctor::DoctorArgs),
+    Top(commands::top::TopArgs),
+    #[command(visible_alias = "log")]
+    History(commands::history::HistoryArgs),
+    Blame(commands::blame::BlameArgs),
+    Diff(commands::diff::DiffArgs),
+    Revert(commands::revert::RevertArgs),
+    Conflicts(commands::conflicts::ConflictsArgs),
+    Resolve(commands::resolve::ResolveArgs),
+    Edit(commands::edit::EditArgs),
+    Wait(commands::wait::WaitArgs),
+    Compare(commands::compare::CompareArgs),
+    Quarantine(commands::quarantine::QuarantineArgs),
+    Forks(commands::forks::ForksArgs),
+    Verify(commands::offline::verify::VerifyArgs),
+    Backup(commands::offline::backup::BackupArgs),
+    Compact(commands::offline::compact::CompactArgs),
+    Restore(commands::offline::restore::RestoreArgs),
+    Sim(commands::sim::SimArgs),
+}
+
+/// Runs one command to its end.
+pub(crate) fn run(global: &Global, command: Command, definition: Definition) -> Outcome {
+    let mut out = Output::new(global.output);
+    let exit = dispatch(global, command, definition, &mut out);
+    // What was printed before a failure is data too.
+    let flushed = out.flush();
+    let exit = exit?;
+    flushed?;
+    Ok(exit)
+}
+
+fn dispatch(global: &Global, command: Command, definition: Definition, out: &mut Output) -> Outcome {
+    match command {
+        Command::Up(args) => commands::up::run(global, args, out),
+        Command::Demo(args) => runtime()?.block_on(commands::demo::run(args, out)),
+        Command::Version(_) => commands::version::run(out),
+        Command::Completions(args) => commands::completions::run(&args, definition(), out),
+        Command::Man(args) => commands::man::run(&args, definition(), out),
+        Command::Config(args) => commands::offline::config::run(global, &args, out),
+        Command::LogLevel(args) => interruptible(commands::log_level::run(global, &args, out)),
+        Command::Id(args) => interruptible(commands::id::run(global, &args, out)),
+        Command::Space(args) => interruptible(commands::space::run(global, args, out)),
+        Command::Invite(args) => interruptible(commands::invite::run(global, args, out)),
+        Command::Join(args) => interruptible(commands::join::run(global, args, out)),
+        Command::Put(args) => interruptible(commands::put::run(global, args, out)),
+        Command::Get(args) => interruptible(commands::get::run(global, args, out)),
+        Command::Ls(args) => interruptible(commands::ls::run(global, args, out)),
+        Command::Set(args) => interruptible(commands::set::run(global, args, out)),
+        Command::Inc(args) => interruptible(commands::inc::run(global, args, out)),
+        Command::Patch(args) => interruptible(commands::patch::run(global, args, out)),
+        Command::Splice(args) => interruptible(commands::splice::run(global, args, out)),
+        Command::Insert(args) => interruptible(commands::insert::run(global, args, out)),
+        Command::Rm(args) => interruptible(commands::rm::run(global, args, out)),
+        // It ends its commands itself when it is interrupted.
+        Command::Watch(args) if args.runs_commands() => {
+            runtime()?.block_on(commands::watch::run(global, args, out))
+        }
+        Command::Watch(args) => interruptible(commands::watch::run(global, args, out)),
+        Command::Import(args) => interruptible(commands::import::run(global, args, out)),
+        Command::Export(args) => interruptible(commands::export::run(global, args, out)),
+        Command::Batch(args) => interruptible(commands::batch::run(global, args, out)),
+        Command::Bench(args) => commands::bench::run(global, &args, out),
+        Command::Status(args) => interruptible(commands::status::run(global, args, out)),
+        Command::Members(args) => interruptible(commands::members::run(global, args, out)),
+        // It gives the terminal back itself when it is interrupted.
+        Command::Top(args) => runtime()?.block_on(commands::top::run(global, args, out)),
+        Command::Doctor(args) => interruptible(commands::doctor::run(global, args, out)),
+        Command::Peers(args) => interruptible(commands::peers::run(global, args, out)),
+        Command::History(args) => interruptible(commands::history::run(global, args, out)),
+        Command::Blame(args) => interruptible(commands::blame::run(global, args, out)),
+        Command::Diff(args) => interruptible(commands::diff::run(global, args, out)),
+        Command::Revert(args) => interruptible(commands::revert::run(global, args, out)),
+        Command::Resolve(args) => interruptible(commands::resolve::run(global, args, out)),
+        // Ctrl-C is the editor's while one runs.
+        Command::Edit(args) => runtime()?.block_on(commands::edit::run(global, args, out)),
+        Command::Conflicts(args) => interruptible(commands::conflicts::run(global, args, out)),
+        Command::Compare(args) => interruptible(commands::compare::run(global, args, out)),
+        Command::Quarantine(args) => interruptible(commands::quarantine::run(global, args, out)),
+        Command::Forks(args) => interruptible(commands::forks::run(global, args, out)),
+        Command::Wait(args) => interruptible(commands::wait::run(global, args, out)),
+        Command::Verify(args) => interruptible(commands::offline::verify::run(global, &args, out)),
+        Command::Backup(args) => interruptible(commands::offline::backup::run(global, &args, out)),
+        Command::Compact(args) => interruptible(commands::offline::compact::run(global, args, out)),
+        Command::Restore(args) => commands::offline::restore::run(global, &args, out),
+        Command::Sim(args) => commands::sim::run(&args, out),
+    }
+}
+
+/// Runs a command that Ctrl-C ends at once, with the exit code of an interruption.
+fn interruptible(command: impl Future<Output = Outcome>) -> Outcome {
+    // A thread of its own hears the signal even while the command blocks on reading its input. These
+    // commands hold nothing that an abrupt end would damage: the node does the durable work.
+    std::thread::spawn(|| {
+        let heard = runtime().map(|runtime| runtime.block_on(tokio::signal::ctrl_c()));
+        if matches!(heard, Ok(Ok(()))) {
+            std::process::exit(Exit::Interrupted.number().into());
+        }
+    });
+    runtime()?.block_on(command)
+}
+
+fn runtime() -> Result<Runtime, Failure> {
+    Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| Failure::failed("cannot start").caused_by(&error))
+}

@@ -1,0 +1,144 @@
+//! Help text that clap cannot derive: the grouped command list and the examples.
+
+use std::fmt::Write as _;
+
+use clap::Command;
+
+/// Headings of the top-level help, each with its commands in display order.
+const GROUPS: &[(&str, &[&str])] = &[
+    ("Setup", &["demo", "up", "space", "invite", "join", "id", "config"]),
+    ("Document", &["get", "ls", "put", "set", "patch", "edit", "inc", "insert", "splice", "rm", "watch"]),
+    ("Bulk", &["import", "export", "batch"]),
+    ("History", &["history", "blame", "diff", "revert", "conflicts", "resolve"]),
+    ("Cluster", &["status", "members", "peers", "top", "wait"]),
+    ("Troubleshooting", &["doctor", "compare", "quarantine", "forks", "log-level"]),
+    ("Maintenance", &["backup", "restore", "verify", "compact"]),
+    ("Testing", &["sim", "bench"]),
+];
+
+/// Command lines without the program name. Each appears in the help of the command that it starts with.
+const EXAMPLES: &[&str] = &[
+    "backup --with-identity node.backup",
+    "batch changes.ndjson",
+    "bench --space scratch --workload mixed --clients 8",
+    "blame config/web /limits",
+    "compact",
+    "compare shop-2",
+    "compare config/web shop-2 shop-3",
+    "config show",
+    "config check --config /etc/starling/starling.toml",
+    "conflicts --fail-if-any",
+    "demo --keep",
+    "diff config/web 24h",
+    "doctor",
+    "doctor hub.example.org:4710",
+    "edit config/web",
+    "export --format ndjson",
+    "forks config/web --export fork.proof",
+    "get config/web",
+    "get config/web /replicas --at 24h",
+    "history config/web --limit 10",
+    "history --author shop-2 --since 24h",
+    "id --data-dir /var/lib/starling",
+    "import ./config --prefix config/",
+    "import products.ndjson --key-field sku --dry-run",
+    "inc stats /visits 1",
+    r#"insert config/web /hosts/- '"web-3"'"#,
+    "invite --role writer --uses 1 --expires 24h",
+    r#"join "$TICKET""#,
+    "log-level debug",
+    "ls config/ --long",
+    "members --state away",
+    "peers add hub.example.org:4710",
+    "peers block shop-2",
+    r#"put config/web '{"replicas":3}'"#,
+    "put config/web @web.json --confirm 2",
+    "quarantine --fail-if-any",
+    "resolve config/web /replicas 5",
+    "restore node.backup --data-dir /var/lib/starling",
+    "revert config/web --to 1h --dry-run",
+    "rm config/web",
+    "rm --prefix tmp/ --dry-run",
+    "set config/web /replicas 5",
+    r#"set config/web /colour '"blue"'"#,
+    "space create shops",
+    "space leave shops --dry-run",
+    "splice notes /body 0 0 Hello",
+    "status --all",
+    "up --name hub",
+    r#"up --name shop-1 --profile wan --join "$TICKET""#,
+    "verify --repair",
+    "wait config/web --nodes 3 --timeout 1m",
+];
+
+/// Groups the command list and appends each command's examples to its help.
+pub(crate) fn extend(command: Command) -> Command {
+    let template = template(&command);
+    command.help_template(template).mut_subcommands(with_examples)
+}
+
+/// The layout of the top-level help. Commands in no group are listed last, so that none is ever hidden.
+fn template(command: &Command) -> String {
+    let (header, literal) = (command.get_styles().get_header(), command.get_styles().get_literal());
+    let visible = || command.get_subcommands().filter(|sub| !sub.is_hide_set());
+    let width = visible().map(|sub| sub.get_name().len()).max().unwrap_or_default();
+    let row = |name: &str, summary: &str| format!("  {literal}{name:width$}{literal:#}  {summary}\n");
+    let is_grouped = |name: &&str| GROUPS.iter().any(|(_, names)| names.contains(name));
+    let other: Vec<_> = visible().map(Command::get_name).filter(|name| !is_grouped(name)).collect();
+
+    let mut text = String::from("{about-with-newline}\n{usage-heading} {usage}\n");
+    for (group, names) in GROUPS.iter().copied().chain([("Other", other.as_slice())]) {
+        let _ = writeln!(text, "\n{header}{group} commands:{header:#}");
+        for sub in names.iter().filter_map(|name| command.find_subcommand(name)) {
+            text += &row(sub.get_name(), &summary(sub));
+        }
+    }
+    text += &row("help", "Show the help of a command");
+    let _ = write!(text, "\n{header}Global options:{header:#}\n{{options}}{{after-help}}");
+    text
+}
+
+fn summary(command: &Command) -> String {
+    let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+    command.get_visible_aliases().fold(about, |text, alias| format!("{text} [alias: {alias}]"))
+}
+
+fn with_examples(command: Command) -> Command {
+    let own = EXAMPLES.iter().filter(|line| line.split(' ').next() == Some(command.get_name()));
+    let lines: Vec<_> = own.map(|line| format!("  starling {line}")).collect();
+    if lines.is_empty() {
+        return command;
+    }
+    let before = command.get_after_help().map(|text| format!("{text}\n\n")).unwrap_or_default();
+    command.after_help(format!("{before}Examples:\n{}", lines.join("\n")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command_line::command;
+
+    #[test]
+    fn every_example_parses_and_appears_in_its_help() {
+        for example in EXAMPLES {
+            let words: Vec<_> = example.split(' ').map(|word| word.trim_matches('\'')).collect();
+            if let Err(error) = command().try_get_matches_from(["starling"].iter().chain(&words)) {
+                panic!("{example}: {error}");
+            }
+            let help = command().find_subcommand_mut(words[0]).unwrap().render_long_help().to_string();
+            assert!(help.contains(example), "{help}");
+        }
+    }
+
+    #[test]
+    fn the_top_level_help_lists_every_command_once() {
+        let mut command = command();
+        let help = command.render_help().to_string();
+        let grouped = GROUPS.iter().flat_map(|(_, names)| names.iter().copied());
+        let defined = command.get_subcommands().filter(|sub| !sub.is_hide_set()).map(Command::get_name);
+        for name in defined.chain(grouped) {
+            assert_eq!(help.matches(&format!("\n  {name}  ")).count(), 1, "{name} in\n{help}");
+        }
+        assert!(help.contains("--data-dir") && help.contains("Exit codes"), "{help}");
+    }
+}
