@@ -2,56 +2,56 @@
 //!
 //! It promises that every answer that is no success is a problem document with a stable code, that
 //! nothing a client sends makes the process panic or grow without bound, and that requests in progress
-//! when the node stops are given a little time. It leaves out what requests mean, which the core decides.
+//! when the node stops are given a little time. It leaves out what requests mean, which [`crate::service`] decides.
 
 mod answer;
 mod batch;
-mod compare;
-mod confirm;
 mod documents;
 mod guard;
 mod input;
-mod keep;
 mod limits;
 mod listen;
-mod log_level;
-mod node;
+mod maintenance;
 mod openapi;
 mod past;
 mod peers;
-mod problems;
-mod report;
 mod routes;
 mod serve;
 mod spaces;
-mod state;
 mod status;
-mod verify;
 mod watch;
-mod watchman;
 mod writes;
 
-use std::{net::SocketAddr, path::PathBuf};
+use std::net::SocketAddr;
 
-use axum::{Router, http::Uri, middleware};
+use axum::{Extension, Router, http::Uri, middleware};
 use starling_api::{Code, Problem, route};
 use tokio::net::TcpListener;
 
 pub use listen::ListenError;
-pub use verify::verified;
 
+pub use crate::service::verified;
 use crate::{
-    clock::Clock, config::Config, handle::NodeHandle, metrics::Metrics, node::STORE_FILE, shutdown::Shutdown,
-    telemetry::LogLevel,
+    clock::Clock,
+    config::Config,
+    handle::NodeHandle,
+    metrics::Metrics,
+    service::{Host, Service, ServiceError, refused},
+    shutdown::Shutdown,
 };
+
+/// Whether the API has its Unix socket.
+#[derive(Clone, Copy)]
+pub(crate) enum ApiSocket {
+    Enabled,
+    Disabled,
+}
 
 /// The API's sockets, open but not yet served: what comes meanwhile waits.
 pub struct Http {
-    unix: listen::OwnSocket,
+    unix: Option<listen::OwnSocket>,
     tcp: Option<TcpListener>,
-    advertise: Vec<String>,
-    store: PathBuf,
-    log_level: Option<LogLevel>,
+    config: Config,
 }
 
 impl Http {
@@ -60,22 +60,19 @@ impl Http {
     /// # Errors
     /// See [`ListenError`]: each names what is in the way.
     pub async fn bind(config: &Config) -> Result<Self, ListenError> {
-        let group = config.api_socket_group.as_deref();
-        if let Some(group) = group.filter(|_| config.api_socket.parent() == Some(&config.data_dir)) {
-            listen::let_through(&config.data_dir, group)?;
-        }
-        let unix = listen::unix(&config.api_socket, group).await?;
+        Self::open(config, ApiSocket::Enabled).await
+    }
+
+    pub(crate) async fn open(config: &Config, socket: ApiSocket) -> Result<Self, ListenError> {
+        let unix = match socket {
+            ApiSocket::Enabled => Some(open_socket(config).await?),
+            ApiSocket::Disabled => None,
+        };
         let tcp = match config.http {
             Some(address) => Some(listen::tcp(address.socket_addr()).await?),
             None => None,
         };
-        let store = config.data_dir.join(STORE_FILE);
-        Ok(Self { unix, tcp, advertise: config.advertise.clone(), store, log_level: None })
-    }
-
-    /// Lets the log's filter be read and changed over the API.
-    pub(crate) fn expose_log_level(&mut self, level: LogLevel) {
-        self.log_level = Some(level);
+        Ok(Self { unix, tcp, config: config.clone() })
     }
 
     /// The TCP address, with the port the system chose where 0 was asked for.
@@ -86,34 +83,42 @@ impl Http {
 
     /// Serves the node until somebody asks to stop and requests in progress have ended.
     pub async fn serve(self, handle: NodeHandle, metrics: Metrics, clock: Clock, shutdown: Shutdown) {
-        let facts = state::Facts {
-            advertise: self.advertise.clone(),
-            store: self.store.clone(),
-            store_bytes_began: state::store_bytes(&self.store),
-            clock,
-            log_level: self.log_level.clone(),
-        };
-        let node = node::Node::new(handle);
-        let api = state::Api::new(node, facts, metrics.clone(), shutdown.clone());
-        let watched = watchman::watch(&api, shutdown.clone());
-        let served = self.serve_routes(routes::routes(api.clone()), metrics, shutdown);
-        tokio::join!(watched, served);
+        let service = Service::new(handle, Host::new(&self.config, metrics.clone(), clock, shutdown.clone()));
+        self.run(service, metrics, shutdown).await;
+    }
+
+    /// Serves a service, and runs its warning monitor, until both are stopped.
+    pub(crate) async fn run(self, service: Service, metrics: Metrics, shutdown: Shutdown) {
+        let routes = routes::routes().layer(Extension(service.clone()));
+        tokio::join!(service.monitor(), self.serve_routes(routes, metrics, shutdown));
     }
 
     /// Serves routes until somebody asks to stop and requests in progress have ended.
     async fn serve_routes(self, routes: Router, metrics: Metrics, shutdown: Shutdown) {
         // Bounds of its own for each, so that nobody on TCP keeps the operator out of the socket.
         let on_unix = guarded(routes.clone(), guard::Guard::new(metrics.clone()));
-        let unix = serve::serve(&self.unix.listener, on_unix, shutdown.clone());
+        let unix = async {
+            if let Some(socket) = &self.unix {
+                serve::serve(&socket.listener, on_unix, shutdown.clone()).await;
+            }
+        };
         let on_tcp =
             guarded(routes, guard::Guard::new(metrics)).layer(middleware::from_fn(guard::keep_web_pages_out));
         let tcp = async {
             if let Some(listener) = &self.tcp {
-                serve::serve(listener, on_tcp, shutdown).await;
+                serve::serve(listener, on_tcp, shutdown.clone()).await;
             }
         };
         tokio::join!(unix, tcp);
     }
+}
+
+async fn open_socket(config: &Config) -> Result<listen::OwnSocket, ListenError> {
+    let group = config.api_socket_group.as_deref();
+    if let Some(group) = group.filter(|_| config.api_socket.parent() == Some(&config.data_dir)) {
+        listen::let_through(&config.data_dir, group)?;
+    }
+    listen::unix(&config.api_socket, group).await
 }
 
 /// Whether the group is known on this host.
@@ -129,19 +134,19 @@ fn guarded(routes: Router, guard: guard::Guard) -> Router {
     routes
         .fallback(|uri: Uri| async move { no_route(uri.path()) })
         .method_not_allowed_fallback(|| async {
-            answer::refused(Code::MethodNotAllowed, "the route exists, but not for this method")
+            refused(Code::MethodNotAllowed, "the route exists, but not for this method")
         })
         .layer(middleware::from_fn_with_state(guard, guard::watch_over))
 }
 
-fn no_route(path: &str) -> answer::Refused {
+fn no_route(path: &str) -> ServiceError {
     // A path that ends where a document's name begins comes of an empty name, not of a wrong route.
     if route::ALL.iter().any(|pattern| lacks_name(pattern, path)) {
         return Problem::new(Code::BadDocumentName, "the document's name is empty")
             .with_hint("say which document; a variable of the shell that is not set leaves the name empty")
             .into();
     }
-    answer::refused(Code::UnknownRoute, "nothing is served at this path")
+    refused(Code::UnknownRoute, "nothing is served at this path")
 }
 
 /// Whether a path fits the pattern of a document's route up to the name, and has none.

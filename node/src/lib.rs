@@ -3,6 +3,7 @@
 pub mod aside;
 pub mod clock;
 pub mod config;
+mod data_dir;
 mod driver;
 mod faults;
 pub mod handle;
@@ -13,6 +14,7 @@ pub mod metrics;
 pub mod network;
 pub mod node;
 mod runtime;
+pub mod service;
 pub mod shutdown;
 pub mod telemetry;
 mod warnings;

@@ -18,18 +18,17 @@ use crate::clock::Clock;
 use crate::config::{ByteSize, Config};
 use crate::driver::{self, Inbox, Intake, Outlet, Screening, Shared, TimedStore};
 use crate::handle::{AskError, NodeHandle};
-use crate::http::{Http, ListenError};
+use crate::http::{ApiSocket, Http, ListenError};
 use crate::identity::{self, IdentityError};
 use crate::metrics::Metrics;
 use crate::network::{self, NetworkConfig, NetworkError, NetworkHandle};
 use crate::runtime::open_files_as_allowed;
-use crate::shutdown::Shutdown;
+use crate::service::{Host, Service};
+use crate::shutdown::{self, Shutdown, ShutdownTrigger};
 use crate::telemetry::LogLevel;
 
-/// The store's file in the data directory.
-pub const STORE_FILE: &str = "store.redb";
-/// Unit in which the system counts the blocks of a file, whatever the file system's own is.
-const BLOCK_BYTES: u64 = 512;
+pub use crate::data_dir::{STORE_FILE, bytes_on_disk};
+
 /// How long the replica's thread may take to end: with the network's second it stays within five.
 const DRIVER_STOP: Duration = Duration::from_secs(3);
 
@@ -37,12 +36,6 @@ const DRIVER_STOP: Duration = Duration::from_secs(3);
 const ADDRESSES_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Between two looks at the addresses.
 const ADDRESSES_LOOK_PAUSE: Duration = Duration::from_millis(2);
-
-/// What a file takes of the disk: less than its length where it has holes, as a store's has.
-#[must_use]
-pub fn bytes_on_disk(file: &std::fs::Metadata) -> u64 {
-    std::os::unix::fs::MetadataExt::blocks(file).saturating_mul(BLOCK_BYTES)
-}
 
 /// Why a node does not start. Nothing runs afterwards.
 #[derive(Debug, thiserror::Error)]
@@ -106,7 +99,9 @@ pub struct Node {
     inbox: OpenInbox,
     replica: JoinHandle<()>,
     http: Http,
-    clock: Clock,
+    service: Service,
+    /// Ends the service's watches and batches, also when the node is dropped.
+    stop_service: ShutdownTrigger,
 }
 
 /// The inbox of a node that lives. It is closed when the node is dropped, however that comes: only then does
@@ -158,14 +153,27 @@ pub(crate) fn join_is_readable(text: &str) -> Result<(), String> {
     })
 }
 
-impl Node {
-    /// Starts everything but the serving of HTTP, which [`Node::run`] does.
+/// Starts a node inside another program. Made by [`Node::builder`].
+#[must_use]
+pub struct NodeBuilder {
+    config: Config,
+    api_socket: ApiSocket,
+}
+
+impl NodeBuilder {
+    /// Does not open the API's Unix socket. The program uses [`Node::service`] instead.
+    pub fn without_api_socket(mut self) -> Self {
+        self.api_socket = ApiSocket::Disabled;
+        self
+    }
+
+    /// Opens the store and starts replicating. [`Node::run`] serves HTTP and shuts down cleanly.
     ///
     /// # Errors
     /// [`StartError`].
-    pub async fn start(config: &Config) -> Result<Self, StartError> {
+    pub async fn start(self) -> Result<Node, StartError> {
+        let config = &self.config;
         let (tickets, addresses) = seeds(&config.join)?;
-        open_files_as_allowed();
         make_data_dir(&config.data_dir)?;
         let author = identity::load_or_make(&config.data_dir)?;
         let clock = Clock::start();
@@ -174,7 +182,7 @@ impl Node {
         store.keep_reserve();
         let metrics = Metrics::new();
         let store = TimedStore::new(store, metrics.clone());
-        let http = Http::bind(config).await?;
+        let http = Http::open(config, self.api_socket).await?;
         let seed = author.seed();
         let options = Options {
             name: label(config.name.as_str()),
@@ -206,18 +214,42 @@ impl Node {
         };
         let replica = driver::start(replica, clock, inbox.clone(), outlet, metrics)
             .map_err(|source| StartError::System { what: "thread", source })?;
-        let node = Self { handle, network, inbox: OpenInbox(inbox), replica, http, clock };
+        let (stop_service, stopping) = shutdown::channel();
+        let host = Host::new(config, handle.metrics().clone(), clock, stopping);
+        let service = Service::new(handle.clone(), host);
+        let node = Node { handle, network, inbox: OpenInbox(inbox), replica, http, service, stop_service };
         node.await_addresses(config.listen.len()).await;
         for ticket in tickets {
             node.handle.request(LocalRequest::Join { ticket: Box::new(ticket) }).await?;
         }
         Ok(node)
     }
+}
+
+impl Node {
+    /// Prepares a node that changes nothing process-wide: no limits, signal handlers or logger.
+    pub fn builder(config: Config) -> NodeBuilder {
+        NodeBuilder { config, api_socket: ApiSocket::Enabled }
+    }
+
+    /// Raises the process's open file limit and starts a node with its API socket. [`Node::run`] serves it.
+    ///
+    /// # Errors
+    /// [`StartError`].
+    pub async fn start(config: &Config) -> Result<Self, StartError> {
+        open_files_as_allowed();
+        Self::builder(config.clone()).start().await
+    }
+
+    /// The node's typed API, with full access.
+    pub fn service(&self) -> Service {
+        self.service.clone()
+    }
 
     /// Lets the log's filter be read and changed over the API.
     #[must_use]
-    pub fn with_log_level(mut self, level: LogLevel) -> Self {
-        self.http.expose_log_level(level);
+    pub fn with_log_level(self, level: LogLevel) -> Self {
+        self.service.expose_log_level(level);
         self
     }
 
@@ -255,9 +287,10 @@ impl Node {
     /// [`NodeDied`] when the node ended by itself: a service manager starts it anew.
     pub async fn run(self, mut shutdown: Shutdown) -> Result<(), NodeDied> {
         let metrics = self.handle.metrics().clone();
-        let mut serving = tokio::spawn(self.http.serve(self.handle, metrics, self.clock, shutdown.clone()));
+        let mut serving = tokio::spawn(self.http.run(self.service, metrics, shutdown.clone()));
         let mut replica = tokio::task::spawn_blocking(move || self.replica.join());
         let end = first_end(&mut shutdown, &mut serving, &mut replica, self.network.ended()).await;
+        self.stop_service.request();
         if let End::Replica | End::Network = end {
             if end == End::Network {
                 tracing::error!(event = "network_failed", "the network ended by a defect of this program");
@@ -382,14 +415,6 @@ mod tests {
 
     use super::*;
     use crate::config::ConfigOverrides;
-    use crate::shutdown;
-
-    #[test]
-    fn holes_of_a_file_take_nothing_of_the_disk() {
-        let file = tempfile::tempfile().expect("a file");
-        file.set_len(64 * 1024 * 1024).expect("a hole");
-        assert!(bytes_on_disk(&file.metadata().expect("metadata")) < 1024 * 1024);
-    }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_node_whose_network_ended_does_what_waits_before_it_ends() {

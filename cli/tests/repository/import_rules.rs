@@ -236,6 +236,42 @@ fn a_planted_name_is_found() {
     }
 }
 
+// The node's layers
+
+/// Modules of the node, and the modules that each must not import.
+const NODE_LAYERS: [(&str, &[&str]); 2] =
+    [("service", &["http", "node"]), ("http", &["node", "driver", "inspect"])];
+
+fn forbidden_node_imports(sources: &[Source]) -> Vec<String> {
+    let mut complaints = Vec::new();
+    for Source { path, text } in sources {
+        let Some(inner) = path.strip_prefix("node/src/") else { continue };
+        let module = inner.split(['/', '.']).next().unwrap_or_default();
+        let Some((_, forbidden)) = NODE_LAYERS.iter().find(|layer| layer.0 == module) else { continue };
+        let code = text::code(text);
+        for root in ["crate::", &"super::".repeat(inner.split('/').count())] {
+            for (line, name) in text::first_names(&code, root) {
+                if forbidden.contains(&name) {
+                    complaints.push(format!("{path}:{line}: {module} must not import {name}"));
+                }
+            }
+        }
+    }
+    complaints
+}
+
+#[test]
+fn http_depends_on_the_service_and_never_the_reverse() {
+    assert_eq!(forbidden_node_imports(&files("rs")), Vec::<String>::new());
+    for (path, text) in [
+        ("node/src/service.rs", "use crate::{clock::Clock, http::Http};"),
+        ("node/src/service/read.rs", "use super::super::http::verified;"),
+        ("node/src/http.rs", "use crate::node::STORE_FILE;"),
+    ] {
+        assert_eq!(forbidden_node_imports(&[Source::planted(path, text)]).len(), 1, "{path}: {text}");
+    }
+}
+
 // The core's layers
 
 /// The core's modules from the top down. A module may import what stands in a later row.

@@ -34,6 +34,7 @@ mod restoring;
 mod room;
 mod routes;
 mod schemas;
+mod stopped;
 mod terminal;
 mod top;
 mod usage;

@@ -14,6 +14,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use starling_api::{Code, Problem, problem::PROBLEM_MEDIA_TYPE};
 
 use super::limits::{BODY_BYTES_MAX, BODY_TIME_MAX, DRAIN_BYTES_MAX, DRAIN_TIME_MAX};
+use crate::service::{Service, ServiceError, refused};
 
 /// What a busy node tells a client to wait, in seconds.
 const RETRY_BUSY: HeaderValue = HeaderValue::from_static("1");
@@ -24,22 +25,17 @@ const RETRY_FULL: HeaderValue = HeaderValue::from_static("60");
 const ACCEPT_PATCH: HeaderValue =
     HeaderValue::from_static("application/merge-patch+json, application/json-patch+json");
 
-/// A problem on its way out. The response carries its code as an extension, for log and figures.
-#[derive(Debug)]
-pub(super) struct Refused(pub(super) Box<Problem>);
+/// The service as this request's caller may use it. The listener puts it into the request.
+impl<S: Send + Sync> FromRequestParts<S> for Service {
+    type Rejection = ServiceError;
 
-impl From<Problem> for Refused {
-    fn from(problem: Problem) -> Self {
-        Self(Box::new(problem))
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ServiceError> {
+        parts.extensions.remove().ok_or_else(|| refused(Code::Internal, "the request has no caller"))
     }
 }
 
-/// A refusal of that code.
-pub(super) fn refused(code: Code, detail: impl Into<String>) -> Refused {
-    Problem::new(code, detail).into()
-}
-
-impl IntoResponse for Refused {
+/// The response carries the problem as an extension, for the log and metrics.
+impl IntoResponse for ServiceError {
     fn into_response(self) -> Response {
         let status = StatusCode::from_u16(self.0.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         // A problem holds texts and numbers only, and such a thing always has a JSON form.
@@ -66,6 +62,14 @@ impl IntoResponse for Refused {
 /// A JSON answer.
 pub(super) struct Answer<T>(pub(super) StatusCode, pub(super) T);
 
+/// What a JSON handler returns.
+pub(super) type Answered<T> = Result<Answer<T>, ServiceError>;
+
+/// A JSON answer with status 200.
+pub(super) fn ok<T>(value: T) -> Answer<T> {
+    Answer(StatusCode::OK, value)
+}
+
 impl<T: Serialize> IntoResponse for Answer<T> {
     fn into_response(self) -> Response {
         match serde_json::to_vec(&self.1) {
@@ -86,9 +90,9 @@ pub(super) fn json(status: StatusCode, text: impl Into<Body>) -> Response {
 pub(super) struct Names<T>(pub(super) T);
 
 impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Names<T> {
-    type Rejection = Refused;
+    type Rejection = ServiceError;
 
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Refused> {
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ServiceError> {
         match Path::from_request_parts(parts, state).await {
             Ok(Path(names)) => Ok(Self(names)),
             Err(rejection) => Err(refused(Code::BadRequest, rejection.body_text())),
@@ -100,9 +104,9 @@ impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Names<T
 pub(super) struct Asked<T>(pub(super) T);
 
 impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Asked<T> {
-    type Rejection = Refused;
+    type Rejection = ServiceError;
 
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Refused> {
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ServiceError> {
         match Query::from_request_parts(parts, state).await {
             Ok(Query(asked)) => Ok(Self(asked)),
             Err(rejection) => Err(refused(Code::BadRequest, rejection.body_text())),
@@ -114,9 +118,9 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Asked<T> {
 pub(super) struct Whole(pub(super) Bytes);
 
 impl<S: Send + Sync> FromRequest<S> for Whole {
-    type Rejection = Refused;
+    type Rejection = ServiceError;
 
-    async fn from_request(request: Request, _: &S) -> Result<Self, Refused> {
+    async fn from_request(request: Request, _: &S) -> Result<Self, ServiceError> {
         read_whole(request, BODY_BYTES_MAX, BODY_TIME_MAX).await.map(Self)
     }
 }
@@ -152,10 +156,10 @@ async fn gather(body: &mut Body, bytes_max: usize) -> Result<Option<Bytes>, axum
     Ok(Some(whole.into()))
 }
 
-async fn read_whole(request: Request, bytes_max: usize, time_max: Duration) -> Result<Bytes, Refused> {
+async fn read_whole(request: Request, bytes_max: usize, time_max: Duration) -> Result<Bytes, ServiceError> {
     let too_large = || {
         let problem = Problem::new(Code::BodyTooLarge, format!("the body is longer than {bytes_max} bytes"));
-        Refused::from(
+        ServiceError::from(
             problem
                 .with_hint("split it; `starling batch` and `starling import` write many documents at once"),
         )
@@ -187,16 +191,16 @@ async fn read_whole(request: Request, bytes_max: usize, time_max: Duration) -> R
 pub(super) struct Shaped<T>(pub(super) T);
 
 impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Shaped<T> {
-    type Rejection = Refused;
+    type Rejection = ServiceError;
 
-    async fn from_request(request: Request, state: &S) -> Result<Self, Refused> {
+    async fn from_request(request: Request, state: &S) -> Result<Self, ServiceError> {
         let Whole(bytes) = Whole::from_request(request, state).await?;
         shaped(&bytes).map(Self)
     }
 }
 
 /// Reads JSON of a known shape; nothing counts as an empty object.
-fn shaped<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Refused> {
+fn shaped<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ServiceError> {
     let text = if bytes.is_empty() { b"{}" } else { bytes };
     serde_json::from_slice(text).map_err(|error| {
         let code = if error.is_data() { Code::BadRequest } else { Code::BadJson };
@@ -205,7 +209,7 @@ fn shaped<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Refused> {
 }
 
 /// The text of a header that may stand once; nothing where it is absent.
-pub(super) fn header_text(parts: &Parts, name: &HeaderName) -> Result<Option<String>, Refused> {
+pub(super) fn header_text(parts: &Parts, name: &HeaderName) -> Result<Option<String>, ServiceError> {
     let mut values = parts.headers.get_all(name).iter();
     let Some(value) = values.next() else {
         return Ok(None);
@@ -218,7 +222,7 @@ pub(super) fn header_text(parts: &Parts, name: &HeaderName) -> Result<Option<Str
 }
 
 /// The text of a header that holds a list: its lines are one (RFC 9110, section 5.3). Nothing where it is absent.
-pub(super) fn header_list(parts: &Parts, name: &HeaderName) -> Result<Option<String>, Refused> {
+pub(super) fn header_list(parts: &Parts, name: &HeaderName) -> Result<Option<String>, ServiceError> {
     let lines: Result<Vec<&str>, _> = parts.headers.get_all(name).iter().map(HeaderValue::to_str).collect();
     let lines =
         lines.map_err(|_| refused(Code::BadRequest, format!("the header {name} is not plain text")))?;

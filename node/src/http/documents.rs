@@ -1,7 +1,6 @@
 //! Documents: listed and read.
 
 use axum::{
-    extract::State,
     http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header, request::Parts},
     response::{IntoResponse as _, Response},
 };
@@ -12,35 +11,31 @@ use starling_api::{
 use starling_crdt::{id::ChangeHash, replica::EntityTag};
 
 use super::{
-    answer::{Answer, Asked, Names, Refused, json, refused},
+    answer::{Answered, Asked, Names, json, ok},
     input,
     limits::HEADS_HEADER_BYTES_MAX,
-    report,
-    state::Api,
 };
+use crate::service::{Service, ServiceError, read::Selection, refused, report};
 
 pub(super) async fn list(
-    State(api): State<Api>,
+    service: Service,
     Names(space): Names<String>,
     Asked(query): Asked<ListQuery>,
-) -> Result<Answer<DocumentList>, Refused> {
-    let space = api.node.space(&space).await?;
-    api.node.list(space, query).await.map(|list| Answer(StatusCode::OK, list))
+) -> Answered<DocumentList> {
+    service.list(&space, query).await.map(ok)
 }
 
 pub(super) async fn read(
-    State(api): State<Api>,
+    service: Service,
     Names((space, name)): Names<(String, String)>,
     Asked(query): Asked<ReadQuery>,
     parts: Parts,
-) -> Result<Response, Refused> {
-    let space = api.node.space(&space).await?;
-    let name = input::document_name(&name)?;
-    let pointer = query.pointer.as_deref().map(input::pointer).transpose()?;
-    let is_whole = query.at.is_none() && pointer.is_none();
+) -> Result<Response, ServiceError> {
+    let selection = Selection::parse(query.at.as_deref(), query.pointer.as_deref())?;
+    let is_whole = query.at.is_none() && query.pointer.is_none();
     if is_whole {
         // Its heads are known without building it, and there is nothing else that might not be found.
-        let heads = api.node.heads(space, &name).await?;
+        let heads = service.heads(&space, &name)?;
         if let Some(answer) = judged_by_tag(&parts, &heads)? {
             return Ok(answer);
         }
@@ -50,21 +45,21 @@ pub(super) async fn read(
             let detail = "an automerge file is of the whole present document: leave out at and pointer";
             return Err(refused(Code::BadRequest, detail));
         }
-        let found = api.node.automerge_file(space, name).await?;
+        let found = service.automerge_file(&space, &name).await?;
         let kind = [(header::CONTENT_TYPE, AUTOMERGE_MEDIA_TYPE)];
         return Ok((kind, heads_headers(&found.heads), found.bytes).into_response());
     }
-    let found = api.node.read(space, name, query.at, pointer).await?;
+    let found = service.get(&space, &name, selection).await?;
     if let Some(answer) = judged_by_tag(&parts, &found.heads)? {
         return Ok(answer);
     }
-    let mut response = json(StatusCode::OK, found.text);
+    let mut response = json(StatusCode::OK, found.value.to_text());
     response.headers_mut().extend(heads_headers(&found.heads));
     Ok(response)
 }
 
 /// What is answered instead of a value that was found, where the client named entity tags (RFC 9110, section 13.2).
-fn judged_by_tag(parts: &Parts, heads: &[ChangeHash]) -> Result<Option<Response>, Refused> {
+fn judged_by_tag(parts: &Parts, heads: &[ChangeHash]) -> Result<Option<Response>, ServiceError> {
     let tag = EntityTag::of(heads);
     if !input::lets_pass(parts, tag)? {
         return Err(refused(

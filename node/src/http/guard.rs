@@ -12,11 +12,11 @@ use futures::FutureExt as _;
 use starling_api::{Code, Problem, route};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::{
-    answer::{Refused, refused},
-    limits::{CONNECTIONS_MAX, REQUESTS_MAX},
+use super::limits::{CONNECTIONS_MAX, REQUESTS_MAX};
+use crate::{
+    metrics::Metrics,
+    service::{ServiceError, refused},
 };
-use crate::metrics::Metrics;
 
 /// What counts and bounds requests.
 #[derive(Clone)]
@@ -31,7 +31,7 @@ impl Guard {
     }
 
     /// Room for one more request, until it is dropped.
-    fn room(&self, request: &Request) -> Result<OwnedSemaphorePermit, Refused> {
+    fn room(&self, request: &Request) -> Result<OwnedSemaphorePermit, ServiceError> {
         if request.extensions().get::<Crowded>().is_some() {
             return Err(refused(Code::Busy, format!("{CONNECTIONS_MAX} connections are open already")));
         }
@@ -98,7 +98,7 @@ pub(super) async fn keep_web_pages_out(request: Request, next: Next) -> Response
 /// In which relation the page that asks stands to what it asks (W3C Fetch Metadata).
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
-fn judge_origin(uri: &Uri, headers: &HeaderMap) -> Result<(), Refused> {
+fn judge_origin(uri: &Uri, headers: &HeaderMap) -> Result<(), ServiceError> {
     let text = |name| headers.get(name).map(|value: &header::HeaderValue| value.to_str().unwrap_or_default());
     // A page whose own name was made to resolve to loopback (DNS rebinding) gives itself away here.
     let host = uri.authority().map(axum::http::uri::Authority::as_str).or_else(|| text(header::HOST));

@@ -6,28 +6,20 @@ use starling_api::{
     document::{IDEMPOTENCY_HEADER, WriteQuery},
 };
 use starling_crdt::{
-    document::{JsonErrorKind, PatchError, Pointer, body::BodyError},
-    id::{ChangeHash, DocumentName},
+    document::{JsonErrorKind, PatchError, body::BodyError},
+    id::ChangeHash,
     limits::REQUEST_ID_BYTES_MAX,
     replica::{Condition, EntityTag},
 };
 
-use super::answer::{Refused, header_list, header_text, refused};
+use super::answer::{header_list, header_text};
+use crate::service::{ServiceError, refused};
 
 /// Hex digits of an entity tag.
 const TAG_HEX_LENGTH: usize = 32;
 
-pub(super) fn document_name(text: &str) -> Result<DocumentName, Refused> {
-    DocumentName::new(text).map_err(|error| refused(Code::BadDocumentName, error.to_string()))
-}
-
-pub(super) fn pointer(text: &str) -> Result<Pointer, Refused> {
-    text.parse()
-        .map_err(|error: starling_crdt::document::PointerError| refused(Code::BadPointer, error.to_string()))
-}
-
 /// Comma separated heads, sorted; nothing where the text is absent.
-pub(super) fn heads(text: Option<&str>) -> Result<Option<Vec<ChangeHash>>, Refused> {
+pub(super) fn heads(text: Option<&str>) -> Result<Option<Vec<ChangeHash>>, ServiceError> {
     let Some(text) = text else { return Ok(None) };
     let heads: starling_api::Heads =
         text.parse().map_err(|error: starling_api::HeadsError| refused(Code::BadHeads, error.to_string()))?;
@@ -36,7 +28,7 @@ pub(super) fn heads(text: Option<&str>) -> Result<Option<Vec<ChangeHash>>, Refus
 }
 
 /// What a body asks for nothing that can be done with, as a problem.
-pub(super) fn wrong_body(error: BodyError) -> Refused {
+pub(super) fn wrong_body(error: BodyError) -> ServiceError {
     let code = match &error {
         BodyError::Json(error) => json_code(&error.kind),
         BodyError::RootNotObject => {
@@ -73,7 +65,7 @@ fn json_code(kind: &JsonErrorKind) -> Code {
 }
 
 /// Only a whole document has a base it was derived from.
-pub(super) fn without_base(query: &WriteQuery) -> Result<(), Refused> {
+pub(super) fn without_base(query: &WriteQuery) -> Result<(), ServiceError> {
     match query.base {
         None => Ok(()),
         Some(_) => Err(refused(
@@ -84,7 +76,7 @@ pub(super) fn without_base(query: &WriteQuery) -> Result<(), Refused> {
 }
 
 /// What must hold of the document for a write to happen: If-Match, If-None-Match and `if_heads`.
-pub(super) fn condition(parts: &Parts, query: &WriteQuery) -> Result<Condition, Refused> {
+pub(super) fn condition(parts: &Parts, query: &WriteQuery) -> Result<Condition, ServiceError> {
     let mut condition = Condition { heads: heads(query.if_heads.as_deref())?, ..Condition::default() };
     match header_list(parts, &header::IF_MATCH)?.as_deref().map(str::trim) {
         None => {}
@@ -109,14 +101,14 @@ fn strong_tags(text: &str) -> Vec<EntityTag> {
 }
 
 /// Whether an If-Match header lets what has this tag be read. The comparison is the strong one (RFC 9110, 13.1.1).
-pub(super) fn lets_pass(parts: &Parts, tag: EntityTag) -> Result<bool, Refused> {
+pub(super) fn lets_pass(parts: &Parts, tag: EntityTag) -> Result<bool, ServiceError> {
     let Some(text) = header_list(parts, &header::IF_MATCH)? else { return Ok(true) };
     Ok(text.trim() == "*" || strong_tags(&text).contains(&tag))
 }
 
 /// Whether an If-None-Match header names this tag, or any. The comparison is the weak one (RFC 9110,
 /// 13.1.2).
-pub(super) fn names_tag(parts: &Parts, tag: EntityTag) -> Result<bool, Refused> {
+pub(super) fn names_tag(parts: &Parts, tag: EntityTag) -> Result<bool, ServiceError> {
     let Some(text) = header_list(parts, &header::IF_NONE_MATCH)? else { return Ok(false) };
     let names = |part: &str| tag_of(part.strip_prefix("W/").unwrap_or(part)) == Some(tag);
     Ok(text.trim() == "*" || text.split(',').map(str::trim).any(names))
@@ -131,7 +123,7 @@ fn tag_of(quoted: &str) -> Option<EntityTag> {
 }
 
 /// The id that makes a write safe to send again.
-pub(super) fn request_id(parts: &Parts) -> Result<Option<String>, Refused> {
+pub(super) fn request_id(parts: &Parts) -> Result<Option<String>, ServiceError> {
     let id = header_text(parts, &HeaderName::from_static(IDEMPOTENCY_HEADER))?;
     match id {
         Some(id) if id.is_empty() || id.len() > REQUEST_ID_BYTES_MAX => {
@@ -149,7 +141,7 @@ mod tests {
 
     use super::*;
 
-    fn code<T>(outcome: Result<T, Refused>) -> Option<Code> {
+    fn code<T>(outcome: Result<T, ServiceError>) -> Option<Code> {
         outcome.err().map(|refused| refused.0.code)
     }
 

@@ -13,13 +13,13 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, generate::SchemaSettings};
 use serde_json::{Map, Value, json};
 use starling_api::{Code, Problem, problem::PROBLEM_MEDIA_TYPE};
 
-use super::answer::{Answer, Refused};
+use super::answer::Answer;
 
 /// Where OpenAPI keeps schemas that are used more than once.
 const SCHEMAS: &str = "/components/schemas";
 
-pub(super) async fn serve() -> Result<Answer<Value>, Refused> {
-    Ok(Answer(StatusCode::OK, document()))
+pub(super) async fn serve() -> Answer<Value> {
+    Answer(StatusCode::OK, document())
 }
 
 /// The whole document.

@@ -1,6 +1,5 @@
 //! Documents through time: who changed what, when by their own word, and what was hidden.
 
-use axum::{extract::State, http::StatusCode};
 use starling_api::{
     document::ConflictList,
     evidence::{ForksPage, ForksQuery, QuarantinePage, QuarantineQuery},
@@ -9,83 +8,68 @@ use starling_api::{
     },
 };
 
-use super::{
-    answer::{Answer, Asked, Names, Refused},
-    input,
-    state::Api,
-};
+use super::answer::{Answered, Asked, Names, ok};
+use crate::service::Service;
 
 pub(super) async fn history(
-    State(api): State<Api>,
+    service: Service,
     Names((space, name)): Names<(String, String)>,
     Asked(query): Asked<HistoryQuery>,
-) -> Result<Answer<HistoryPage>, Refused> {
-    let space = api.node.space(&space).await?;
-    let name = input::document_name(&name)?;
-    api.node.history(space, Some(name), query).await.map(|page| Answer(StatusCode::OK, page))
-}
-
-pub(super) async fn space_history(
-    State(api): State<Api>,
-    Names(space): Names<String>,
-    Asked(query): Asked<HistoryQuery>,
-) -> Result<Answer<HistoryPage>, Refused> {
-    let space = api.node.space(&space).await?;
-    api.node.history(space, None, query).await.map(|page| Answer(StatusCode::OK, page))
+) -> Answered<HistoryPage> {
+    service.history(&space, &name, query).await.map(ok)
 }
 
 pub(super) async fn blame(
-    State(api): State<Api>,
+    service: Service,
     Names((space, name)): Names<(String, String)>,
     Asked(query): Asked<BlameQuery>,
-) -> Result<Answer<BlamePage>, Refused> {
-    let space = api.node.space(&space).await?;
-    let name = input::document_name(&name)?;
-    api.node.blame(space, name, query).await.map(|page| Answer(StatusCode::OK, page))
+) -> Answered<BlamePage> {
+    service.blame(&space, &name, query).await.map(ok)
 }
 
 pub(super) async fn diff(
-    State(api): State<Api>,
+    service: Service,
     Names((space, name)): Names<(String, String)>,
     Asked(query): Asked<DiffQuery>,
-) -> Result<Answer<Diff>, Refused> {
-    let space = api.node.space(&space).await?;
-    let name = input::document_name(&name)?;
-    api.node.diff(space, name, query).await.map(|diff| Answer(StatusCode::OK, diff))
+) -> Answered<Diff> {
+    service.diff(&space, &name, query).await.map(ok)
 }
 
 pub(super) async fn conflicts(
-    State(api): State<Api>,
+    service: Service,
     Names((space, name)): Names<(String, String)>,
-) -> Result<Answer<ConflictList>, Refused> {
-    let space = api.node.space(&space).await?;
-    let name = input::document_name(&name)?;
-    api.node.conflicts(space, name).await.map(|list| Answer(StatusCode::OK, list))
+) -> Answered<ConflictList> {
+    service.conflicts(&space, &name).await.map(ok)
+}
+
+pub(super) async fn space_history(
+    service: Service,
+    Names(space): Names<String>,
+    Asked(query): Asked<HistoryQuery>,
+) -> Answered<HistoryPage> {
+    service.space_history(&space, query).await.map(ok)
 }
 
 pub(super) async fn space_conflicts(
-    State(api): State<Api>,
+    service: Service,
     Names(space): Names<String>,
     Asked(query): Asked<ConflictsQuery>,
-) -> Result<Answer<ConflictsPage>, Refused> {
-    let space = api.node.space(&space).await?;
-    api.node.space_conflicts(space, query).await.map(|page| Answer(StatusCode::OK, page))
+) -> Answered<ConflictsPage> {
+    service.space_conflicts(&space, query).await.map(ok)
 }
 
 pub(super) async fn quarantine(
-    State(api): State<Api>,
+    service: Service,
     Names(space): Names<String>,
     Asked(query): Asked<QuarantineQuery>,
-) -> Result<Answer<QuarantinePage>, Refused> {
-    let space = api.node.space(&space).await?;
-    api.node.quarantined(space, query).await.map(|page| Answer(StatusCode::OK, page))
+) -> Answered<QuarantinePage> {
+    service.quarantine(&space, query).await.map(ok)
 }
 
 pub(super) async fn forks(
-    State(api): State<Api>,
+    service: Service,
     Names(space): Names<String>,
     Asked(query): Asked<ForksQuery>,
-) -> Result<Answer<ForksPage>, Refused> {
-    let space = api.node.space(&space).await?;
-    api.node.forks(space, query).await.map(|page| Answer(StatusCode::OK, page))
+) -> Answered<ForksPage> {
+    service.forks(&space, query).await.map(ok)
 }

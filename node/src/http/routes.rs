@@ -6,20 +6,15 @@ use axum::{
 };
 use starling_api::route;
 
-use super::{
-    batch, compare, documents, keep, log_level, openapi, past, peers, spaces, state::Api, status, verify,
-    watch, writes,
-};
+use super::{batch, documents, maintenance, openapi, past, peers, spaces, status, watch, writes};
 
-/// Every route of the API.
-pub(super) fn routes(api: Api) -> Router {
-    let router =
-        table().into_iter().fold(Router::new(), |router, (path, methods)| router.route(path, methods));
-    router.with_state(api)
+/// Every route of the API. Handlers expect a `Service` among the request's extensions.
+pub(super) fn routes() -> Router {
+    table().into_iter().fold(Router::new(), |router, (path, methods)| router.route(path, methods))
 }
 
 /// The routes, as a list that a test can compare with what is described.
-fn table() -> Vec<(&'static str, MethodRouter<Api>)> {
+fn table() -> Vec<(&'static str, MethodRouter)> {
     vec![
         (route::STATUS, get(status::status)),
         (route::SPACES, get(spaces::list).post(spaces::create)),
@@ -40,14 +35,14 @@ fn table() -> Vec<(&'static str, MethodRouter<Api>)> {
         (route::MEMBERS, get(spaces::members)),
         (route::INVITES, post(spaces::invite)),
         (route::WAIT, post(spaces::wait)),
-        (route::COMPARE, post(compare::compare)),
+        (route::COMPARE, post(spaces::compare)),
         (route::JOIN, post(spaces::join)),
         (route::PEERS, get(peers::list).post(peers::add).delete(peers::remove)),
         (route::PEER_BLOCK, put(peers::block).delete(peers::unblock)),
-        (route::BACKUP, get(keep::backup)),
-        (route::VERIFY, post(verify::verify)),
-        (route::COMPACT, post(keep::compact)),
-        (route::LOG_LEVEL, get(log_level::show).put(log_level::set)),
+        (route::BACKUP, get(maintenance::backup)),
+        (route::VERIFY, post(maintenance::verify)),
+        (route::COMPACT, post(maintenance::compact)),
+        (route::LOG_LEVEL, get(maintenance::log_level).put(maintenance::set_log_level)),
         (route::HEALTH, get(status::health)),
         (route::READY, get(status::ready)),
         (route::METRICS, get(status::metrics)),

@@ -296,5 +296,5 @@ fn a_document_without_a_name_is_told_from_a_wrong_path() {
 #[test]
 fn a_problem_is_never_without_its_code() {
     let problem = Problem::new(Code::Busy, "x");
-    assert_eq!(*answer::Refused::from(problem.clone()).0, problem);
+    assert_eq!(*ServiceError::from(problem.clone()).0, problem);
 }

@@ -4,7 +4,6 @@ use std::convert::Infallible;
 
 use axum::{
     body::{Body, Bytes},
-    extract::State,
     http::{HeaderName, HeaderValue, header, request::Parts},
     response::{IntoResponse as _, Response},
 };
@@ -14,34 +13,28 @@ use starling_api::{
     document::{POSITION_HEADER, WatchQuery},
 };
 use starling_crdt::id::Position;
-use tokio::{sync::OwnedSemaphorePermit, time::timeout};
+use tokio::time::timeout;
 
 use super::{
-    answer::{Asked, Names, Refused, header_text, refused},
+    answer::{Asked, Names, header_text},
     limits::COMMENT_PERIOD,
-    node::{Changes, Event},
-    report,
-    state::Api,
 };
-use crate::{metrics::WatcherGuard, shutdown::Shutdown};
+use crate::service::{Event, Service, ServiceError, Watch, refused, report};
 
 const COMMENT: Bytes = Bytes::from_static(b": still here\n\n");
 
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
 pub(super) async fn watch(
-    State(api): State<Api>,
+    service: Service,
     Names(space): Names<String>,
     Asked(query): Asked<WatchQuery>,
     parts: Parts,
-) -> Result<Response, Refused> {
-    let space = api.node.space(&space).await?;
+) -> Result<Response, ServiceError> {
     let since =
         header_text(&parts, &LAST_EVENT_ID)?.or(query.since).map(|text| position(&text)).transpose()?;
-    let room = api.room_to_watch()?;
-    let (began, changes) = api.node.watch(space, query.prefix, since).await?;
-    let watcher =
-        Watcher { changes, shutdown: api.shutdown.clone(), _room: room, _counted: api.metrics.watcher() };
+    let watcher = service.watch(&space, query.prefix.as_deref(), since)?;
+    let began = watcher.began();
     let headers = [
         (header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream")),
         (header::CACHE_CONTROL, HeaderValue::from_static("no-store")),
@@ -51,11 +44,11 @@ pub(super) async fn watch(
     Ok((headers, Body::from_stream(stream::iter([start]).chain(events(watcher)))).into_response())
 }
 
-fn position(text: &str) -> Result<Position, Refused> {
+fn position(text: &str) -> Result<Position, ServiceError> {
     text.parse().map_err(|_| refused(Code::BadPosition, format!("{text:?} is not a position of this API")))
 }
 
-fn position_header(position: Position) -> Result<HeaderValue, Refused> {
+fn position_header(position: Position) -> Result<HeaderValue, ServiceError> {
     HeaderValue::try_from(position.to_string()).map_err(|error| refused(Code::Internal, error.to_string()))
 }
 
@@ -65,22 +58,10 @@ fn beginning(began: Position) -> Bytes {
     format!("id: {began}\n\n").into()
 }
 
-/// One open watch, and what it holds while it is open.
-struct Watcher {
-    changes: Changes,
-    shutdown: Shutdown,
-    _room: OwnedSemaphorePermit,
-    _counted: WatcherGuard,
-}
-
 /// Ends when the node stops or leaves the space, or the watcher is too slow; its client comes back where it was.
-fn events(watcher: Watcher) -> impl Stream<Item = Result<Bytes, Infallible>> {
+fn events(watcher: Watch) -> impl Stream<Item = Result<Bytes, Infallible>> {
     stream::unfold(watcher, |mut watcher| async move {
-        let next = tokio::select! {
-            next = timeout(COMMENT_PERIOD, watcher.changes.next()) => next,
-            () = watcher.shutdown.requested() => return None,
-        };
-        let bytes = match next {
+        let bytes = match timeout(COMMENT_PERIOD, watcher.next()).await {
             Ok(Some(change)) => event(&change),
             Ok(None) => return None,
             Err(_) => COMMENT,

@@ -1,112 +1,101 @@
 //! Writes to one document: put, patched, deleted, operated on.
 
 use axum::{
-    extract::State,
     http::{StatusCode, header, request::Parts},
     response::{IntoResponse as _, Response},
 };
 use starling_api::{
     Code,
-    document::{JSON_PATCH_MEDIA_TYPE, MERGE_PATCH_MEDIA_TYPE, WriteQuery},
+    document::{JSON_PATCH_MEDIA_TYPE, MERGE_PATCH_MEDIA_TYPE, WriteQuery, Written},
 };
 use starling_crdt::{
     document::{
         Edit,
         body::{self, Operation},
     },
-    replica::Write,
+    replica::Condition,
 };
 
 use super::{
-    answer::{Answer, Asked, Names, Refused, Whole, header_text, refused},
-    confirm,
+    answer::{Answer, Asked, Names, Whole, header_text},
     documents::heads_headers,
-    input, report,
-    state::Api,
+    input,
 };
+use crate::service::{Confirm, Service, ServiceError, WriteOptions, WriteOutcome, refused, report};
 
 pub(super) async fn put(
-    State(api): State<Api>,
+    service: Service,
     Names(place): Names<(String, String)>,
     Asked(query): Asked<WriteQuery>,
     parts: Parts,
     Whole(sent): Whole,
-) -> Result<Response, Refused> {
+) -> Result<Response, ServiceError> {
     let value = body::whole_document(&sent).map_err(input::wrong_body)?;
     let base = input::heads(query.base.as_deref())?;
-    write(&api, place, &query, &parts, Edit::Put { value, base }).await
+    write(&service, place, &query, &parts, Edit::Put { value, base }).await
 }
 
 pub(super) async fn patch(
-    State(api): State<Api>,
+    service: Service,
     Names(place): Names<(String, String)>,
     Asked(query): Asked<WriteQuery>,
     parts: Parts,
     Whole(sent): Whole,
-) -> Result<Response, Refused> {
+) -> Result<Response, ServiceError> {
     input::without_base(&query)?;
     let edit = match PatchKind::of(&parts)? {
         PatchKind::Merge => body::merge_patch(&sent),
         PatchKind::Json => body::json_patch(&sent),
     };
     let edit = edit.map_err(input::wrong_body)?;
-    write(&api, place, &query, &parts, edit).await
+    write(&service, place, &query, &parts, edit).await
 }
 
 pub(super) async fn delete(
-    State(api): State<Api>,
+    service: Service,
     Names(place): Names<(String, String)>,
     Asked(query): Asked<WriteQuery>,
     parts: Parts,
-) -> Result<Response, Refused> {
+) -> Result<Response, ServiceError> {
     input::without_base(&query)?;
-    write(&api, place, &query, &parts, Edit::Remove).await
+    write(&service, place, &query, &parts, Edit::Remove).await
 }
 
 pub(super) async fn operate(
-    State(api): State<Api>,
+    service: Service,
     Names(place): Names<(String, String)>,
     Asked(query): Asked<WriteQuery>,
     parts: Parts,
     Whole(sent): Whole,
-) -> Result<Response, Refused> {
+) -> Result<Response, ServiceError> {
     input::without_base(&query)?;
     let edit = match body::operation(&sent).map_err(input::wrong_body)? {
         Operation::Edit(edit) => edit,
-        Operation::Revert { to } => {
-            let (space, name) = (api.node.space(&place.0).await?, input::document_name(&place.1)?);
-            Edit::Revert { to: api.node.heads_named(space, name, to).await? }
-        }
+        Operation::Revert { to } => Edit::Revert { to: service.heads_at(&place.0, &place.1, to).await? },
     };
-    write(&api, place, &query, &parts, edit).await
+    write(&service, place, &query, &parts, edit).await
 }
 
 async fn write(
-    api: &Api,
+    service: &Service,
     (space, name): (String, String),
     query: &WriteQuery,
     parts: &Parts,
     edit: Edit,
-) -> Result<Response, Refused> {
-    let confirm = confirm::asked(query)?;
-    let write = Write {
-        space: api.node.space(&space).await?,
-        document: input::document_name(&name)?,
-        edit,
+) -> Result<Response, ServiceError> {
+    let options = WriteOptions {
+        confirm: Confirm::from_query(query)?,
         condition: input::condition(parts, query)?,
         request_id: input::request_id(parts)?,
     };
-    let (space, document, unseen) = (write.space, write.document.clone(), may_hold_more(&write));
-    let written = api.node.write(write).await?;
-    let mut answer = report::written(&written);
-    let mut status = if written.created { StatusCode::CREATED } else { StatusCode::OK };
-    if let Some(confirm) = confirm {
-        let confirmed = confirm::wait(api, space, document, confirm).await;
-        if !confirmed.satisfied {
-            status = StatusCode::ACCEPTED;
-        }
-        answer.confirmed = Some(confirmed);
-    }
+    let unseen = may_hold_more(&edit, &options.condition);
+    let WriteOutcome { written, confirmed } = service.write(&space, &name, edit, options).await?;
+    let status = match &confirmed {
+        Some(confirmed) if !confirmed.satisfied => StatusCode::ACCEPTED,
+        _ if written.created => StatusCode::CREATED,
+        _ => StatusCode::OK,
+    };
+    let answer = Written { confirmed, ..report::written(&written) };
     let mut headers = heads_headers(&written.heads);
     if unseen {
         headers.remove(header::ETAG);
@@ -116,8 +105,8 @@ async fn write(
 
 /// Whether the document may hold more after the write than its client knows: what others wrote since the base. A tag
 /// would say that the client has it, and its next write would take that back.
-fn may_hold_more(write: &Write) -> bool {
-    matches!(&write.edit, Edit::Put { base, .. } if base.is_some() && *base != write.condition.heads)
+fn may_hold_more(edit: &Edit, condition: &Condition) -> bool {
+    matches!(edit, Edit::Put { base, .. } if base.is_some() && *base != condition.heads)
 }
 
 /// What the body of a `PATCH` is.
@@ -128,7 +117,7 @@ enum PatchKind {
 }
 
 impl PatchKind {
-    fn of(parts: &Parts) -> Result<Self, Refused> {
+    fn of(parts: &Parts) -> Result<Self, ServiceError> {
         let said = header_text(parts, &header::CONTENT_TYPE)?.unwrap_or_default();
         let essence = said.split(';').next().unwrap_or_default().trim();
         if essence.eq_ignore_ascii_case(MERGE_PATCH_MEDIA_TYPE) {

@@ -1,5 +1,6 @@
 //! Integration tests of a running node.
 
+mod embedding;
 mod hostile;
 mod http;
 mod key_file;

@@ -6,8 +6,9 @@ use std::path::Path;
 use starling_api::ExitCode as Exit;
 use starling_crdt::id::DocumentName;
 use starling_node::inspect::Inspector;
+use starling_node::service::read::document_name;
 
-use super::read::{name_of, open};
+use super::read::open;
 use crate::args::Global;
 use crate::commands::blame::{self, BlameArgs};
 use crate::commands::forks::{self, ForksArgs};
@@ -20,7 +21,7 @@ use crate::output::Output;
 pub(crate) fn history(global: &Global, directory: &Path, args: &HistoryArgs, out: &mut Output) -> Outcome {
     let node = open(directory)?;
     let space = node.space(global.space.as_deref())?;
-    let name = args.doc.as_deref().map(name_of).transpose()?;
+    let name = args.doc.as_deref().map(document_name).transpose()?;
     let mut inspector = Inspector::new(&node.reader, space, BTreeMap::new());
     let (mut printer, mut query) = (history::Printer::new(args), args.query());
     while printer.asks(&mut query) {
@@ -38,7 +39,7 @@ pub(crate) fn history(global: &Global, directory: &Path, args: &HistoryArgs, out
 pub(crate) fn blame(global: &Global, directory: &Path, args: &BlameArgs, out: &mut Output) -> Outcome {
     let node = open(directory)?;
     let space = node.space(global.space.as_deref())?;
-    let name: DocumentName = name_of(&args.doc)?;
+    let name: DocumentName = document_name(&args.doc)?;
     let mut inspector = Inspector::new(&node.reader, space, BTreeMap::new());
     let (mut printer, mut query) = (blame::Printer::default(), args.query());
     loop {

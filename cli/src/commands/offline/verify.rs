@@ -8,7 +8,7 @@ use starling_api::keep::{Finding, Loss, Repaired, Verification, Verified, Verify
 use starling_crdt::store::Store;
 use starling_crdt::verify::{Report, verify};
 use starling_node::aside::AsideFile;
-use starling_node::http::verified;
+use starling_node::service::verified;
 use starling_store::{OpenError, RedbStore, StoreOptions};
 
 use super::rebuild::{self, Rebuilt};

@@ -3,14 +3,12 @@
 use std::collections::VecDeque;
 
 use axum::body::BodyDataStream;
-use futures::StreamExt as _;
+use futures::{Stream, StreamExt as _, stream};
 use starling_api::{Code, Problem};
 
 use crate::{
-    http::{
-        answer::{Refused, refused},
-        limits::{LINE_BYTES_MAX, LINE_TIME_MAX},
-    },
+    http::limits::{LINE_BYTES_MAX, LINE_TIME_MAX},
+    service::{ServiceError, refused},
     shutdown::Shutdown,
 };
 
@@ -20,7 +18,7 @@ pub(super) struct Lines {
     shutdown: Shutdown,
     /// What of the present line has arrived.
     read: Vec<u8>,
-    ready: VecDeque<Result<Vec<u8>, Refused>>,
+    ready: VecDeque<Result<Vec<u8>, ServiceError>>,
     /// The present line is too long: it was answered, and the rest of it is thrown away.
     skipping: bool,
     ended: bool,
@@ -31,18 +29,15 @@ impl Lines {
         Self { body, shutdown, read: Vec::new(), ready: VecDeque::new(), skipping: false, ended: false }
     }
 
-    /// A line that has arrived; nothing also where one may come.
-    pub(super) fn arrived(&mut self) -> Option<Result<Vec<u8>, Refused>> {
-        self.ready.pop_front()
-    }
-
-    /// Whether no line comes any more.
-    pub(super) fn is_over(&self) -> bool {
-        self.ended && self.ready.is_empty()
+    pub(super) fn into_stream(self) -> impl Stream<Item = Result<Vec<u8>, ServiceError>> {
+        stream::unfold(self, |mut lines| async move {
+            lines.wait().await;
+            Some((lines.ready.pop_front()?, lines))
+        })
     }
 
     /// Waits until more has arrived, or nothing more comes. Given up half way it loses nothing.
-    pub(super) async fn wait(&mut self) {
+    async fn wait(&mut self) {
         while self.ready.is_empty() && !self.ended {
             let frame = tokio::select! {
                 frame = tokio::time::timeout(LINE_TIME_MAX, self.body.next()) => frame,
@@ -109,7 +104,6 @@ impl Lines {
 #[cfg(test)]
 mod tests {
     use axum::body::{Body, Bytes};
-    use futures::stream;
 
     use super::*;
 
@@ -121,17 +115,9 @@ mod tests {
         Lines::new(body, shutdown)
     }
 
-    async fn all(mut lines: Lines) -> Vec<Result<String, Code>> {
-        let mut found = Vec::new();
-        while !lines.is_over() {
-            lines.wait().await;
-            while let Some(line) = lines.arrived() {
-                found.push(
-                    line.map(|line| String::from_utf8(line).expect("text")).map_err(|refused| refused.0.code),
-                );
-            }
-        }
-        found
+    async fn all(lines: Lines) -> Vec<Result<String, Code>> {
+        let text = |line| String::from_utf8(line).expect("text");
+        lines.into_stream().map(|line| line.map(text).map_err(|error| error.code())).collect().await
     }
 
     #[tokio::test]

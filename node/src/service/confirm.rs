@@ -17,41 +17,56 @@ use starling_crdt::{
 };
 
 use super::{
-    answer::{Refused, refused},
+    ServiceError,
+    backend::Backend,
     limits::{CONFIRM_TIME_DEFAULT, WAIT_TIME_MAX},
-    report,
-    state::Api,
+    refused, report,
 };
 
 /// Who shall hold the write, and how long that is waited for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Confirm {
+pub struct Confirm {
     nodes: Nodes,
     timeout: Duration,
 }
 
-/// What the query asks for.
-pub(super) fn asked(query: &WriteQuery) -> Result<Option<Confirm>, Refused> {
-    let timeout = query.timeout.as_deref().map(duration::parse).transpose();
-    let timeout = timeout.map_err(|error| refused(Code::BadRequest, format!("timeout: {error}")))?;
-    if timeout.is_some_and(|timeout| timeout > WAIT_TIME_MAX) {
-        let detail =
-            format!("timeout: other nodes are waited for {} minutes at most", WAIT_TIME_MAX.as_secs() / 60);
-        return Err(refused(Code::BadRequest, detail));
+impl Confirm {
+    /// Waits for `nodes` other members. The timeout is capped at ten minutes.
+    #[must_use]
+    pub fn new(nodes: Nodes, timeout: Duration) -> Self {
+        Self { nodes, timeout: timeout.min(WAIT_TIME_MAX) }
     }
-    let Some(nodes) = &query.confirm else {
-        return match timeout {
-            None => Ok(None),
-            Some(_) => Err(refused(Code::BadRequest, "timeout goes with confirm")),
+
+    /// What the query asks for.
+    pub(crate) fn from_query(query: &WriteQuery) -> Result<Option<Confirm>, ServiceError> {
+        let timeout = query.timeout.as_deref().map(duration::parse).transpose();
+        let timeout = timeout.map_err(|error| refused(Code::BadRequest, format!("timeout: {error}")))?;
+        if timeout.is_some_and(|timeout| timeout > WAIT_TIME_MAX) {
+            let detail = format!(
+                "timeout: other nodes are waited for {} minutes at most",
+                WAIT_TIME_MAX.as_secs() / 60
+            );
+            return Err(refused(Code::BadRequest, detail));
+        }
+        let Some(nodes) = &query.confirm else {
+            return match timeout {
+                None => Ok(None),
+                Some(_) => Err(refused(Code::BadRequest, "timeout goes with confirm")),
+            };
         };
-    };
-    let nodes = nodes.parse().map_err(|error| refused(Code::BadRequest, format!("confirm: {error}")))?;
-    Ok(Some(Confirm { nodes, timeout: timeout.unwrap_or(CONFIRM_TIME_DEFAULT) }))
+        let nodes = nodes.parse().map_err(|error| refused(Code::BadRequest, format!("confirm: {error}")))?;
+        Ok(Some(Confirm { nodes, timeout: timeout.unwrap_or(CONFIRM_TIME_DEFAULT) }))
+    }
 }
 
 /// Waits until as many others as asked hold the document as it is here, or the time is over.
-pub(super) async fn wait(api: &Api, space: SpaceId, document: DocumentName, confirm: Confirm) -> Confirmed {
-    match wait_for(api, space, document, confirm).await {
+pub(super) async fn wait(
+    node: &Backend,
+    space: SpaceId,
+    document: DocumentName,
+    confirm: Confirm,
+) -> Confirmed {
+    match wait_for(node, space, document, confirm).await {
         Ok(confirmed) => confirmed,
         Err(refused) => Confirmed { problem: Some(*refused.0), ..unconfirmed(confirm.nodes) },
     }
@@ -70,17 +85,17 @@ fn unconfirmed(asked: Nodes) -> Confirmed {
 }
 
 async fn wait_for(
-    api: &Api,
+    node: &Backend,
     space: SpaceId,
     document: DocumentName,
     Confirm { nodes, timeout }: Confirm,
-) -> Result<Confirmed, Refused> {
+) -> Result<Confirmed, ServiceError> {
     let wanted = match nodes {
         Nodes::All => replica::Nodes::All,
         Nodes::AtLeast(count) => replica::Nodes::Count(usize::try_from(count).unwrap_or(usize::MAX)),
     };
-    let waited = api.node.wait(space, Some(document), wanted, timeout).await?;
-    let members = api.node.members(space).await?;
+    let waited = node.wait(space, Some(document), wanted, timeout).await?;
+    let members = node.members(space).await?;
     let named = |keys: Vec<_>| keys.into_iter().map(|key| report::holder(key, &members)).collect();
     Ok(Confirmed {
         count: waited.holders.len() as u64,
@@ -99,7 +114,7 @@ mod tests {
     fn read(confirm: Option<&str>, timeout: Option<&str>) -> Result<Option<Confirm>, Code> {
         let text = |text: Option<&str>| text.map(str::to_owned);
         let query = WriteQuery { confirm: text(confirm), timeout: text(timeout), ..WriteQuery::default() };
-        asked(&query).map_err(|refused| refused.0.code)
+        Confirm::from_query(&query).map_err(|refused| refused.0.code)
     }
 
     #[test]

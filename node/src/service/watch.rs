@@ -10,30 +10,32 @@ use starling_api::{Code, Problem};
 use starling_crdt::{
     id::{Position, SpaceId},
     replica::DocumentChange,
-    store::{
-        Table,
-        tables::{META_KEY, MetaRecord, record},
-    },
 };
-use tokio::sync::broadcast::{Receiver, error::RecvError};
+use tokio::sync::{
+    OwnedSemaphorePermit,
+    broadcast::{Receiver, error::RecvError},
+};
 
-use super::{
-    super::{answer::Refused, problems},
-    Node,
-};
+use super::{Service, ServiceError, backend::Backend, read};
+use crate::metrics::WatcherGuard;
 
 /// Past changes that are read at a time.
 const PAGE_CHANGES: usize = 1_024;
 
-/// One change, and whether it is the last of its commit that this watcher is told of.
-pub(in super::super) struct Event {
-    pub(in super::super) change: DocumentChange,
-    pub(in super::super) completes: bool,
+/// One change seen by a watch.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Event {
+    /// The document and its new heads.
+    pub change: DocumentChange,
+    /// Whether this is the last event of its commit. Only then is its position safe to resume from.
+    pub completes: bool,
 }
 
-/// The changes one watcher is told of.
-pub(in super::super) struct Changes {
-    node: Node,
+/// An open watch. Made by [`Service::watch`].
+pub struct Watch {
+    node: Backend,
+    began: Position,
     space: SpaceId,
     prefix: String,
     live: Receiver<Arc<Vec<DocumentChange>>>,
@@ -42,21 +44,24 @@ pub(in super::super) struct Changes {
     reached: u64,
     /// Past changes remain to be read.
     behind: bool,
+    _slot: OwnedSemaphorePermit,
+    _counted: WatcherGuard,
 }
 
-impl Node {
-    /// Changes of a space's documents whose names start with `prefix`, after a position or from now on,
-    /// and the position where they begin.
-    pub(in super::super) async fn watch(
+impl Service {
+    /// Watches the documents under `prefix`, from a position or from now on.
+    pub fn watch(
         &self,
-        space: SpaceId,
-        prefix: Option<String>,
+        space: &str,
+        prefix: Option<&str>,
         since: Option<Position>,
-    ) -> Result<(Position, Changes), Refused> {
-        // First the ear, then the past: so that nothing falls between, also not that the space is left.
-        let live = self.handle.changes();
-        self.reader().space(space)?;
-        let now = self.present_position()?;
+    ) -> Result<Watch, ServiceError> {
+        let (node, space, prefix) = self.authorize_listing(space, prefix)?;
+        let slot = node.watches.take()?;
+        // Subscribe before reading the position, so that no change falls between the two.
+        let live = node.handle.changes();
+        node.reader().space(space)?;
+        let now = read::position(node.reader())?;
         let began = match since {
             None => now,
             Some(since) if since.store != now.store || since.commit > now.commit => {
@@ -70,33 +75,39 @@ impl Node {
             Some(since) => since,
         };
         let behind = began.commit < now.commit;
-        let changes = Changes {
-            node: self.clone(),
+        Ok(Watch {
+            node: node.clone(),
             space,
-            prefix: prefix.unwrap_or_default(),
+            prefix,
             live,
             ready: VecDeque::new(),
+            began,
             reached: began.commit,
             behind,
-        };
-        Ok((began, changes))
-    }
-
-    fn present_position(&self) -> Result<Position, Refused> {
-        let store = self.reader().store();
-        let value = store.value(Table::Meta, META_KEY).map_err(|error| problems::store(&error))?;
-        let meta: Option<MetaRecord> = value
-            .map(|value| record(&value, "meta record"))
-            .transpose()
-            .map_err(|error| problems::store(&error))?;
-        Ok(Position { store: store.store_id(), commit: meta.map_or(0, |meta| meta.commit) })
+            _slot: slot,
+            _counted: node.host.metrics.watcher(),
+        })
     }
 }
 
-impl Changes {
-    /// Waits for the next change. Nothing when this watcher is too slow, the space was left or the node stops: it
-    /// must come back where it was, and is told why if it cannot.
-    pub(in super::super) async fn next(&mut self) -> Option<Event> {
+impl Watch {
+    /// The position after which this watch reports changes.
+    #[must_use]
+    pub fn began(&self) -> Position {
+        self.began
+    }
+
+    /// Waits for the next change. Returns `None` when the node stops, leaves the space or cannot read its store.
+    /// Cancelling the call loses no event.
+    pub async fn next(&mut self) -> Option<Event> {
+        let mut stopping = self.node.host.stopping.clone();
+        tokio::select! {
+            event = self.next_change() => event,
+            () = stopping.requested() => None,
+        }
+    }
+
+    async fn next_change(&mut self) -> Option<Event> {
         loop {
             if let Some(event) = self.ready.pop_front() {
                 return Some(event);
@@ -126,7 +137,7 @@ impl Changes {
     }
 
     /// Reads a page of whole commits from the store.
-    async fn read_past(&mut self) -> Result<(), Refused> {
+    async fn read_past(&mut self) -> Result<(), ServiceError> {
         // What is announced until then is in the store already.
         self.live = self.live.resubscribe();
         let (space, since, store) = (self.space, self.reached, self.node.reader().store().store_id());
@@ -204,7 +215,8 @@ mod tests {
         let Reply::Space(space) = ask(LocalRequest::CreateSpace { name, nonce: [1; 16], epoch_key }) else {
             panic!("no space")
         };
-        let (_, mut changes) = Node::new(handle.clone()).watch(space, None, None).await.expect("a watch");
+        let service = Service::new(handle.clone(), crate::service::Host::for_test());
+        let mut changes = service.watch("n", None, None).expect("a watch");
         let edit = Edit::Put { value: Json::parse("{}").expect("JSON"), base: None };
         let (document, condition) = ("doc".parse().expect("a name"), Condition::default());
         ask(LocalRequest::Write(Box::new(Write { space, document, edit, condition, request_id: None })));

@@ -5,10 +5,10 @@
 
 use std::collections::BTreeSet;
 
-use axum::{extract::State, http::StatusCode};
 use starling_api::{
     Code,
     keep::{Finding, Loss, Repaired, Verification, Verified, Verify},
+    space::Role,
 };
 use starling_crdt::{
     id::{AuthorKey, SpaceId},
@@ -18,51 +18,51 @@ use starling_crdt::{
 use tokio::{runtime::Handle, task::spawn_blocking};
 
 use super::{
-    answer::{Answer, Refused, Shaped, refused},
-    node::Node,
-    problems,
-    state::Api,
+    Service, ServiceError,
+    access::Target,
+    backend::{Backend, MendFault},
+    error, refused,
 };
 use crate::aside::AsideFile;
 
-/// Checks the store against its history, after a repair if one is asked for.
-pub(super) async fn verify(
-    State(api): State<Api>,
-    Shaped(asked): Shaped<Verify>,
-) -> Result<Answer<Verification>, Refused> {
-    let room = api.room_to_inspect()?;
-    let own = api.node.key();
-    let spaces = api.node.status().await?.spaces.iter().map(|space| space.id).collect::<Vec<_>>();
-    // Whoever asked may be gone before the end: a repair that began goes on.
-    let worked = spawn_blocking(move || {
-        let _room = room;
-        let repair = asked.repair.then(|| repair(&api, &spaces)).transpose()?;
-        let report =
-            api.node.snapshot().and_then(|now| verify::verify(now.as_ref(), None).map_err(unreadable))?;
-        Ok::<_, Refused>((repair, report))
-    });
-    let (repair, report) = worked.await.map_err(|error| refused(Code::Internal, error.to_string()))??;
-    if !report.is_sound() {
-        tracing::error!(
-            event = "store_unsound",
-            wrong = report.wrong,
-            lost = report.lost,
-            "the store does not agree with its history"
-        );
+impl Service {
+    /// Checks the store against its history, after a repair if one is requested.
+    pub async fn verify(&self, asked: Verify) -> Result<Verification, ServiceError> {
+        let node = self.authorize(Role::Admin, Target::Node)?.clone();
+        let room = node.inspections.take()?;
+        let own = node.key();
+        let spaces = node.status().await?.spaces.iter().map(|space| space.id).collect::<Vec<_>>();
+        // Whoever asked may be gone before the end: a repair that began goes on.
+        let worked = spawn_blocking(move || {
+            let _room = room;
+            let repair = asked.repair.then(|| repair(&node, &spaces)).transpose()?;
+            let report =
+                node.snapshot().and_then(|now| verify::verify(now.as_ref(), None).map_err(unreadable))?;
+            Ok::<_, ServiceError>((repair, report))
+        });
+        let (repair, report) = worked.await.map_err(|error| refused(Code::Internal, error.to_string()))??;
+        if !report.is_sound() {
+            tracing::error!(
+                event = "store_unsound",
+                wrong = report.wrong,
+                lost = report.lost,
+                "the store does not agree with its history"
+            );
+        }
+        Ok(Verification { found: verified(&report, Some(own)), repair })
     }
-    Ok(Answer(StatusCode::OK, Verification { found: verified(&report, Some(own)), repair }))
 }
 
 /// Puts right what can be.
-fn repair(api: &Api, spaces: &[SpaceId]) -> Result<Repaired, Refused> {
-    let mut aside = AsideFile::in_directory(api.facts.directory());
+fn repair(node: &Backend, spaces: &[SpaceId]) -> Result<Repaired, ServiceError> {
+    let mut aside = AsideFile::in_directory(&node.host.data_dir);
     let mut refusal = None;
     let repaired = repair_running(
         spaces,
         Running {
-            snapshot: &|| api.node.store().snapshot(),
+            snapshot: &|| node.store().snapshot(),
             keep: &mut |rows| aside.keep(rows),
-            mend: &mut |damage, kept| ask(&api.node, damage, kept, &mut refusal),
+            mend: &mut |damage, kept| ask(node, damage, kept, &mut refusal),
         },
     );
     let report = repaired.map_err(|error| refusal.unwrap_or_else(|| unreadable(error)))?;
@@ -76,15 +76,15 @@ fn repair(api: &Api, spaces: &[SpaceId]) -> Result<Repaired, Refused> {
             "what could be mended in the store was mended"
         );
     }
-    Ok(Repaired { repaired: verified(&report, Some(api.node.key())), aside })
+    Ok(Repaired { repaired: verified(&report, Some(node.key())), aside })
 }
 
 /// Has the replica mend a place. What is no fault of the store is left in `refusal`.
 fn ask(
-    node: &Node,
+    node: &Backend,
     damage: Damage,
     kept: BTreeSet<AsideDigest>,
-    refusal: &mut Option<Refused>,
+    refusal: &mut Option<ServiceError>,
 ) -> Result<Mended, StoreError> {
     Handle::current().block_on(node.mend(damage, kept)).map_err(|fault| match fault {
         MendFault::Store(error) => error,
@@ -96,17 +96,9 @@ fn ask(
     })
 }
 
-/// Why a place was not mended.
-pub(super) enum MendFault {
-    /// The store failed.
-    Store(StoreError),
-    /// The node did not get to it.
-    Refused(Refused),
-}
-
 /// What to do about a store that cannot be gone through.
-fn unreadable(error: StoreError) -> Refused {
-    let problem = problems::store(&error);
+fn unreadable(error: StoreError) -> ServiceError {
+    let problem = error::store(&error);
     match error {
         StoreError::Corrupt(_) => problem
             .with_hint("a page of the store's file is damaged, which cannot be mended while the node runs: stop it, then run `starling verify --repair`")

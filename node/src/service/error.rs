@@ -3,18 +3,64 @@
 use starling_api::{Code, Problem};
 use starling_crdt::{
     address::Address, document::EditError, limits::SPACES_MAX, replica::Refusal, store::StoreError,
+    view::ReadFault,
 };
 
 use starling_crdt::charter::{IssueError, VoidReason};
 
-use super::answer::Refused;
 use crate::inspect::broken;
+
+/// Why a service call failed: a stable code, a description and often a next step.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct ServiceError(pub(crate) Box<Problem>);
+
+impl ServiceError {
+    /// The stable code, as in the HTTP API.
+    #[must_use]
+    pub fn code(&self) -> Code {
+        self.0.code
+    }
+
+    /// The error as an RFC 9457 problem document.
+    #[must_use]
+    pub fn into_problem(self) -> Problem {
+        *self.0
+    }
+}
+
+/// An error with a code and a description.
+pub(crate) fn refused(code: Code, detail: impl Into<String>) -> ServiceError {
+    Problem::new(code, detail).into()
+}
+
+impl From<Problem> for ServiceError {
+    fn from(problem: Problem) -> Self {
+        Self(Box::new(problem))
+    }
+}
+
+impl From<StoreError> for ServiceError {
+    fn from(error: StoreError) -> Self {
+        store(&error).into()
+    }
+}
+
+impl From<ReadFault> for ServiceError {
+    fn from(fault: ReadFault) -> Self {
+        match fault {
+            ReadFault::UnknownSpace(space) => Refusal::UnknownSpace(space).into(),
+            ReadFault::UnknownDocument(name) => Refusal::UnknownDocument(name).into(),
+            ReadFault::Store(error) => error.into(),
+        }
+    }
+}
 
 /// What gives whom a right its key lacks.
 const OTHER_ROLE: &str = "`starling members` shows the roles. For a higher one join again, with a ticket of that role from \
                           an admin (`starling invite --role ROLE`)";
 
-impl From<Refusal> for Refused {
+impl From<Refusal> for ServiceError {
     fn from(refusal: Refusal) -> Self {
         let detail = refusal.to_string();
         let new = |code| Problem::new(code, detail.clone());
@@ -132,7 +178,7 @@ mod tests {
         ];
         for (refusal, code, status) in cases {
             let text = refusal.to_string();
-            let problem = Refused::from(refusal).0;
+            let problem = ServiceError::from(refusal).0;
             assert_eq!((problem.code, problem.status), (code, status), "{text}");
             assert!(!problem.detail.is_empty(), "{text}");
         }
@@ -140,7 +186,7 @@ mod tests {
 
     #[test]
     fn a_failed_precondition_says_what_is_there_instead() {
-        let problem = Refused::from(Refusal::Precondition { heads: vec![ChangeHash([0xab; 32])] }).0;
+        let problem = ServiceError::from(Refusal::Precondition { heads: vec![ChangeHash([0xab; 32])] }).0;
         assert!(problem.detail.contains(&"ab".repeat(32)), "{}", problem.detail);
     }
 }

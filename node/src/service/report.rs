@@ -24,7 +24,7 @@ use crate::{network::PeerBytes, warnings::SpacePicture};
 /// Digits of a key that stand for a name where none is known.
 const KEY_DIGITS_SHOWN: usize = 8;
 
-pub(super) fn heads(hashes: &[ChangeHash]) -> Heads {
+pub(crate) fn heads(hashes: &[ChangeHash]) -> Heads {
     // Hashes of the core are hex of the right length, which is all that is asked of them.
     Heads::try_from(hashes.iter().map(ToString::to_string).collect::<Vec<_>>()).unwrap_or_default()
 }
@@ -63,11 +63,11 @@ pub(super) const fn role_for_core(role: Role) -> charter::Role {
 }
 
 /// The strongest right, of equal ones the widest.
-fn strongest(rights: &[charter::Right]) -> Option<&charter::Right> {
+pub(super) fn strongest(rights: &[charter::Right]) -> Option<&charter::Right> {
     rights.iter().max_by_key(|right| (right.role, right.prefix.is_none()))
 }
 
-fn prefix_text(right: Option<&charter::Right>) -> Option<String> {
+pub(super) fn prefix_text(right: Option<&charter::Right>) -> Option<String> {
     right.and_then(|right| right.prefix.as_ref()).map(|prefix| prefix.as_str().to_owned())
 }
 
@@ -183,7 +183,7 @@ fn transport(address: &str) -> &'static str {
     if address.split('/').any(|part| part.starts_with("quic")) { "quic" } else { "tcp" }
 }
 
-pub(super) fn written(written: &starling_crdt::replica::Written) -> Written {
+pub(crate) fn written(written: &starling_crdt::replica::Written) -> Written {
     Written {
         heads: heads(&written.heads),
         position: position(written.position),
@@ -204,7 +204,7 @@ pub(super) fn document_item(name: &DocumentName, record: &DocumentRecord) -> Doc
     }
 }
 
-pub(super) fn watch_event(change: &DocumentChange) -> WatchEvent {
+pub(crate) fn watch_event(change: &DocumentChange) -> WatchEvent {
     WatchEvent {
         space: change.space.to_string(),
         name: change.document.to_string(),

@@ -12,10 +12,10 @@ use std::{
 use starling_crdt::id::{DocumentName, SpaceId};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::super::limits::{DOCUMENTS_READ_MAX, ROWS_READ_MAX};
+use crate::service::limits::{DOCUMENTS_READ_MAX, ROWS_READ_MAX};
 
 /// A document or, without a name, those that a page of the whole space looks into.
-pub(super) type Place = (SpaceId, Option<DocumentName>);
+pub(in crate::service) type Place = (SpaceId, Option<DocumentName>);
 
 /// See the module.
 pub(super) struct Turns {

@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use axum::{extract::State, http::StatusCode};
 use futures::future::try_join_all;
 use starling_api::{
     Code, Problem,
@@ -10,6 +9,7 @@ use starling_api::{
         Compare, Compared, ComparedList, DifferenceKind, DifferingRun, Outcome, Span, Told, UnaskedCode,
     },
     duration,
+    space::Role,
 };
 use starling_crdt::{
     id::{AuthorKey, DocumentName, SpaceId},
@@ -17,55 +17,56 @@ use starling_crdt::{
 };
 
 use super::{
-    answer::{Answer, Names, Refused, Shaped, refused},
-    input,
+    Service, ServiceError,
+    access::Part,
+    backend::Backend,
     limits::{COMPARE_TIME_DEFAULT, COMPARE_TIME_MAX, COMPARED_NODES_MAX},
     peers::one_of,
-    report,
-    state::Api,
+    read, refused, report,
 };
 
-pub(super) async fn compare(
-    State(api): State<Api>,
-    Names(space): Names<String>,
-    Shaped(asked): Shaped<Compare>,
-) -> Result<Answer<ComparedList>, Refused> {
-    let space = api.node.space(&space).await?;
-    let document = asked.doc.as_deref().map(input::document_name).transpose()?;
-    if asked.nodes.is_empty() || asked.nodes.len() > COMPARED_NODES_MAX {
-        let detail = format!("nodes names 1 to {COMPARED_NODES_MAX} members");
-        return Err(refused(Code::BadRequest, detail));
+impl Service {
+    /// Compares this node's copy of a space or document with other members' copies.
+    pub async fn compare(&self, space: &str, asked: Compare) -> Result<ComparedList, ServiceError> {
+        let (node, space) = self.authorize_space(Role::Reader, space, Part::of(asked.doc.as_deref()))?;
+        let document = asked.doc.as_deref().map(read::document_name).transpose()?;
+        if asked.nodes.is_empty() || asked.nodes.len() > COMPARED_NODES_MAX {
+            let detail = format!("nodes names 1 to {COMPARED_NODES_MAX} members");
+            return Err(refused(Code::BadRequest, detail));
+        }
+        let timeout =
+            asked.timeout_ms.map_or(COMPARE_TIME_DEFAULT, Duration::from_millis).min(COMPARE_TIME_MAX);
+        let members = node.members(space).await?;
+        let named = members.iter().map(|found| (found.member.key, Some(report::member(found).name)));
+        let named: BTreeMap<AuthorKey, Option<String>> = named.collect();
+        // A key as a whole that no member has stands for nobody here.
+        let keys: Vec<AuthorKey> =
+            asked.nodes.iter().map(|text| one_of(&named, text)).collect::<Result<_, _>>()?;
+        let comparisons = keys.iter().map(|key| node.compare(space, document.clone(), *key, timeout));
+        let compared = try_join_all(comparisons).await?;
+        let items: Vec<Compared> =
+            keys.iter().zip(compared).map(|(key, compared)| told(*key, compared, &members)).collect();
+        if let Some(name) = document {
+            known_somewhere(node, space, name, &items).await?;
+        }
+        Ok(ComparedList { items })
     }
-    let timeout = asked.timeout_ms.map_or(COMPARE_TIME_DEFAULT, Duration::from_millis).min(COMPARE_TIME_MAX);
-    let members = api.node.members(space).await?;
-    let named = members.iter().map(|found| (found.member.key, Some(report::member(found).name)));
-    let named: BTreeMap<AuthorKey, Option<String>> = named.collect();
-    // A key as a whole that no member has stands for nobody here.
-    let keys: Vec<AuthorKey> =
-        asked.nodes.iter().map(|text| one_of(&named, text)).collect::<Result<_, _>>()?;
-    let comparisons = keys.iter().map(|key| api.node.compare(space, document.clone(), *key, timeout));
-    let compared = try_join_all(comparisons).await?;
-    let items: Vec<Compared> =
-        keys.iter().zip(compared).map(|(key, compared)| told(*key, compared, &members)).collect();
-    if let Some(name) = document {
-        known_somewhere(&api, space, name, &items).await?;
-    }
-    Ok(Answer(StatusCode::OK, ComparedList { items }))
 }
 
 /// A document that neither this node nor any that was asked holds is no equal one.
 async fn known_somewhere(
-    api: &Api,
+    node: &Backend,
     space: SpaceId,
     name: DocumentName,
     items: &[Compared],
-) -> Result<(), Refused> {
+) -> Result<(), ServiceError> {
     let all_equal = items.iter().all(|item| matches!(item.outcome, Outcome::Equal(_)));
-    match api.node.known(space, name).await {
-        Err(Refused(problem)) if problem.code == Code::UnknownDocument && all_equal => {
+    let known = node.aside(move |reader| reader.document(space, &name).map(drop)).await?;
+    match known.map_err(ServiceError::from) {
+        Err(ServiceError(problem)) if problem.code == Code::UnknownDocument && all_equal => {
             Err(Problem::new(Code::UnknownDocument, problem.detail + "; nor do the others hold any").into())
         }
-        Err(Refused(problem)) if problem.code == Code::UnknownDocument => Ok(()),
+        Err(ServiceError(problem)) if problem.code == Code::UnknownDocument => Ok(()),
         other => other,
     }
 }

@@ -14,23 +14,24 @@ use starling_crdt::{
         KeyRange, StoreError, StoreRead, Table,
         tables::{SpaceRecord, record},
     },
+    view::Reader,
 };
 
-use super::{
-    super::{answer::Refused, problems},
-    Node,
-};
+use crate::service::error::ServiceError;
 
 /// Fewest digits of an id that stand for the whole.
 const PREFIX_DIGITS_MIN: usize = 4;
 
 /// Names of the spaces met so far. A name is part of a space's genesis, so it never changes.
 #[derive(Default)]
-pub(super) struct SpaceNames(Mutex<BTreeMap<SpaceId, String>>);
+pub(in crate::service) struct SpaceNames(Mutex<BTreeMap<SpaceId, String>>);
 
 impl SpaceNames {
     /// The spaces that the store holds now.
-    fn present(&self, store: &dyn StoreRead) -> Result<BTreeMap<SpaceId, String>, StoreError> {
+    pub(in crate::service) fn present(
+        &self,
+        store: &dyn StoreRead,
+    ) -> Result<BTreeMap<SpaceId, String>, StoreError> {
         let rows = store.rows(Table::Spaces, KeyRange::ALL, SPACES_MAX)?;
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let mut present = BTreeMap::new();
@@ -52,19 +53,16 @@ impl SpaceNames {
     }
 }
 
-impl Node {
-    /// The one space that a name, id or id prefix stands for.
-    pub(in super::super) async fn space(&self, text: &str) -> Result<SpaceId, Refused> {
-        if let Ok(id) = text.parse() {
-            return Ok(id);
-        }
-        let present = self.names.present(self.reader().store()).map_err(|error| problems::store(&error))?;
-        one_of(&present, text)
-    }
+/// The names of the spaces in a store.
+pub fn space_names(reader: &Reader) -> Result<BTreeMap<SpaceId, String>, ServiceError> {
+    Ok(SpaceNames::default().present(reader.store())?)
 }
 
-/// A name as a whole goes before prefixes of ids.
-fn one_of(spaces: &BTreeMap<SpaceId, String>, text: &str) -> Result<SpaceId, Refused> {
+/// Finds a space by its full ID, else by its exact name, else by at least four digits of its ID.
+pub fn find_space(spaces: &BTreeMap<SpaceId, String>, text: &str) -> Result<SpaceId, ServiceError> {
+    if let Ok(id) = text.parse() {
+        return Ok(id);
+    }
     let named: Vec<_> = spaces.iter().filter(|(_, name)| *name == text).collect();
     let found = if named.is_empty() && text.len() >= PREFIX_DIGITS_MIN {
         let digits = text.to_ascii_lowercase();
@@ -96,13 +94,13 @@ mod tests {
         let ids = [SpaceId([0xaa; 32]), SpaceId([0xab; 32]), SpaceId([0xbb; 32]), SpaceId([0xbc; 32])];
         let names = ["shop", "shop", "aaaa", "ship"].map(str::to_owned);
         let spaces: BTreeMap<_, _> = ids.into_iter().zip(names).collect();
-        let find = |text: &str| one_of(&spaces, text).map_err(|refused| refused.0.code);
+        let find = |text: &str| find_space(&spaces, text).map_err(|refused| refused.0.code);
         assert_eq!(find("ship"), Ok(ids[3]));
         assert_eq!(find("aaaa"), Ok(ids[2]), "a whole name goes first");
         assert_eq!(find("AAAAA"), Ok(ids[0]));
         assert_eq!(find("aaa"), Err(Code::UnknownSpace), "too short");
         assert_eq!(find("nope"), Err(Code::UnknownSpace));
-        let problem = one_of(&spaces, "shop").expect_err("two").0;
+        let problem = find_space(&spaces, "shop").expect_err("two").0;
         assert_eq!(problem.code, Code::AmbiguousSpace);
         assert_eq!(problem.candidates, [format!("shop {}", ids[0]), format!("shop {}", ids[1])]);
     }

@@ -1,55 +1,100 @@
-//! The node as the routes see it: the one place that asks its driver.
+//! The node behind the service: typed requests to the replica, and bounded threads for reads.
 //!
-//! Writes, and whatever belongs to the node as a whole, go through the driver. Reads (`reads`, `past`,
-//! `names`, `changes`) go to the store's last commit, on threads of their own, and never wait for a writer.
+//! Writes and node-wide requests go through the driver. Reads use the store's last commit and never wait for a
+//! writer. Nothing here checks access.
 
-mod changes;
-mod compare;
-mod names;
-mod past;
 mod reads;
 mod turns;
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Deref,
+    sync::Arc,
+    time::Duration,
+};
 
-use starling_api::Code;
+use starling_api::{Code, Problem};
 use starling_crdt::{
     address::Address,
     charter::{Label, Prefix, Role, Ticket},
     id::{AuthorKey, DocumentName, SpaceId},
     replica::{
-        Compacted, LocalRequest, MemberReport, Nodes, PeerReport, Refusal, Reply, SpaceReport, Status,
-        Waited, Write, Written,
+        Compacted, Compared, LocalRequest, MemberReport, Nodes, PeerReport, Refusal, Reply, SpaceReport,
+        Status, Waited, Write, Written,
     },
     seal::EpochKey,
-    store::StoreRead,
+    store::{StoreError, StoreRead},
     verify::{AsideDigest, Damage, Mended},
     view::Reader,
 };
-use tokio::{sync::oneshot, time::sleep};
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore, oneshot},
+    time::sleep,
+};
 use zeroize::Zeroizing;
 
-pub(super) use changes::{Changes, Event};
-
 use super::{
-    answer::{Refused, refused},
-    limits::{SUBMIT_PAUSE, SUBMIT_TIME_MAX},
-    verify::MendFault,
+    error::{ServiceError, refused},
+    host::Host,
+    limits::{BATCHES_MAX, INSPECTIONS_MAX, SUBMIT_PAUSE, SUBMIT_TIME_MAX, WATCHERS_MAX},
+    read::SpaceNames,
 };
 use crate::{
     handle::{AskError, NodeHandle},
     identity,
     network::PeerBytes,
 };
-use names::SpaceNames;
 use turns::Turns;
 
-/// The node behind the routes. Clones are the same node.
+/// Clones share the node, and cost one pointer.
 #[derive(Clone)]
-pub(super) struct Node {
-    handle: NodeHandle,
-    names: Arc<SpaceNames>,
-    turns: Arc<Turns>,
+pub(super) struct Backend(Arc<Shared>);
+
+impl Deref for Backend {
+    type Target = Shared;
+
+    fn deref(&self) -> &Shared {
+        &self.0
+    }
+}
+
+pub(super) struct Shared {
+    pub(super) handle: NodeHandle,
+    pub(super) host: Host,
+    pub(super) watches: Slots,
+    pub(super) batches: Slots,
+    pub(super) inspections: Slots,
+    names: SpaceNames,
+    turns: Turns,
+}
+
+/// Limits how many long-running requests of one kind run at once.
+pub(super) struct Slots {
+    free: Arc<Semaphore>,
+    full: Problem,
+}
+
+impl Slots {
+    fn new(count: usize, code: Code, what: &str) -> Self {
+        let full = Problem::new(code, format!("the limit of {count} concurrent {what} is reached"));
+        Self {
+            free: Arc::new(Semaphore::new(count)),
+            full: full.with_hint("stop one of them, or try again later"),
+        }
+    }
+
+    /// Holds a slot until the permit is dropped.
+    pub(super) fn take(&self) -> Result<OwnedSemaphorePermit, ServiceError> {
+        self.free.clone().try_acquire_owned().map_err(|_| self.full.clone().into())
+    }
+}
+
+/// Why a place was not mended.
+pub(super) enum MendFault {
+    /// The store failed.
+    Store(StoreError),
+    /// The node did not get to it.
+    Refused(ServiceError),
 }
 
 /// A reply to come.
@@ -60,7 +105,7 @@ pub(super) struct Pending(Waiting);
 
 impl Pending {
     /// Waits until the write is durable, or refused.
-    pub(super) async fn written(self) -> Result<Written, Refused> {
+    pub(super) async fn written(self) -> Result<Written, ServiceError> {
         match self.0.await.map_err(|_| stopped())?? {
             Reply::Written(written) => Ok(written),
             other => Err(unexpected(&other)),
@@ -68,9 +113,21 @@ impl Pending {
     }
 }
 
-impl Node {
-    pub(super) fn new(handle: NodeHandle) -> Self {
-        Self { handle, names: Arc::default(), turns: Arc::default() }
+impl Backend {
+    pub(super) fn new(handle: NodeHandle, host: Host) -> Self {
+        Self(Arc::new(Shared {
+            handle,
+            host,
+            watches: Slots::new(WATCHERS_MAX, Code::TooManyWatchers, "watches"),
+            batches: Slots::new(BATCHES_MAX, Code::Busy, "batches"),
+            inspections: Slots::new(INSPECTIONS_MAX, Code::Busy, "verifications or backups"),
+            names: SpaceNames::default(),
+            turns: Turns::default(),
+        }))
+    }
+
+    pub(super) fn space_names(&self) -> Result<BTreeMap<SpaceId, String>, ServiceError> {
+        Ok(self.names.present(self.store())?)
     }
 
     /// This node's key.
@@ -94,20 +151,20 @@ impl Node {
     }
 
     /// What is committed now, kept.
-    pub(super) fn snapshot(&self) -> Result<Arc<dyn StoreRead>, Refused> {
-        self.store().snapshot().map_err(|error| super::problems::store(&error).into())
+    pub(super) fn snapshot(&self) -> Result<Arc<dyn StoreRead>, ServiceError> {
+        Ok(self.store().snapshot()?)
     }
 
-    fn reader(&self) -> &Reader {
+    pub(super) fn reader(&self) -> &Reader {
         self.handle.reader()
     }
 
-    async fn ask(&self, request: LocalRequest) -> Result<Reply, Refused> {
+    async fn ask(&self, request: LocalRequest) -> Result<Reply, ServiceError> {
         self.handle.request(request).await.map_err(not_taken)
     }
 
     /// Hands a write over in its turn, waiting so long at most while the node is busy.
-    pub(super) async fn submit(&self, write: Write, patience: Duration) -> Result<Pending, Refused> {
+    pub(super) async fn submit(&self, write: Write, patience: Duration) -> Result<Pending, ServiceError> {
         self.in_turn(patience, || LocalRequest::Write(Box::new(write.clone()))).await.map(Pending)
     }
 
@@ -115,7 +172,7 @@ impl Node {
         &self,
         patience: Duration,
         request: impl Fn() -> LocalRequest,
-    ) -> Result<Waiting, Refused> {
+    ) -> Result<Waiting, ServiceError> {
         let give_up = tokio::time::Instant::now() + patience;
         loop {
             match self.handle.submit(request()) {
@@ -133,27 +190,27 @@ impl Node {
         }
     }
 
-    pub(super) async fn write(&self, write: Write) -> Result<Written, Refused> {
+    pub(super) async fn write(&self, write: Write) -> Result<Written, ServiceError> {
         match self.ask(LocalRequest::Write(Box::new(write))).await? {
             Reply::Written(written) => Ok(written),
             other => Err(unexpected(&other)),
         }
     }
 
-    pub(super) async fn status(&self) -> Result<Status, Refused> {
+    pub(super) async fn status(&self) -> Result<Status, ServiceError> {
         match self.ask(LocalRequest::Status).await? {
             Reply::Status(status) => Ok(*status),
             other => Err(unexpected(&other)),
         }
     }
 
-    pub(super) async fn space_report(&self, id: SpaceId) -> Result<SpaceReport, Refused> {
+    pub(super) async fn space_report(&self, id: SpaceId) -> Result<SpaceReport, ServiceError> {
         let spaces = self.status().await?.spaces;
         let found = spaces.into_iter().find(|space| space.id == id);
         found.ok_or_else(|| Refusal::UnknownSpace(id).into())
     }
 
-    pub(super) async fn create_space(&self, name: Label) -> Result<SpaceId, Refused> {
+    pub(super) async fn create_space(&self, name: Label) -> Result<SpaceId, ServiceError> {
         let mut nonce = [0; 16];
         random(&mut nonce)?;
         let mut key = Zeroizing::new([0; 32]);
@@ -166,14 +223,14 @@ impl Node {
     }
 
     /// Joins, and says whether this node is a member already.
-    pub(super) async fn join(&self, ticket: Ticket) -> Result<(SpaceId, bool), Refused> {
+    pub(super) async fn join(&self, ticket: Ticket) -> Result<(SpaceId, bool), ServiceError> {
         match self.ask(LocalRequest::Join { ticket: Box::new(ticket) }).await? {
             Reply::Joining { space, joined } => Ok((space, joined)),
             other => Err(unexpected(&other)),
         }
     }
 
-    pub(super) async fn compact(&self) -> Result<Compacted, Refused> {
+    pub(super) async fn compact(&self) -> Result<Compacted, ServiceError> {
         match self.ask(LocalRequest::Compact).await? {
             Reply::Compacted(told) => Ok(told),
             other => Err(unexpected(&other)),
@@ -202,7 +259,7 @@ impl Node {
         &self,
         space: SpaceId,
         confirm: Option<Duration>,
-    ) -> Result<Vec<AuthorKey>, Refused> {
+    ) -> Result<Vec<AuthorKey>, ServiceError> {
         match self.ask(LocalRequest::LeaveSpace { space, confirm }).await? {
             Reply::Left(holders) => Ok(holders),
             other => Err(unexpected(&other)),
@@ -216,7 +273,7 @@ impl Node {
         prefix: Option<Prefix>,
         uses: Option<u32>,
         expires_in: Option<Duration>,
-    ) -> Result<Ticket, Refused> {
+    ) -> Result<Ticket, ServiceError> {
         let secret = identity::generate().map_err(|error| refused(Code::Internal, error.to_string()))?;
         let request = LocalRequest::Invite { space, role, prefix, uses, expires_in, secret };
         match self.ask(request).await? {
@@ -225,7 +282,7 @@ impl Node {
         }
     }
 
-    pub(super) async fn members(&self, space: SpaceId) -> Result<Vec<MemberReport>, Refused> {
+    pub(super) async fn members(&self, space: SpaceId) -> Result<Vec<MemberReport>, ServiceError> {
         match self.ask(LocalRequest::Members { space }).await? {
             Reply::Members(members) => Ok(members),
             other => Err(unexpected(&other)),
@@ -238,14 +295,28 @@ impl Node {
         document: Option<DocumentName>,
         nodes: Nodes,
         timeout: Duration,
-    ) -> Result<Waited, Refused> {
+    ) -> Result<Waited, ServiceError> {
         match self.ask(LocalRequest::Wait { space, document, nodes, timeout }).await? {
             Reply::Waited(waited) => Ok(waited),
             other => Err(unexpected(&other)),
         }
     }
 
-    pub(super) async fn peers(&self) -> Result<Vec<PeerReport>, Refused> {
+    /// Compares with a member over the connection that stands with it.
+    pub(super) async fn compare(
+        &self,
+        space: SpaceId,
+        document: Option<DocumentName>,
+        peer: AuthorKey,
+        timeout: Duration,
+    ) -> Result<Compared, ServiceError> {
+        match self.ask(LocalRequest::Compare { space, document, peer, timeout }).await? {
+            Reply::Compared(compared) => Ok(compared),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    pub(super) async fn peers(&self) -> Result<Vec<PeerReport>, ServiceError> {
         match self.ask(LocalRequest::Peers).await? {
             Reply::Peers(peers) => Ok(peers),
             other => Err(unexpected(&other)),
@@ -257,23 +328,27 @@ impl Node {
         self.handle.bytes_of(peer)
     }
 
-    pub(super) async fn add_peer(&self, address: Address) -> Result<(), Refused> {
+    pub(super) async fn add_peer(&self, address: Address) -> Result<(), ServiceError> {
         self.do_it(LocalRequest::AddPeer { address }).await
     }
 
-    pub(super) async fn remove_peer(&self, addresses: Vec<Address>) -> Result<(), Refused> {
+    pub(super) async fn remove_peer(&self, addresses: Vec<Address>) -> Result<(), ServiceError> {
         self.do_it(LocalRequest::RemovePeer { addresses }).await
     }
 
-    pub(super) async fn block(&self, peer: AuthorKey, duration: Option<Duration>) -> Result<(), Refused> {
+    pub(super) async fn block(
+        &self,
+        peer: AuthorKey,
+        duration: Option<Duration>,
+    ) -> Result<(), ServiceError> {
         self.do_it(LocalRequest::Block { peer, duration }).await
     }
 
-    pub(super) async fn unblock(&self, peer: AuthorKey) -> Result<(), Refused> {
+    pub(super) async fn unblock(&self, peer: AuthorKey) -> Result<(), ServiceError> {
         self.do_it(LocalRequest::Unblock { peer }).await
     }
 
-    async fn do_it(&self, request: LocalRequest) -> Result<(), Refused> {
+    async fn do_it(&self, request: LocalRequest) -> Result<(), ServiceError> {
         match self.ask(request).await? {
             Reply::Done => Ok(()),
             other => Err(unexpected(&other)),
@@ -282,7 +357,7 @@ impl Node {
 }
 
 #[cfg(test)]
-impl Node {
+impl super::Service {
     /// A node whose disk hangs: nobody takes anything out of its inbox.
     pub(super) fn hanging() -> (Self, Arc<crate::driver::Inbox>) {
         use starling_crdt::{
@@ -295,17 +370,17 @@ impl Node {
         let key = AuthorKey([1; 32]);
         let handle =
             NodeHandle::new(key, inbox.clone(), crate::driver::Shared::default(), reader, metrics, clock);
-        (Self::new(handle), inbox)
+        (Self::new(handle, Host::for_test()), inbox)
     }
 }
 
-fn random(bytes: &mut [u8]) -> Result<(), Refused> {
+fn random(bytes: &mut [u8]) -> Result<(), ServiceError> {
     getrandom::fill(bytes).map_err(|error| {
         refused(Code::Internal, format!("the operating system gives no randomness: {error}"))
     })
 }
 
-fn not_taken(error: AskError) -> Refused {
+fn not_taken(error: AskError) -> ServiceError {
     match error {
         AskError::Refused(refusal) => refusal.into(),
         AskError::Busy => refused(Code::Busy, "as many requests wait for the node as it holds"),
@@ -313,13 +388,13 @@ fn not_taken(error: AskError) -> Refused {
     }
 }
 
-fn stopped() -> Refused {
+fn stopped() -> ServiceError {
     let detail =
         "the node is stopping, or its store cannot be read; whether the request was carried out is unknown";
     refused(Code::Stopping, detail)
 }
 
-fn unexpected(reply: &Reply) -> Refused {
+fn unexpected(reply: &Reply) -> ServiceError {
     tracing::error!(event = "wrong_reply", ?reply, "the node answered another question");
     refused(Code::Internal, "the node answered another question")
 }

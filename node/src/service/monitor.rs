@@ -11,9 +11,9 @@ use futures::future::try_join_all;
 use starling_api::{Code, Problem, status::Warning, warning};
 
 use super::{
-    answer::Refused,
+    ServiceError,
+    backend::Backend,
     limits::{STATUS_TIME_MAX, WATCHMAN_PERIOD},
-    state::Api,
 };
 use crate::{
     shutdown::Shutdown,
@@ -21,34 +21,34 @@ use crate::{
 };
 
 /// The node as warnings are judged by.
-pub(super) async fn picture(api: &Api) -> Result<Picture, Refused> {
-    let status = api.node.status().await?;
+pub(super) async fn picture(node: &Backend) -> Result<Picture, ServiceError> {
+    let status = node.status().await?;
     let reports = status.spaces.clone();
     let spaces = reports.into_iter().map(|report| async move {
-        let (id, node) = (report.id, &api.node);
+        let id = report.id;
         let large = node.large_documents(id, report.large.clone());
         match tokio::try_join!(node.members(id), node.kept_out_counts(id), large) {
             Ok((members, kept_out, large)) => Ok(Some(SpacePicture { report, members, kept_out, large })),
             // It was left meanwhile.
-            Err(Refused(problem)) if problem.code == Code::UnknownSpace => Ok(None),
+            Err(ServiceError(problem)) if problem.code == Code::UnknownSpace => Ok(None),
             Err(refused) => Err(refused),
         }
     });
     let spaces = try_join_all(spaces).await?.into_iter().flatten().collect();
     let version = env!("CARGO_PKG_VERSION");
-    let built = status.built.with(api.node.built());
-    api.metrics.built(built);
+    let built = status.built.with(node.built());
+    node.host.metrics.built(built);
     Ok(Picture {
         status,
         spaces,
-        room: api.facts.room(),
-        store_fault: api.metrics.store_fault_age(),
-        busy: api.metrics.last_busy(),
-        documents_short: api.metrics.documents_short(),
-        doubled: api.metrics.last_doubled(),
-        turned_away: api.metrics.last_turned_away(),
-        slow_peer: api.metrics.last_slow_peer(),
-        slow_watch: api.metrics.last_watch_behind(),
+        room: node.host.free_bytes(),
+        store_fault: node.host.metrics.store_fault_age(),
+        busy: node.host.metrics.last_busy(),
+        documents_short: node.host.metrics.documents_short(),
+        doubled: node.host.metrics.last_doubled(),
+        turned_away: node.host.metrics.last_turned_away(),
+        slow_peer: node.host.metrics.last_slow_peer(),
+        slow_watch: node.host.metrics.last_watch_behind(),
         built,
         version,
     })
@@ -57,8 +57,8 @@ pub(super) async fn picture(api: &Api) -> Result<Picture, Refused> {
 /// What the node answers within a time. Its thread may wait for a disk that hangs, and then answers nobody.
 pub(super) async fn within<T>(
     limit: Duration,
-    answer: impl Future<Output = Result<T, Refused>>,
-) -> Result<T, Refused> {
+    answer: impl Future<Output = Result<T, ServiceError>>,
+) -> Result<T, ServiceError> {
     match tokio::time::timeout(limit, answer).await {
         Ok(answered) => answered,
         Err(_) => {
@@ -70,21 +70,21 @@ pub(super) async fn within<T>(
 }
 
 /// Sets the figures: how many of each kind stand.
-pub(super) fn count(api: &Api, warnings: &[Warning]) {
+pub(super) fn count(node: &Backend, warnings: &[Warning]) {
     for kind in warning::ALL {
         let count = warnings.iter().filter(|told| told.code == kind.code).count();
-        api.metrics.warning(kind.code, count as u64);
+        node.host.metrics.warning(kind.code, count as u64);
     }
 }
 
 /// Looks until the node stops.
-pub(super) async fn watch(api: &Api, mut shutdown: Shutdown) {
+pub(super) async fn watch(node: &Backend, mut shutdown: Shutdown) {
     let mut standing = Standing::default();
     loop {
         // Nobody waits for this, so a busy node is given time.
         let looked = async {
             tokio::time::sleep(WATCHMAN_PERIOD).await;
-            within(STATUS_TIME_MAX, picture(api)).await
+            within(STATUS_TIME_MAX, picture(node)).await
         };
         let looked = tokio::select! {
             () = shutdown.requested() => return,
@@ -93,7 +93,7 @@ pub(super) async fn watch(api: &Api, mut shutdown: Shutdown) {
         // A node too busy even so is looked at the next time.
         if let Ok(picture) = looked {
             let warnings = picture.warnings();
-            count(api, &warnings);
+            count(node, &warnings);
             standing.tell(warnings);
         }
     }
@@ -131,7 +131,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_node_that_does_not_answer_is_told_to_be_busy() {
-        let silence = std::future::pending::<Result<(), Refused>>();
+        let silence = std::future::pending::<Result<(), ServiceError>>();
         let refused = within(Duration::from_millis(1), silence).await.expect_err("nobody answers");
         assert_eq!((refused.0.code, refused.0.status), (Code::Busy, 503));
         assert!(within(STATUS_TIME_MAX, async { Ok(()) }).await.is_ok());

@@ -1,0 +1,38 @@
+//! The typed API of a node: reads, writes, watches, confirmation, maintenance and health.
+//!
+//! The HTTP API decodes a request, calls a [`Service`] and encodes the result. A program that embeds a node calls the
+//! same methods (see `node/examples/embedded.rs`). Commands on a stopped node use [`read`], as the service does.
+//!
+//! Every method is authorized in one place against the service's [`Scope`], and fails with a [`ServiceError`] that
+//! carries the HTTP API's stable code. A `space` argument is a name, an ID, or at least four digits of an ID.
+
+mod access;
+mod backend;
+mod batch;
+mod compare;
+mod confirm;
+mod documents;
+mod error;
+mod health;
+mod host;
+mod limits;
+mod maintenance;
+mod monitor;
+mod past;
+mod peers;
+pub mod read;
+pub(crate) mod report;
+mod spaces;
+mod verify;
+mod watch;
+mod write;
+
+pub use access::{Scope, Service};
+pub use batch::{Batch, BatchItem, BatchOptions};
+pub use confirm::Confirm;
+pub use error::ServiceError;
+pub(crate) use error::refused;
+pub(crate) use host::Host;
+pub use verify::verified;
+pub use watch::{Event, Watch};
+pub use write::{WriteOptions, WriteOutcome};

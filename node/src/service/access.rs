@@ -1,0 +1,214 @@
+//! The one authorization point.
+//!
+//! A [`Service`] keeps its backend private to this module, so a method cannot reach the node without passing
+//! `Service::authorize`. This limits what a caller may ask of this node. What the node itself may do in a space is
+//! decided by the charter, in the core.
+
+use std::sync::Arc;
+
+use starling_api::{Code, Problem, space::Role};
+use starling_crdt::id::{DocumentName, SpaceId};
+
+use super::{backend::Backend, error::ServiceError, host::Host, read};
+use crate::{handle::NodeHandle, shutdown::Shutdown, telemetry::LogLevel};
+
+/// What a caller may do.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Scope {
+    role: Role,
+    space: Option<SpaceId>,
+    /// Empty for all documents.
+    prefix: String,
+}
+
+impl Scope {
+    /// A role on the whole node: readers read, writers also write, admins may do everything.
+    #[must_use]
+    pub fn new(role: Role) -> Self {
+        Self { role, space: None, prefix: String::new() }
+    }
+
+    /// Limits the scope to one space.
+    #[must_use]
+    pub fn in_space(self, space: SpaceId) -> Self {
+        Self { space: Some(space), ..self }
+    }
+
+    /// Limits the scope to documents whose names start with `prefix`.
+    #[must_use]
+    pub fn under(self, prefix: impl Into<String>) -> Self {
+        Self { prefix: prefix.into(), ..self }
+    }
+
+    fn check(&self, role: Role, target: Target<'_>) -> Result<(), ServiceError> {
+        if role > self.role {
+            return Err(denied(format!(
+                "this request needs the {role} role, and the caller has {}",
+                self.role
+            )));
+        }
+        let (space, part) = match target {
+            Target::Any => return Ok(()),
+            Target::Node => (None, Part::Whole),
+            Target::Space(space, part) => (Some(space), part),
+        };
+        if let Some(own) = self.space.filter(|own| Some(*own) != space) {
+            return Err(outside_space(own));
+        }
+        let covered = match part {
+            Part::Summary => true,
+            Part::Whole => self.prefix.is_empty(),
+            Part::Named(name) => name.starts_with(&self.prefix),
+        };
+        if covered {
+            Ok(())
+        } else {
+            Err(denied(format!("access is limited to documents under {:?}", self.prefix)))
+        }
+    }
+}
+
+fn outside_space(own: SpaceId) -> ServiceError {
+    denied(format!("access is limited to space {own}"))
+}
+
+fn denied(detail: String) -> ServiceError {
+    Problem::new(Code::NotAllowed, detail).with_hint("ask the node's operator for wider access").into()
+}
+
+/// What a request touches.
+#[derive(Clone, Copy)]
+pub(super) enum Target<'a> {
+    /// Nothing that a space or prefix limit protects.
+    Any,
+    /// The node with all its spaces.
+    Node,
+    Space(SpaceId, Part<'a>),
+}
+
+/// What a request touches within a space.
+#[derive(Clone, Copy)]
+pub(super) enum Part<'a> {
+    /// Its name, totals and members, but no document names or values.
+    Summary,
+    /// One document, or all documents under a prefix.
+    Named(&'a str),
+    Whole,
+}
+
+impl<'a> Part<'a> {
+    /// The named document, or the whole space if there is none.
+    pub(super) fn of(document: Option<&'a str>) -> Self {
+        document.map_or(Self::Whole, Self::Named)
+    }
+}
+
+/// A node's typed API, as one caller may use it. Clones are cheap and share the node.
+#[derive(Clone)]
+pub struct Service {
+    backend: Backend,
+    scope: Arc<Scope>,
+}
+
+impl Service {
+    pub(crate) fn new(handle: NodeHandle, host: Host) -> Self {
+        Self { backend: Backend::new(handle, host), scope: Arc::new(Scope::new(Role::Admin)) }
+    }
+
+    /// The same node for a caller with limited access. Only a service with full access can make one.
+    pub fn scoped(&self, scope: Scope) -> Result<Self, ServiceError> {
+        Ok(Self { backend: self.authorize(Role::Admin, Target::Node)?.clone(), scope: Arc::new(scope) })
+    }
+
+    /// Gives access to the node if the caller has `role` on `target`.
+    pub(super) fn authorize(&self, role: Role, target: Target<'_>) -> Result<&Backend, ServiceError> {
+        self.scope.check(role, target)?;
+        Ok(&self.backend)
+    }
+
+    /// Resolves a space name and authorizes a request in that space.
+    pub(super) fn authorize_space(
+        &self,
+        role: Role,
+        space: &str,
+        part: Part<'_>,
+    ) -> Result<(&Backend, SpaceId), ServiceError> {
+        let space = self.resolve(space)?;
+        Ok((self.authorize(role, Target::Space(space, part))?, space))
+    }
+
+    /// Resolves a space and a document name, and authorizes a request on that document.
+    pub(super) fn authorize_document(
+        &self,
+        role: Role,
+        space: &str,
+        name: &str,
+    ) -> Result<(&Backend, SpaceId, DocumentName), ServiceError> {
+        let (node, space) = self.authorize_space(role, space, Part::Named(name))?;
+        Ok((node, space, read::document_name(name)?))
+    }
+
+    /// Authorizes reading many documents. Returns the prefix to use: the caller's own, if that is narrower.
+    pub(super) fn authorize_listing(
+        &self,
+        space: &str,
+        prefix: Option<&str>,
+    ) -> Result<(&Backend, SpaceId, String), ServiceError> {
+        let prefix =
+            prefix.filter(|asked| !self.scope.prefix.starts_with(asked)).unwrap_or(&self.scope.prefix);
+        let (node, space) = self.authorize_space(Role::Reader, space, Part::Named(prefix))?;
+        Ok((node, space, prefix.to_owned()))
+    }
+
+    /// A caller limited to one space does not learn which others exist.
+    fn resolve(&self, text: &str) -> Result<SpaceId, ServiceError> {
+        if let Ok(id) = text.parse() {
+            return Ok(id);
+        }
+        let mut spaces = self.backend.space_names()?;
+        let Some(own) = self.scope.space else { return read::find_space(&spaces, text) };
+        spaces.retain(|id, _| *id == own);
+        read::find_space(&spaces, text).map_err(|_| outside_space(own))
+    }
+
+    /// Signals that the node is stopping.
+    pub(crate) fn stopping(&self) -> Shutdown {
+        self.backend.host.stopping.clone()
+    }
+
+    /// Lets callers read and change the log filter. A process has one logger, so the first call wins.
+    pub(crate) fn expose_log_level(&self, level: LogLevel) {
+        self.backend.host.log_level.get_or_init(|| level);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_scope_limits_role_space_and_prefix() {
+        let (own, other) = (SpaceId([1; 32]), SpaceId([2; 32]));
+        let scope = Scope::new(Role::Writer).in_space(own).under("tmp/");
+        let cases = [
+            (Role::Writer, Target::Space(own, Part::Named("tmp/a")), true),
+            (Role::Reader, Target::Space(own, Part::Summary), true),
+            (Role::Reader, Target::Any, true),
+            (Role::Admin, Target::Space(own, Part::Named("tmp/a")), false),
+            (Role::Reader, Target::Space(own, Part::Named("tmp")), false),
+            (Role::Reader, Target::Space(own, Part::Whole), false),
+            (Role::Reader, Target::Space(other, Part::Summary), false),
+            (Role::Reader, Target::Node, false),
+        ];
+        for (row, (role, target, allowed)) in cases.into_iter().enumerate() {
+            assert_eq!(scope.check(role, target).is_ok(), allowed, "row {row}");
+            assert!(Scope::new(Role::Admin).check(role, target).is_ok(), "row {row}");
+        }
+    }
+
+    #[test]
+    fn a_limited_caller_cannot_widen_its_scope() {
+        let limited = Service::hanging().0.scoped(Scope::new(Role::Admin).under("a")).expect("full access");
+        assert!(limited.scoped(Scope::new(Role::Admin)).is_err());
+    }
+}

@@ -1,0 +1,103 @@
+//! Status, readiness and metrics.
+
+use starling_api::{
+    space::Role,
+    status::{Status, StoreStatus},
+};
+
+use super::{
+    Service, ServiceError,
+    access::Target,
+    limits::{LOOK_TIME_MAX, STATUS_TIME_MAX},
+    monitor, report,
+};
+use crate::driver::reachable;
+
+impl Service {
+    /// The node's identity, spaces, store and warnings.
+    pub async fn status(&self) -> Result<Status, ServiceError> {
+        let node = self.authorize(Role::Reader, Target::Node)?;
+        let picture = monitor::within(STATUS_TIME_MAX, monitor::picture(node)).await?;
+        let (core, bytes) = (&picture.status, node.host.store_bytes());
+        let answer = Status {
+            name: core.name.clone(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            key: core.key.to_string(),
+            peer_id: crate::network::address::peer_id_text(&core.key),
+            advertise: match node.host.advertise.as_slice() {
+                [] => reachable(node.listening()),
+                told => told.to_vec(),
+            },
+            listen: node.listening(),
+            spaces: core.spaces.iter().map(report::space).collect(),
+            peers: core.peers as u64,
+            lag: picture.spaces.iter().filter_map(report::lag).collect(),
+            store: StoreStatus {
+                bytes,
+                room: picture.room,
+                grown: Some(bytes.saturating_sub(node.host.store_bytes_at_start)),
+                position: report::position(core.position),
+            },
+            warnings: picture.warnings(),
+            started: report::time(node.host.clock.started_wall()).unwrap_or_default(),
+            uptime_ms: u64::try_from(node.host.clock.uptime().as_millis()).unwrap_or(u64::MAX),
+        };
+        Ok(answer)
+    }
+
+    /// Succeeds if the replica answers requests.
+    pub async fn ready(&self) -> Result<(), ServiceError> {
+        let node = self.authorize(Role::Reader, Target::Any)?;
+        monitor::within(STATUS_TIME_MAX, node.status()).await.map(drop)
+    }
+
+    /// All metrics, in the OpenMetrics text format.
+    pub async fn metrics(&self) -> Result<String, ServiceError> {
+        let node = self.authorize(Role::Reader, Target::Node)?;
+        node.host.metrics.store_room(node.host.store_bytes(), node.host.free_bytes());
+        node.host.metrics.inbox_depth(node.inbox_depth());
+        // A node too busy to look keeps what it saw last.
+        if let Ok(picture) = monitor::within(LOOK_TIME_MAX, monitor::picture(node)).await {
+            monitor::count(node, &picture.warnings());
+        }
+        Ok(node.host.metrics.render())
+    }
+
+    /// Logs warnings as they start and end, until the node stops.
+    pub(crate) async fn monitor(&self) {
+        if let Ok(node) = self.authorize(Role::Reader, Target::Node) {
+            monitor::watch(node, self.stopping()).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+    use starling_crdt::replica::LocalRequest;
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_node_whose_store_cannot_be_read_is_not_just_said_to_stop() {
+        let (node, inbox) = Service::hanging();
+        let mut asked = Box::pin(node.status());
+        assert!((&mut asked).now_or_never().is_none());
+        inbox.fail_waiting();
+        let refused = asked.await.expect_err("nobody answers");
+        assert!(refused.0.detail.contains("its store cannot be read"), "{}", refused.0.detail);
+    }
+
+    #[tokio::test]
+    async fn figures_tell_how_many_wait_for_a_node_that_takes_nothing() {
+        let (node, inbox) = Service::hanging();
+        for _ in 0..3 {
+            inbox.ask(LocalRequest::Status, oneshot::channel().0).expect("room");
+        }
+        // Nobody else has to wait for an answer.
+        inbox.close();
+        let text = node.metrics().await.expect("full access");
+        assert!(text.contains("starling_inbox_depth 3\n"), "{text}");
+    }
+}

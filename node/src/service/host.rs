@@ -1,0 +1,56 @@
+//! What the service needs to know about the process and host it runs in.
+
+use std::{path::PathBuf, sync::OnceLock};
+
+use crate::{
+    clock::Clock, config::Config, data_dir, metrics::Metrics, shutdown::Shutdown, telemetry::LogLevel,
+};
+
+pub(crate) struct Host {
+    pub(super) advertise: Vec<String>,
+    pub(super) data_dir: PathBuf,
+    pub(super) store_bytes_at_start: u64,
+    pub(super) metrics: Metrics,
+    pub(super) clock: Clock,
+    pub(super) stopping: Shutdown,
+    /// Unset if the embedding program owns the logger.
+    pub(super) log_level: OnceLock<LogLevel>,
+}
+
+impl Host {
+    pub(crate) fn new(config: &Config, metrics: Metrics, clock: Clock, stopping: Shutdown) -> Self {
+        Self {
+            advertise: config.advertise.clone(),
+            data_dir: config.data_dir.clone(),
+            store_bytes_at_start: data_dir::store_bytes(&config.data_dir),
+            metrics,
+            clock,
+            stopping,
+            log_level: OnceLock::new(),
+        }
+    }
+
+    pub(super) fn store_bytes(&self) -> u64 {
+        data_dir::store_bytes(&self.data_dir)
+    }
+
+    pub(super) fn free_bytes(&self) -> Option<u64> {
+        data_dir::free_bytes(&self.data_dir)
+    }
+
+    /// A host without a data directory that never stops.
+    #[cfg(test)]
+    pub(super) fn for_test() -> Self {
+        let (trigger, stopping) = crate::shutdown::channel();
+        std::mem::forget(trigger);
+        Self {
+            advertise: Vec::new(),
+            data_dir: PathBuf::new(),
+            store_bytes_at_start: 0,
+            metrics: Metrics::new(),
+            clock: Clock::start(),
+            stopping,
+            log_level: OnceLock::new(),
+        }
+    }
+}

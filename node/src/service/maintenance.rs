@@ -1,0 +1,173 @@
+//! Compaction, online backup and the log filter.
+
+use std::{io, time::Duration};
+
+use futures::{Stream, stream};
+use starling_api::{Code, Problem, keep::Compacted, space::Role, status::LogLevel};
+use starling_crdt::{backup::BackupWriter, id::AuthorKey, store::StoreRead, time::WallTime};
+use tokio::{
+    runtime::Handle,
+    sync::{
+        OwnedSemaphorePermit,
+        mpsc::{self, error::SendTimeoutError},
+    },
+    task::spawn_blocking,
+};
+
+use super::{
+    Service, ServiceError,
+    access::Target,
+    backend::Backend,
+    limits::{BACKUP_PIECE_TIME_MAX, BACKUP_PIECES_MAX},
+    refused,
+};
+use crate::telemetry::{self, TelemetryError};
+
+/// Longest filter that is taken, in bytes: a real one has a few dozen.
+const FILTER_BYTES_MAX: usize = 4_096;
+
+impl Service {
+    /// Merges stored deltas and returns when it is done.
+    pub async fn compact(&self) -> Result<Compacted, ServiceError> {
+        let node = self.authorize(Role::Admin, Target::Node)?;
+        let told = node.compact().await?;
+        let answer = Compacted {
+            documents: told.documents,
+            deltas_before: told.deltas_before,
+            deltas_after: told.deltas_after,
+            bytes_before: told.bytes_before,
+            bytes_after: told.bytes_after,
+            refused: told.refused,
+            store_bytes: node.host.store_bytes(),
+        };
+        tracing::info!(
+            event = "compacted",
+            deltas_before = told.deltas_before,
+            deltas_after = told.deltas_after,
+            "deltas were merged"
+        );
+        Ok(answer)
+    }
+
+    /// Streams a backup of the last commit, without the private key. An incomplete one ends with an error.
+    pub async fn backup(&self) -> Result<impl Stream<Item = io::Result<Vec<u8>>> + use<>, ServiceError> {
+        let node = self.authorize(Role::Admin, Target::Node)?;
+        let room = node.inspections.take()?;
+        let snapshot = node.snapshot()?;
+        let (pieces, written) = mpsc::channel(BACKUP_PIECES_MAX);
+        let (key, now) = (node.key(), node.host.clock.now().wall);
+        spawn_blocking(move || write(snapshot.as_ref(), key, now, &pieces, BACKUP_PIECE_TIME_MAX, room));
+        Ok(chunks(written))
+    }
+
+    /// The current log filter.
+    pub fn log_level(&self) -> Result<LogLevel, ServiceError> {
+        let node = self.authorize(Role::Reader, Target::Node)?;
+        Ok(LogLevel { filter: level(node)?.current() })
+    }
+
+    /// Changes the log filter until the next restart.
+    pub fn set_log_level(&self, asked: &LogLevel) -> Result<LogLevel, ServiceError> {
+        let node = self.authorize(Role::Admin, Target::Node)?;
+        if asked.filter.trim().is_empty() || asked.filter.len() > FILTER_BYTES_MAX {
+            let detail = format!("a log filter has 1 to {FILTER_BYTES_MAX} bytes");
+            return Err(refused(Code::BadRequest, detail));
+        }
+        let level = level(node)?;
+        level.set(&asked.filter).map_err(wrong)?;
+        let filter = level.current();
+        tracing::info!(event = "log_level", filter, "the log's filter was changed over the API");
+        Ok(LogLevel { filter })
+    }
+}
+
+fn level(node: &Backend) -> Result<&telemetry::LogLevel, ServiceError> {
+    let level = node.host.log_level.get();
+    level.ok_or_else(|| refused(Code::Internal, "the log of this process is not the node's own"))
+}
+
+fn wrong(error: TelemetryError) -> ServiceError {
+    match error {
+        TelemetryError::BadFilter { .. } | TelemetryError::NoLevel { .. } => {
+            Problem::new(Code::BadRequest, error.to_string())
+                .with_hint("for example `starling log-level info,starling_node=debug`")
+                .into()
+        }
+        TelemetryError::AlreadyInstalled | TelemetryError::Gone => refused(Code::Internal, error.to_string()),
+    }
+}
+
+/// Pieces as a stream. Nothing stands for the end: pieces that stop without it break the answer off, so that nobody
+/// takes them for a whole backup.
+fn chunks(written: mpsc::Receiver<Option<Vec<u8>>>) -> impl Stream<Item = io::Result<Vec<u8>>> {
+    stream::unfold(Some(written), |written| async move {
+        let mut written = written?;
+        match written.recv().await {
+            Some(Some(bytes)) => Some((Ok(bytes), Some(written))),
+            Some(None) => None,
+            None => Some((Err(io::Error::other("the backup was broken off")), None)),
+        }
+    })
+}
+
+/// Hands over pieces until the end, or until nobody takes them for so long.
+fn write(
+    store: &dyn StoreRead,
+    key: AuthorKey,
+    now: WallTime,
+    pieces: &mpsc::Sender<Option<Vec<u8>>>,
+    patience: Duration,
+    _room: OwnedSemaphorePermit,
+) {
+    let mut writer = BackupWriter::new(store, key, now);
+    loop {
+        let piece = match writer.next_bytes() {
+            Ok(piece) => piece,
+            Err(error) => {
+                tracing::error!(event = "backup_failed", %error, "a backup was broken off: the store cannot be read");
+                return;
+            }
+        };
+        let is_end = piece.is_none();
+        match Handle::current().block_on(pieces.send_timeout(piece, patience)) {
+            Ok(()) if !is_end => {}
+            Err(SendTimeoutError::Timeout(_)) => {
+                tracing::warn!(
+                    event = "backup_stalled",
+                    "a backup was broken off: its reader takes no more of it"
+                );
+                return;
+            }
+            // It is whole, or nobody wants it any more.
+            Ok(()) | Err(SendTimeoutError::Closed(_)) => return,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use starling_crdt::{id::StoreId, store::MemoryStore};
+    use tokio::sync::Semaphore;
+
+    use super::*;
+
+    /// A backup whose reader takes nothing before it has ended, with room for so many pieces.
+    async fn unread(pieces_max: usize) -> io::Result<Vec<u8>> {
+        let (pieces, written) = mpsc::channel(pieces_max);
+        let room = Arc::new(Semaphore::new(1)).try_acquire_owned().expect("a place");
+        let writing = spawn_blocking(move || {
+            let store = MemoryStore::new(StoreId([1; 16]));
+            write(&store, AuthorKey([2; 32]), WallTime(0), &pieces, Duration::from_millis(1), room);
+        });
+        writing.await.expect("it ends");
+        futures::TryStreamExt::try_concat(chunks(written)).await
+    }
+
+    #[tokio::test]
+    async fn a_backup_that_nobody_takes_ends_and_does_not_pass_for_a_whole_one() {
+        assert!(unread(1).await.is_err());
+        assert!(unread(8).await.expect("it is whole").starts_with(starling_crdt::backup::MAGIC));
+    }
+}

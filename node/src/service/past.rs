@@ -1,0 +1,110 @@
+//! Documents through time, with the names that members go by.
+
+use std::collections::BTreeMap;
+
+use starling_api::{
+    document::ConflictList,
+    evidence::{ForksPage, ForksQuery, QuarantinePage, QuarantineQuery},
+    past::{
+        BlamePage, BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery, HistoryPage, HistoryQuery,
+    },
+    space::Role,
+};
+use starling_crdt::id::{AuthorKey, ChangeHash, SpaceId};
+
+use super::{Service, ServiceError, access::Part, backend::Backend, report};
+
+impl Service {
+    /// One page of a document's changes.
+    pub async fn history(
+        &self,
+        space: &str,
+        name: &str,
+        query: HistoryQuery,
+    ) -> Result<HistoryPage, ServiceError> {
+        let (node, space, name) = self.authorize_document(Role::Reader, space, name)?;
+        let place = (space, Some(name.clone()));
+        node.inspect(place, member_names(node, space).await?, move |inspector| {
+            inspector.history(&name, &query)
+        })
+        .await
+    }
+
+    /// One page of the changes in a space.
+    pub async fn space_history(&self, space: &str, query: HistoryQuery) -> Result<HistoryPage, ServiceError> {
+        let (node, space) = self.authorize_space(Role::Reader, space, Part::Whole)?;
+        let names = member_names(node, space).await?;
+        node.inspect((space, None), names, move |inspector| inspector.space_history(&query)).await
+    }
+
+    /// Who wrote each value of a document.
+    pub async fn blame(&self, space: &str, name: &str, query: BlameQuery) -> Result<BlamePage, ServiceError> {
+        let (node, space, name) = self.authorize_document(Role::Reader, space, name)?;
+        let place = (space, Some(name.clone()));
+        node.inspect(place, member_names(node, space).await?, move |inspector| inspector.blame(&name, &query))
+            .await
+    }
+
+    /// The difference between two versions of a document.
+    pub async fn diff(&self, space: &str, name: &str, query: DiffQuery) -> Result<Diff, ServiceError> {
+        let (node, space, name) = self.authorize_document(Role::Reader, space, name)?;
+        let place = (space, Some(name.clone()));
+        node.inspect(place, BTreeMap::new(), move |inspector| inspector.diff(&name, &query)).await
+    }
+
+    /// The concurrent values in a document.
+    pub async fn conflicts(&self, space: &str, name: &str) -> Result<ConflictList, ServiceError> {
+        let (node, space, name) = self.authorize_document(Role::Reader, space, name)?;
+        let place = (space, Some(name.clone()));
+        let names = member_names(node, space).await?;
+        let (items, heads) = node.inspect(place, names, move |inspector| inspector.conflicts(&name)).await?;
+        Ok(ConflictList { heads: report::heads(&heads), items })
+    }
+
+    /// One page of the conflicts in the documents that the caller may read.
+    pub async fn space_conflicts(
+        &self,
+        space: &str,
+        query: ConflictsQuery,
+    ) -> Result<ConflictsPage, ServiceError> {
+        let (node, space, prefix) = self.authorize_listing(space, query.prefix.as_deref())?;
+        let query = ConflictsQuery { prefix: Some(prefix), ..query };
+        let names = member_names(node, space).await?;
+        node.inspect((space, None), names, move |inspector| inspector.space_conflicts(&query)).await
+    }
+
+    /// One page of quarantined changes.
+    pub async fn quarantine(
+        &self,
+        space: &str,
+        query: QuarantineQuery,
+    ) -> Result<QuarantinePage, ServiceError> {
+        let (node, space) = self.authorize_space(Role::Reader, space, Part::Whole)?;
+        let names = member_names(node, space).await?;
+        node.inspect((space, None), names, move |inspector| inspector.quarantine(&query)).await
+    }
+
+    /// One page of proven forks.
+    pub async fn forks(&self, space: &str, query: ForksQuery) -> Result<ForksPage, ServiceError> {
+        let (node, space) = self.authorize_space(Role::Reader, space, Part::Whole)?;
+        let names = member_names(node, space).await?;
+        node.inspect((space, None), names, move |inspector| inspector.forks(&query)).await
+    }
+
+    /// The heads that `at` names in a document: full hashes, prefixes of hashes, or a time.
+    pub async fn heads_at(
+        &self,
+        space: &str,
+        name: &str,
+        at: String,
+    ) -> Result<Vec<ChangeHash>, ServiceError> {
+        let (node, space, name) = self.authorize_document(Role::Reader, space, name)?;
+        let place = (space, Some(name.clone()));
+        node.inspect(place, BTreeMap::new(), move |inspector| inspector.heads(&name, &at)).await
+    }
+}
+
+async fn member_names(node: &Backend, space: SpaceId) -> Result<BTreeMap<AuthorKey, String>, ServiceError> {
+    let members = node.members(space).await?;
+    Ok(members.iter().map(|found| (found.member.key, report::member(found).name)).collect())
+}

@@ -1,0 +1,141 @@
+//! Reads that need only a store. A running node and the commands on a stopped one share them.
+//!
+//! They block, and check no access. History, blame and conflicts are in [`crate::inspect`].
+
+mod names;
+mod spaces;
+
+use starling_api::{
+    Code, Problem,
+    document::{Document, DocumentList, ListQuery},
+};
+use starling_crdt::{
+    document::{Json, Pointer, Poison},
+    id::{ChangeHash, DocumentName, Position, SpaceId},
+    store::{
+        Table,
+        tables::{META_KEY, MetaRecord, record},
+    },
+    view::Reader,
+};
+
+pub(super) use names::SpaceNames;
+pub use names::{find_space, space_names};
+pub use spaces::space_summary;
+
+use super::{
+    error::{ServiceError, refused},
+    limits::PAGE_ITEMS_MAX,
+    report,
+};
+use crate::inspect::{self, Inspector};
+
+/// Which part and version of a document to read. The default is the whole current value.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Selection {
+    /// Heads, prefixes of heads, or a time.
+    pub at: Option<String>,
+    /// A value inside the document.
+    pub pointer: Option<Pointer>,
+}
+
+impl Selection {
+    /// Parses the `at` and `pointer` arguments of a read.
+    pub fn parse(at: Option<&str>, pointer: Option<&str>) -> Result<Self, ServiceError> {
+        let pointer = pointer.map(str::parse::<Pointer>).transpose();
+        let pointer = pointer.map_err(|error| refused(Code::BadPointer, error.to_string()))?;
+        Ok(Self { at: at.map(str::to_owned), pointer })
+    }
+}
+
+/// The result of a read.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Found {
+    /// The selected value.
+    pub value: Json,
+    /// The heads it was read at.
+    pub heads: Vec<ChangeHash>,
+}
+
+impl Found {
+    /// The result as the HTTP client returns it, without an entity tag.
+    pub fn to_document(&self) -> Result<Document, ServiceError> {
+        let value = inspect::plain(&self.value).map_err(ServiceError)?;
+        Ok(Document { value, heads: report::heads(&self.heads), etag: None })
+    }
+}
+
+/// A document with its history, in automerge's file format.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct AutomergeFile {
+    /// The file.
+    pub bytes: Vec<u8>,
+    /// The document's heads.
+    pub heads: Vec<ChangeHash>,
+}
+
+/// Parses a document name.
+pub fn document_name(text: &str) -> Result<DocumentName, ServiceError> {
+    DocumentName::new(text).map_err(|error| refused(Code::BadDocumentName, error.to_string()))
+}
+
+/// The position of the store's last commit.
+pub fn position(reader: &Reader) -> Result<Position, ServiceError> {
+    let store = reader.store();
+    let meta: Option<MetaRecord> =
+        store.value(Table::Meta, META_KEY)?.map(|value| record(&value, "meta record")).transpose()?;
+    Ok(Position { store: store.store_id(), commit: meta.map_or(0, |meta| meta.commit) })
+}
+
+/// One page of documents, ordered by name.
+pub fn list(reader: &Reader, space: SpaceId, query: &ListQuery) -> Result<DocumentList, ServiceError> {
+    let asked = query.limit.map_or(PAGE_ITEMS_MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
+    let prefix = query.prefix.as_deref().unwrap_or_default();
+    let page =
+        reader.list(space, prefix, query.after.as_deref(), asked.clamp(1, PAGE_ITEMS_MAX), query.deleted)?;
+    let items = page.documents.iter().map(|(name, known)| report::document_item(name, known)).collect();
+    Ok(DocumentList { items, next: page.next })
+}
+
+/// Reads a document.
+pub fn get(
+    inspector: &mut Inspector<'_>,
+    name: &DocumentName,
+    selection: &Selection,
+) -> Result<Found, ServiceError> {
+    let read = inspector.read(name, selection.at.as_deref(), selection.pointer.as_ref());
+    read.map(|(value, heads)| Found { value, heads }).map_err(ServiceError)
+}
+
+/// The current heads of a document, without loading it.
+pub(super) fn heads(
+    reader: &Reader,
+    space: SpaceId,
+    name: &DocumentName,
+) -> Result<Vec<ChangeHash>, ServiceError> {
+    let known = reader.document(space, name)?;
+    if known.deleted { Err(deleted(name)) } else { Ok(known.heads) }
+}
+
+/// A document as an automerge file, and the changes that could not be applied.
+pub fn automerge_file(
+    reader: &Reader,
+    space: SpaceId,
+    name: &DocumentName,
+) -> Result<(AutomergeFile, Vec<Poison>), ServiceError> {
+    let (file, poison) = reader.view(space, name, |view, known| {
+        let document = view.document();
+        (!known.deleted)
+            .then(|| AutomergeFile { bytes: document.to_automerge_file(), heads: document.heads() })
+    })?;
+    Ok((file.ok_or_else(|| deleted(name))?, poison))
+}
+
+fn deleted(name: &DocumentName) -> ServiceError {
+    Problem::new(Code::UnknownDocument, format!("document {name:?} is deleted"))
+        .with_hint("its past still answers: see its history, or read it at earlier heads")
+        .into()
+}

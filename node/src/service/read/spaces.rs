@@ -1,0 +1,57 @@
+//! Space summaries computed from the store, for a node that is not running.
+
+use starling_api::space::{JoinState, Space};
+use starling_crdt::{
+    charter::{Charter, Genesis, VerifiedStatement},
+    id::{AuthorKey, SpaceId},
+    store::{
+        StoreError, StoreRead, Table,
+        tables::{DocumentRecord, SpaceRecord, record, walk_prefix},
+    },
+    view::Reader,
+};
+
+use crate::service::{error::ServiceError, report};
+
+/// Summarizes a space as the member `own` sees it. Reads one row per document.
+pub fn space_summary(reader: &Reader, id: SpaceId, own: Option<AuthorKey>) -> Result<Space, ServiceError> {
+    let stored = reader.space(id)?;
+    let genesis: Genesis = record(&stored.genesis, "genesis")?;
+    let charter = charter(reader.store(), &stored, &genesis)?;
+    let (mut documents, mut changes, mut bytes) = (0, 0, 0);
+    walk_prefix(reader.store(), Table::Documents, &stored.index.all(), |_, value| {
+        let known: DocumentRecord = record(value, "document record")?;
+        documents += u64::from(!known.deleted);
+        changes += known.changes;
+        bytes += known.bytes.unwrap_or(0);
+        Ok(())
+    })?;
+    let member = own.and_then(|own| charter.member(own));
+    let right = member.as_ref().and_then(|member| report::strongest(&member.rights));
+    Ok(Space {
+        id: id.to_string(),
+        name: genesis.name().as_str().to_owned(),
+        founders: genesis.founders().iter().map(ToString::to_string).collect(),
+        state: if member.is_some() { JoinState::Joined } else { JoinState::Joining },
+        role: right.map(|right| report::role_of_core(right.role)),
+        prefix: report::prefix_text(right),
+        documents,
+        changes,
+        bytes,
+        bytes_max: None,
+        members: charter.members().count() as u64,
+        fingerprint: None,
+        join_refused: None,
+        created: report::time(genesis.time()),
+    })
+}
+
+fn charter(store: &dyn StoreRead, stored: &SpaceRecord, genesis: &Genesis) -> Result<Charter, StoreError> {
+    let mut charter = Charter::new(genesis.clone());
+    walk_prefix(store, Table::Statements, &stored.index.all(), |_, value| {
+        let wrong = |error: String| StoreError::Corrupt(format!("a stored statement: {error}"));
+        let statement = VerifiedStatement::from_bytes(value).map_err(|error| wrong(error.to_string()))?;
+        charter.insert(statement).map(drop).map_err(|error| wrong(error.to_string()))
+    })?;
+    Ok(charter)
+}

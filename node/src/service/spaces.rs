@@ -1,0 +1,147 @@
+//! Spaces: made, shown, invited to, joined; their members, and waiting for them.
+
+use std::time::Duration;
+
+use starling_api::{
+    Code,
+    member::{MemberList, Nodes, Wait, Waited},
+    space::{
+        CreateInvite, CreateSpace, Invite, Join, JoinState, Joined, LeaveQuery, Role, Space, SpaceLeft,
+        SpaceList,
+    },
+};
+use starling_crdt::{
+    charter::{Label, Prefix, Ticket},
+    id::{AuthorKey, SpaceId},
+    replica,
+};
+
+use super::{
+    Service, ServiceError,
+    access::{Part, Target},
+    limits::{LEAVE_TIME_MAX, LOOK_TIME_MAX, WAIT_TIME_MAX},
+    monitor, read, refused, report,
+};
+
+impl Service {
+    /// The spaces that the caller may read, ordered by name.
+    pub async fn spaces(&self) -> Result<SpaceList, ServiceError> {
+        let node = self.authorize(Role::Reader, Target::Any)?;
+        let mut spaces = node.status().await?.spaces;
+        spaces.retain(|space| self.authorize(Role::Reader, Target::Space(space.id, Part::Summary)).is_ok());
+        let mut items: Vec<Space> = spaces.iter().map(report::space).collect();
+        items.sort_by(|a, b| (&a.name, &a.id).cmp(&(&b.name, &b.id)));
+        Ok(SpaceList { items })
+    }
+
+    /// A summary of one space.
+    pub async fn space(&self, space: &str) -> Result<Space, ServiceError> {
+        let (node, space) = self.authorize_space(Role::Reader, space, Part::Summary)?;
+        Ok(report::space(&node.space_report(space).await?))
+    }
+
+    /// Creates a space with this node as its admin.
+    pub async fn create_space(&self, asked: CreateSpace) -> Result<Space, ServiceError> {
+        let node = self.authorize(Role::Admin, Target::Node)?;
+        let name = Label::new(asked.name.clone());
+        let name = name.map_err(|error| refused(Code::BadSpaceName, error.to_string()))?;
+        let id = node.create_space(name).await?;
+        // It is made, whether or not the node can still be asked how it is.
+        let space = match monitor::within(LOOK_TIME_MAX, node.space_report(id)).await {
+            Ok(found) => report::space(&found),
+            Err(_) => new_space(id, asked.name, node.key()),
+        };
+        Ok(space)
+    }
+
+    /// Removes a space from this node. Unless forced, another member must confirm that it holds all the data.
+    pub async fn leave_space(&self, space: &str, query: LeaveQuery) -> Result<SpaceLeft, ServiceError> {
+        let (node, id) = self.authorize_space(Role::Admin, space, Part::Whole)?;
+        let report = node.space_report(id).await?;
+        let members = node.members(id).await?;
+        let holders = node.leave_space(id, (!query.force).then_some(LEAVE_TIME_MAX)).await?;
+        let holders = holders.into_iter().map(|key| report::holder(key, &members)).collect();
+        let left = SpaceLeft {
+            id: id.to_string(),
+            name: report.name,
+            documents: report.documents,
+            changes: report.changes,
+            holders,
+        };
+        Ok(left)
+    }
+
+    /// Creates an invite and its ticket.
+    pub async fn invite(&self, space: &str, asked: CreateInvite) -> Result<Invite, ServiceError> {
+        let (node, space) = self.authorize_space(Role::Admin, space, Part::Whole)?;
+        let prefix = asked.prefix.map(Prefix::new).transpose();
+        let prefix = prefix.map_err(|error| refused(Code::BadRequest, error.to_string()))?;
+        let expires_in = asked.expires_in_s.map(Duration::from_secs);
+        let role = report::role_for_core(asked.role);
+        let ticket = node.invite(space, role, prefix, asked.uses, expires_in).await?;
+        let invite = Invite { ticket: ticket.to_text().to_string(), invite: ticket.invite.to_string() };
+        Ok(invite)
+    }
+
+    /// Starts joining a space. The node keeps trying until a member admits it.
+    pub async fn join(&self, asked: Join) -> Result<Joined, ServiceError> {
+        let node = self.authorize(Role::Admin, Target::Node)?;
+        let ticket = Ticket::parse(asked.ticket.trim())
+            .map_err(|error| refused(Code::BadTicket, error.to_string()))?;
+        let name = ticket.genesis.name().as_str().to_owned();
+        let (space, joined) = node.join(ticket).await?;
+        let state = if joined { JoinState::Joined } else { JoinState::Joining };
+        Ok(Joined { space: space.to_string(), name: Some(name), state })
+    }
+
+    /// The members of a space, ordered by name.
+    pub async fn members(&self, space: &str) -> Result<MemberList, ServiceError> {
+        let (node, space) = self.authorize_space(Role::Reader, space, Part::Summary)?;
+        let mut items: Vec<_> = node.members(space).await?.iter().map(report::member).collect();
+        items.sort_by(|a, b| (&a.name, &a.key).cmp(&(&b.name, &b.key)));
+        Ok(MemberList { items })
+    }
+
+    /// Waits until other members hold what this node holds of a space or document, or until the timeout.
+    pub async fn wait(&self, space: &str, asked: Wait) -> Result<Waited, ServiceError> {
+        let (node, space) = self.authorize_space(Role::Reader, space, Part::of(asked.doc.as_deref()))?;
+        let document = asked.doc.as_deref().map(read::document_name).transpose()?;
+        let nodes = match asked.nodes {
+            Nodes::All => replica::Nodes::All,
+            Nodes::AtLeast(count) => {
+                replica::Nodes::Count(usize::try_from(count).unwrap_or(usize::MAX).saturating_sub(1))
+            }
+        };
+        let timeout = Duration::from_millis(asked.timeout_ms).min(WAIT_TIME_MAX);
+        let waited = node.wait(space, document, nodes, timeout).await?;
+        let members = node.members(space).await?;
+        let named = |keys: Vec<_>| keys.into_iter().map(|key| report::holder(key, &members)).collect();
+        let answer = Waited {
+            satisfied: waited.satisfied,
+            holders: named(std::iter::once(node.key()).chain(waited.holders).collect()),
+            missing: named(waited.missing),
+            not_waited_for: named(waited.not_waited_for),
+        };
+        Ok(answer)
+    }
+}
+
+/// What is known of a space that its founder has just made.
+fn new_space(id: SpaceId, name: String, founder: AuthorKey) -> Space {
+    Space {
+        id: id.to_string(),
+        name,
+        founders: vec![founder.to_string()],
+        state: JoinState::Joined,
+        role: Some(Role::Admin),
+        prefix: None,
+        documents: 0,
+        changes: 0,
+        bytes: 0,
+        bytes_max: None,
+        members: 1,
+        fingerprint: None,
+        join_refused: None,
+        created: None,
+    }
+}

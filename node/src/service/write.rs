@@ -1,0 +1,52 @@
+//! Writes to one document.
+
+use starling_api::{document::Confirmed, space::Role};
+use starling_crdt::{
+    document::Edit,
+    replica::{Condition, Write, Written},
+};
+
+use super::{Confirm, Service, ServiceError, confirm};
+
+/// Options of a write. The default is unconditional and waits for no other node.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct WriteOptions {
+    /// What must be true of the document on this node.
+    pub condition: Condition,
+    /// An idempotency key: repeating the write within 24 hours changes nothing.
+    pub request_id: Option<String>,
+    /// Which other members must confirm the write.
+    pub confirm: Option<Confirm>,
+}
+
+/// A write that is durable on this node.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct WriteOutcome {
+    /// The new heads and position.
+    pub written: Written,
+    /// Who confirmed it, if confirmation was requested. A timeout is reported here, not as an error.
+    pub confirmed: Option<Confirmed>,
+}
+
+impl Service {
+    /// Applies an edit and returns once it is durable. Dropping the future does not undo it.
+    pub async fn write(
+        &self,
+        space: &str,
+        name: &str,
+        edit: Edit,
+        options: WriteOptions,
+    ) -> Result<WriteOutcome, ServiceError> {
+        let (node, space, document) = self.authorize_document(Role::Writer, space, name)?;
+        let WriteOptions { condition, request_id, confirm } = options;
+        let written =
+            node.write(Write { space, document: document.clone(), edit, condition, request_id }).await?;
+        let confirmed = match confirm {
+            Some(confirm) => Some(confirm::wait(node, space, document, confirm).await),
+            None => None,
+        };
+        Ok(WriteOutcome { written, confirmed })
+    }
+}
