@@ -143,7 +143,7 @@ fn no_route(path: &str) -> ServiceError {
     // A path that ends where a document's name begins comes of an empty name, not of a wrong route.
     if route::ALL.iter().any(|pattern| lacks_name(pattern, path)) {
         return Problem::new(Code::BadDocumentName, "the document's name is empty")
-            .with_hint("say which document; a variable of the shell that is not set leaves the name empty")
+            .with_hint("give a document name; check for an unset shell variable")
             .into();
     }
     refused(Code::UnknownRoute, "nothing is served at this path")

@@ -41,7 +41,7 @@ const ADDRESSES_LOOK_PAUSE: Duration = Duration::from_millis(2);
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The data directory cannot be made.
-    #[error("cannot make the data directory {path}: {source}; choose another with --data-dir", path = .path.display())]
+    #[error("cannot create the data directory {path}: {source}; choose another with --data-dir", path = .path.display())]
     DataDir {
         /// Which.
         path: PathBuf,
@@ -55,7 +55,7 @@ pub enum StartError {
     #[error(transparent)]
     Store(#[from] OpenError),
     /// What is in the store cannot be read.
-    #[error("the store was opened, but not all of it can be read: {0}")]
+    #[error("cannot read part of the store: {0}")]
     Unreadable(#[from] StoreError),
     /// The network cannot start.
     #[error(transparent)]
@@ -75,7 +75,7 @@ pub enum StartError {
         reason: String,
     },
     /// The operating system refused something every process gets.
-    #[error("the system gives no {what}: {source}")]
+    #[error("cannot get {what} from the operating system: {source}")]
     System {
         /// What.
         what: &'static str,
@@ -89,7 +89,7 @@ pub enum StartError {
 
 /// The node ended although nobody asked it to, or not in order; its log says why.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the node ended by a defect of this program; what it acknowledged is durable, and its log says more")]
+#[error("the node stopped after an internal error; acknowledged writes are durable; see the log")]
 pub struct NodeDied;
 
 /// A running node.
@@ -293,9 +293,9 @@ impl Node {
         self.stop_service.request();
         if let End::Replica | End::Network = end {
             if end == End::Network {
-                tracing::error!(event = "network_failed", "the network ended by a defect of this program");
+                tracing::error!(event = "network_failed", "the network task stopped after an internal error");
             } else {
-                tracing::error!(event = "replica_failed", "the replica ended by a defect of this program");
+                tracing::error!(event = "replica_failed", "the replica stopped after an internal error");
             }
             serving.abort();
             self.inbox.0.close();
@@ -314,17 +314,20 @@ impl Node {
             end => matches!(end, End::Served),
         };
         if !served {
-            tracing::error!(event = "http_failed", "the API ended by a defect of this program");
+            tracing::error!(event = "http_failed", "the API server stopped after an internal error");
         }
         self.inbox.0.close();
         let ended = match tokio::time::timeout(DRIVER_STOP, replica).await {
             Ok(Ok(Ok(()))) => Ok(()),
             Ok(_) => {
-                tracing::error!(event = "replica_failed", "the replica ended by a defect of this program");
+                tracing::error!(event = "replica_failed", "the replica stopped after an internal error");
                 Err(NodeDied)
             }
             Err(_) => {
-                tracing::error!(event = "replica_stuck", "the replica does not end: the disk may hang");
+                tracing::error!(
+                    event = "replica_stuck",
+                    "the replica did not stop in time; the disk may be stalled"
+                );
                 Err(NodeDied)
             }
         };

@@ -73,7 +73,7 @@ fn a_damaged_store_is_repaired_under_a_running_node_and_nobody_waits() {
     let repaired = repaired.expect(0);
     assert!(repaired.stdout.contains("mended delta: ") && repaired.stdout.contains("lost "), "{repaired:?}");
     assert!(repaired.stdout.contains("\nsound: 1 space, "), "{repaired:?}");
-    assert!(repaired.stderr.contains("other nodes are being asked"), "{repaired:?}");
+    assert!(repaired.stderr.contains("being fetched from other nodes"), "{repaired:?}");
     let aside = repaired.stderr.split_whitespace().find(|word| word.contains("aside-")).expect("a file");
     assert_eq!(fs::metadata(aside).expect("it is there").permissions().mode() & 0o777, 0o600);
     let moved = fs::read_to_string(aside).expect("text");

@@ -14,7 +14,7 @@ fn a_space_name_means_the_same_on_a_running_and_a_stopped_node() {
     node.run(&["--space", &id[..2], "put", "doc", r#"{"space":2}"#]).expect(0);
     let check = || {
         let upper = id[..12].to_uppercase();
-        for (space, exit, value) in [(&id[..2], 0, "2"), (&id[..3], 4, ""), (&upper, 0, "1"), (id, 0, "1")] {
+        for (space, exit, value) in [(&id[..2], 0, "2"), (&id[..3], 3, ""), (&upper, 0, "1"), (id, 0, "1")] {
             let data_dir = directory.path().to_str().expect("UTF-8");
             let ran = run(["--data-dir", data_dir, "--space", space, "get", "doc", "/space"]);
             assert_eq!(ran.expect(exit).line(), value, "{space}");

@@ -74,9 +74,8 @@ impl<T: Serialize> IntoResponse for Answer<T> {
     fn into_response(self) -> Response {
         match serde_json::to_vec(&self.1) {
             Ok(body) => json(self.0, body),
-            Err(error) => {
-                refused(Code::Internal, format!("an answer has no JSON form: {error}")).into_response()
-            }
+            Err(error) => refused(Code::Internal, format!("cannot encode the response as JSON: {error}"))
+                .into_response(),
         }
     }
 }
@@ -179,7 +178,7 @@ async fn read_whole(request: Request, bytes_max: usize, time_max: Duration) -> R
             drain(body).await;
             Err(too_large())
         }
-        Ok(Err(error)) => Err(refused(Code::BadRequest, format!("the body broke off: {error}"))),
+        Ok(Err(error)) => Err(refused(Code::BadRequest, format!("the request body is incomplete: {error}"))),
         Err(_) => {
             let seconds = time_max.as_secs();
             Err(refused(Code::RequestTimeout, format!("the body did not arrive within {seconds} s")))
@@ -216,7 +215,7 @@ pub(super) fn header_text(parts: &Parts, name: &HeaderName) -> Result<Option<Str
     };
     match value.to_str() {
         Ok(text) if values.next().is_none() => Ok(Some(text.to_owned())),
-        Ok(_) => Err(refused(Code::BadRequest, format!("the header {name} stands more than once"))),
+        Ok(_) => Err(refused(Code::BadRequest, format!("the header {name} appears more than once"))),
         Err(_) => Err(refused(Code::BadRequest, format!("the header {name} is not plain text"))),
     }
 }

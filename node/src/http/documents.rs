@@ -42,7 +42,7 @@ pub(super) async fn read(
     }
     if query.format == Some(ReadFormat::Automerge) {
         if !is_whole {
-            let detail = "an automerge file is of the whole present document: leave out at and pointer";
+            let detail = "format=automerge returns the whole current document and cannot be combined with at or pointer";
             return Err(refused(Code::BadRequest, detail));
         }
         let found = service.automerge_file(&space, &name).await?;

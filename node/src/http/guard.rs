@@ -33,9 +33,13 @@ impl Guard {
     /// Room for one more request, until it is dropped.
     fn room(&self, request: &Request) -> Result<OwnedSemaphorePermit, ServiceError> {
         if request.extensions().get::<Crowded>().is_some() {
-            return Err(refused(Code::Busy, format!("{CONNECTIONS_MAX} connections are open already")));
+            return Err(refused(
+                Code::Busy,
+                format!("the limit of {CONNECTIONS_MAX} connections is reached"),
+            ));
         }
-        let full = |_| refused(Code::Busy, format!("{REQUESTS_MAX} requests are being answered already"));
+        let full =
+            |_| refused(Code::Busy, format!("the limit of {REQUESTS_MAX} concurrent requests is reached"));
         self.requests.clone().try_acquire_owned().map_err(full)
     }
 }
@@ -104,8 +108,8 @@ fn judge_origin(uri: &Uri, headers: &HeaderMap) -> Result<(), ServiceError> {
     let host = uri.authority().map(axum::http::uri::Authority::as_str).or_else(|| text(header::HOST));
     if !host.is_some_and(is_loopback) {
         let said = host.unwrap_or("nothing");
-        let detail = format!("the request asks for host {said:?}, and only loopback is served");
-        return Err(Problem::new(Code::ForeignHost, detail).with_hint("ask http://127.0.0.1:PORT").into());
+        let detail = format!("the Host header is {said:?}, but this listener only serves loopback names");
+        return Err(Problem::new(Code::ForeignHost, detail).with_hint("use http://127.0.0.1:PORT").into());
     }
     if let Some(origin) = text(header::ORIGIN) {
         let authority = origin.strip_prefix("http://").or_else(|| origin.strip_prefix("https://"));

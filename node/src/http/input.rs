@@ -33,7 +33,7 @@ pub(super) fn wrong_body(error: BodyError) -> ServiceError {
         BodyError::Json(error) => json_code(&error.kind),
         BodyError::RootNotObject => {
             return Problem::new(Code::RootNotObject, error.to_string())
-                .with_hint("put the value into a member, such as {\"value\": …}")
+                .with_hint("wrap the value in an object, such as {\"value\": …}")
                 .into();
         }
         BodyError::Heads(_) => Code::BadHeads,
@@ -70,7 +70,7 @@ pub(super) fn without_base(query: &WriteQuery) -> Result<(), ServiceError> {
         None => Ok(()),
         Some(_) => Err(refused(
             Code::BadRequest,
-            "base goes with PUT; to write only if nothing changed, say if_heads",
+            "base is only valid with PUT; use if_heads for a conditional write",
         )),
     }
 }
@@ -87,8 +87,7 @@ pub(super) fn condition(parts: &Parts, query: &WriteQuery) -> Result<Condition, 
         None => {}
         Some("*") => condition.absent = true,
         Some(_) => {
-            let detail =
-                "a write takes If-None-Match only as *, which means that the document must not exist";
+            let detail = "a write only supports If-None-Match: * (the document must not exist)";
             return Err(refused(Code::BadRequest, detail));
         }
     }
@@ -127,7 +126,8 @@ pub(super) fn request_id(parts: &Parts) -> Result<Option<String>, ServiceError> 
     let id = header_text(parts, &HeaderName::from_static(IDEMPOTENCY_HEADER))?;
     match id {
         Some(id) if id.is_empty() || id.len() > REQUEST_ID_BYTES_MAX => {
-            let detail = format!("Idempotency-Key has 1 to {REQUEST_ID_BYTES_MAX} bytes, not {}", id.len());
+            let detail =
+                format!("Idempotency-Key must be 1 to {REQUEST_ID_BYTES_MAX} bytes, not {}", id.len());
             Err(refused(Code::BadRequest, detail))
         }
         id => Ok(id),

@@ -30,7 +30,7 @@ pub enum ListenError {
     #[error("another process serves the API at {}; stop it, or choose another --data-dir", .0.display())]
     SocketInUse(PathBuf),
     /// A file that is no socket is in the way.
-    #[error("{} is in the way and is no socket; move it, or choose another --api-socket", .0.display())]
+    #[error("{} exists and is not a socket; move it, or choose another --api-socket", .0.display())]
     NotASocket(PathBuf),
     /// The Unix socket cannot be made.
     #[error("cannot {action} the API socket {}", path.display())]
@@ -43,7 +43,7 @@ pub enum ListenError {
         source: io::Error,
     },
     /// The group cannot reach the Unix socket.
-    #[error("cannot let the group of the API socket through {}; choose another --api-socket, or another group", path.display())]
+    #[error("cannot give the API socket's group access to {}; choose another --api-socket or group", path.display())]
     Directory {
         /// The data directory.
         path: PathBuf,
@@ -51,13 +51,15 @@ pub enum ListenError {
         source: io::Error,
     },
     /// The group is not known on this host.
-    #[error("there is no group {0:?} in {GROUP_FILE}; name another, or its number, in api_socket_group")]
+    #[error(
+        "there is no group {0:?} in {GROUP_FILE}; set api_socket_group to an existing name or a numeric ID"
+    )]
     UnknownGroup(String),
     /// The TCP port is taken.
-    #[error("another process listens at {0}; choose another port with --http")]
+    #[error("{0} is already in use; choose another port with --http")]
     PortInUse(SocketAddr),
     /// The TCP address cannot be listened at.
-    #[error("cannot listen at {address}")]
+    #[error("cannot listen on {address}")]
     Tcp {
         /// The address.
         address: SocketAddr,
@@ -97,7 +99,7 @@ pub(super) async fn unix(path: &Path, group: Option<&str>) -> Result<OwnSocket, 
     let file = file_at(path);
     // The kernel refuses every connection until `listen`, so nobody slips in before the mode is right.
     if let Some(group) = group {
-        chown(path, None, Some(group)).map_err(failed("give the group"))?;
+        chown(path, None, Some(group)).map_err(failed("set the group of"))?;
     }
     let mode = if group.is_some() { 0o660 } else { 0o600 };
     fs::set_permissions(path, fs::Permissions::from_mode(mode)).map_err(failed("protect"))?;

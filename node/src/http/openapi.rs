@@ -40,13 +40,13 @@ pub(super) fn document() -> Value {
             "summary": "One node of a leaderless, replicated document store.",
             "license": { "name": "MIT OR Apache-2.0", "identifier": "MIT OR Apache-2.0" },
         },
-        "servers": [{ "url": "/", "description": "A Unix socket, or loopback TCP where it was turned on." }],
+        "servers": [{ "url": "/", "description": "The Unix socket, or the TCP listener if enabled." }],
         "paths": paths,
         "components": {
             "schemas": schemas,
             "responses": {
                 "Problem": {
-                    "description": "Refused; the code says why.",
+                    "description": "The request failed; `code` gives the reason.",
                     "content": { PROBLEM_MEDIA_TYPE: { "schema": problem } },
                 },
             },
@@ -233,9 +233,9 @@ fn path_parameters(route: &str) -> impl Iterator<Item = Value> {
     let names = route.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
     names.map(|name| {
         let (name, description) = match name {
-            "space" => ("space", "The space: its name, its id, or at least four first digits of its id."),
-            "*name" => ("name", "The document's name, whose slashes stay as they are."),
-            "id" => ("id", "The peer: its name, key, PeerId, or a unique beginning of them."),
+            "space" => ("space", "The space's name, ID, or an ID prefix of at least four digits."),
+            "*name" => ("name", "The document name. Slashes need no escaping."),
+            "id" => ("id", "The peer's name, key or PeerId, or a unique prefix of the key or PeerId."),
             other => (other, "A part of the path."),
         };
         json!({ "name": name, "in": "path", "required": true, "description": description, "schema": { "type": "string" } })

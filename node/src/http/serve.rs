@@ -105,7 +105,7 @@ async fn finish(mut tasks: JoinSet<()>) {
         tracing::warn!(
             event = "api_connections_cut",
             count = tasks.len(),
-            "cut API connections that did not end in time"
+            "closed API connections that did not finish in time"
         );
     }
 }

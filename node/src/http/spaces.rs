@@ -30,9 +30,9 @@ pub(super) async fn create(
     Shaped(asked): Shaped<CreateSpace>,
 ) -> Answered<Space> {
     if input::request_id(&parts)?.is_some() {
-        let problem = Problem::new(Code::BadRequest, "a space is not made under an Idempotency-Key");
+        let problem = Problem::new(Code::BadRequest, "creating a space does not support Idempotency-Key");
         return Err(problem
-            .with_hint("leave it out; without an answer, list the spaces before you try again")
+            .with_hint("remove the header; after a lost response, list the spaces before retrying")
             .into());
     }
     Ok(Answer(StatusCode::CREATED, service.create_space(asked).await?))

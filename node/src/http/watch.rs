@@ -45,7 +45,7 @@ pub(super) async fn watch(
 }
 
 fn position(text: &str) -> Result<Position, ServiceError> {
-    text.parse().map_err(|_| refused(Code::BadPosition, format!("{text:?} is not a position of this API")))
+    text.parse().map_err(|_| refused(Code::BadPosition, format!("invalid position {text:?}")))
 }
 
 fn position_header(position: Position) -> Result<HeaderValue, ServiceError> {

@@ -127,7 +127,7 @@ impl PatchKind {
         } else {
             let said = if essence.is_empty() { "nothing".to_owned() } else { format!("{essence:?}") };
             let detail = format!(
-                "a patch is {MERGE_PATCH_MEDIA_TYPE} or {JSON_PATCH_MEDIA_TYPE}; Content-Type says {said}"
+                "Content-Type must be {MERGE_PATCH_MEDIA_TYPE} or {JSON_PATCH_MEDIA_TYPE}; got {said}"
             );
             Err(refused(Code::UnsupportedMediaType, detail))
         }

@@ -376,14 +376,14 @@ impl super::Service {
 
 fn random(bytes: &mut [u8]) -> Result<(), ServiceError> {
     getrandom::fill(bytes).map_err(|error| {
-        refused(Code::Internal, format!("the operating system gives no randomness: {error}"))
+        refused(Code::Internal, format!("cannot get random bytes from the operating system: {error}"))
     })
 }
 
 fn not_taken(error: AskError) -> ServiceError {
     match error {
         AskError::Refused(refusal) => refusal.into(),
-        AskError::Busy => refused(Code::Busy, "as many requests wait for the node as it holds"),
+        AskError::Busy => refused(Code::Busy, "request queue is full"),
         AskError::Stopped => stopped(),
     }
 }
@@ -395,6 +395,6 @@ fn stopped() -> ServiceError {
 }
 
 fn unexpected(reply: &Reply) -> ServiceError {
-    tracing::error!(event = "wrong_reply", ?reply, "the node answered another question");
-    refused(Code::Internal, "the node answered another question")
+    tracing::error!(event = "wrong_reply", ?reply, "unexpected reply from the replica");
+    refused(Code::Internal, "unexpected reply from the replica")
 }

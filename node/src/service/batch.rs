@@ -102,8 +102,10 @@ impl Service {
         let (node, space) = self.authorize_space(Role::Writer, space, Part::Summary)?;
         let slot = node.batches.take()?;
         if let Some(id) = options.request_id.as_ref().filter(|id| id.len() > BATCH_ID_BYTES_MAX) {
-            let detail =
-                format!("Idempotency-Key of a batch has 1 to {BATCH_ID_BYTES_MAX} bytes, not {}", id.len());
+            let detail = format!(
+                "the Idempotency-Key of a batch must be 1 to {BATCH_ID_BYTES_MAX} bytes, not {}",
+                id.len()
+            );
             return Err(refused(Code::BadRequest, detail));
         }
         Ok(Batch {

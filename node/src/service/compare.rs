@@ -31,7 +31,7 @@ impl Service {
         let (node, space) = self.authorize_space(Role::Reader, space, Part::of(asked.doc.as_deref()))?;
         let document = asked.doc.as_deref().map(read::document_name).transpose()?;
         if asked.nodes.is_empty() || asked.nodes.len() > COMPARED_NODES_MAX {
-            let detail = format!("nodes names 1 to {COMPARED_NODES_MAX} members");
+            let detail = format!("nodes must list 1 to {COMPARED_NODES_MAX} members");
             return Err(refused(Code::BadRequest, detail));
         }
         let timeout =
@@ -63,9 +63,10 @@ async fn known_somewhere(
     let all_equal = items.iter().all(|item| matches!(item.outcome, Outcome::Equal(_)));
     let known = node.aside(move |reader| reader.document(space, &name).map(drop)).await?;
     match known.map_err(ServiceError::from) {
-        Err(ServiceError(problem)) if problem.code == Code::UnknownDocument && all_equal => {
-            Err(Problem::new(Code::UnknownDocument, problem.detail + "; nor do the others hold any").into())
-        }
+        Err(ServiceError(problem)) if problem.code == Code::UnknownDocument && all_equal => Err(
+            Problem::new(Code::UnknownDocument, problem.detail + "; the other nodes do not have it either")
+                .into(),
+        ),
         Err(ServiceError(problem)) if problem.code == Code::UnknownDocument => Ok(()),
         other => other,
     }
@@ -98,7 +99,7 @@ fn unasked(why: &Unasked, member: Option<&MemberReport>) -> Outcome {
             (UnaskedCode::NotConnected, format!("this node has no connection with it{stands}"))
         }
         Unasked::Lost => {
-            (UnaskedCode::ConnectionLost, format!("the connection broke before the end{stands}"))
+            (UnaskedCode::ConnectionLost, format!("the connection was lost during the comparison{stands}"))
         }
         Unasked::TimedOut => (UnaskedCode::TimedOut, "it did not answer in time".to_owned()),
         Unasked::Refused(reason) => (UnaskedCode::Refused, format!("it refused: {reason}")),

@@ -42,16 +42,13 @@ impl Confirm {
         let timeout = query.timeout.as_deref().map(duration::parse).transpose();
         let timeout = timeout.map_err(|error| refused(Code::BadRequest, format!("timeout: {error}")))?;
         if timeout.is_some_and(|timeout| timeout > WAIT_TIME_MAX) {
-            let detail = format!(
-                "timeout: other nodes are waited for {} minutes at most",
-                WAIT_TIME_MAX.as_secs() / 60
-            );
+            let detail = format!("timeout: the maximum is {} minutes", WAIT_TIME_MAX.as_secs() / 60);
             return Err(refused(Code::BadRequest, detail));
         }
         let Some(nodes) = &query.confirm else {
             return match timeout {
                 None => Ok(None),
-                Some(_) => Err(refused(Code::BadRequest, "timeout goes with confirm")),
+                Some(_) => Err(refused(Code::BadRequest, "timeout requires confirm")),
             };
         };
         let nodes = nodes.parse().map_err(|error| refused(Code::BadRequest, format!("confirm: {error}")))?;

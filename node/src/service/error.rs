@@ -57,8 +57,7 @@ impl From<ReadFault> for ServiceError {
 }
 
 /// What gives whom a right its key lacks.
-const OTHER_ROLE: &str = "`starling members` shows the roles. For a higher one join again, with a ticket of that role from \
-                          an admin (`starling invite --role ROLE`)";
+const OTHER_ROLE: &str = "`starling members` shows the roles; for a higher one, ask an admin for a ticket (`starling invite --role ROLE`) and join again";
 
 impl From<Refusal> for ServiceError {
     fn from(refusal: Refusal) -> Self {
@@ -77,7 +76,7 @@ impl From<Refusal> for ServiceError {
             Refusal::Precondition { heads } => precondition(&detail, &heads),
             Refusal::UnknownAddress { seeds } => new(Code::UnknownPeer).with_hint(removable(&seeds)),
             Refusal::HeldNowhereElse => new(Code::OnlyCopy).with_hint(
-                "let another member catch up (`starling wait`), or leave all the same with --force",
+                "wait for another member to catch up (`starling wait`), or leave anyway with --force",
             ),
             Refusal::UnknownDocument(_) => new(Code::UnknownDocument),
             Refusal::Edit(error) => edit(&error),
@@ -85,13 +84,15 @@ impl From<Refusal> for ServiceError {
                 new(Code::RequestIdReused).with_hint("use a new id for every write")
             }
             Refusal::Join(_) => new(Code::JoinRefused).with_hint("ask for a new ticket"),
-            Refusal::SpaceFull { .. } => new(Code::SpaceFull)
-                .with_hint("start this node with a larger --space-quota, or write at a node that keeps more; reads go on"),
+            Refusal::SpaceFull { .. } => new(Code::SpaceFull).with_hint(
+                "restart this node with a larger --space-quota, or write on another node; reads still work",
+            ),
             Refusal::CharterFull => new(Code::LimitReached),
-            Refusal::TooMany { what: "spaces" } => {
-                Problem::new(Code::LimitReached, format!("this node holds {SPACES_MAX} spaces, the most one can"))
-                    .with_hint("leave one that it need not hold (`starling space leave`), or use another node")
-            }
+            Refusal::TooMany { what: "spaces" } => Problem::new(
+                Code::LimitReached,
+                format!("this node has reached its limit of {SPACES_MAX} spaces"),
+            )
+            .with_hint("leave a space (`starling space leave`), or use another node"),
             Refusal::TooMany { .. } => new(Code::Busy),
             Refusal::Store(error) => store(&error),
             Refusal::Internal => new(Code::Internal),
@@ -104,7 +105,7 @@ impl From<Refusal> for ServiceError {
 fn removable(seeds: &[Address]) -> String {
     let seeds: Vec<&str> = seeds.iter().map(Address::as_str).collect();
     match seeds.as_slice() {
-        [] => "there is none to remove".to_owned(),
+        [] => "no addresses have been added".to_owned(),
         seeds => format!("name one of {}", seeds.join(", ")),
     }
 }
@@ -146,7 +147,7 @@ fn edit(error: &EditError) -> Problem {
 pub(super) fn store(error: &StoreError) -> Problem {
     match error {
         StoreError::Full => Problem::new(Code::StorageFull, error.to_string())
-            .with_hint("free some space; reads go on, and writes work again by themselves"),
+            .with_hint("free some disk space; reads still work, and writes resume automatically"),
         StoreError::Io(_) | StoreError::Corrupt(_) => *broken(error),
     }
 }

@@ -70,20 +70,20 @@ impl Service {
     pub fn set_log_level(&self, asked: &LogLevel) -> Result<LogLevel, ServiceError> {
         let node = self.authorize(Role::Admin, Target::Node)?;
         if asked.filter.trim().is_empty() || asked.filter.len() > FILTER_BYTES_MAX {
-            let detail = format!("a log filter has 1 to {FILTER_BYTES_MAX} bytes");
+            let detail = format!("a log filter must be 1 to {FILTER_BYTES_MAX} bytes");
             return Err(refused(Code::BadRequest, detail));
         }
         let level = level(node)?;
         level.set(&asked.filter).map_err(wrong)?;
         let filter = level.current();
-        tracing::info!(event = "log_level", filter, "the log's filter was changed over the API");
+        tracing::info!(event = "log_level", filter, "log filter changed through the API");
         Ok(LogLevel { filter })
     }
 }
 
 fn level(node: &Backend) -> Result<&telemetry::LogLevel, ServiceError> {
     let level = node.host.log_level.get();
-    level.ok_or_else(|| refused(Code::Internal, "the log of this process is not the node's own"))
+    level.ok_or_else(|| refused(Code::Internal, "logging is controlled by the program that embeds this node"))
 }
 
 fn wrong(error: TelemetryError) -> ServiceError {
@@ -105,7 +105,7 @@ fn chunks(written: mpsc::Receiver<Option<Vec<u8>>>) -> impl Stream<Item = io::Re
         match written.recv().await {
             Some(Some(bytes)) => Some((Ok(bytes), Some(written))),
             Some(None) => None,
-            None => Some((Err(io::Error::other("the backup was broken off")), None)),
+            None => Some((Err(io::Error::other("the backup was aborted")), None)),
         }
     })
 }
@@ -124,7 +124,7 @@ fn write(
         let piece = match writer.next_bytes() {
             Ok(piece) => piece,
             Err(error) => {
-                tracing::error!(event = "backup_failed", %error, "a backup was broken off: the store cannot be read");
+                tracing::error!(event = "backup_failed", %error, "backup aborted: cannot read the store");
                 return;
             }
         };
@@ -132,10 +132,7 @@ fn write(
         match Handle::current().block_on(pieces.send_timeout(piece, patience)) {
             Ok(()) if !is_end => {}
             Err(SendTimeoutError::Timeout(_)) => {
-                tracing::warn!(
-                    event = "backup_stalled",
-                    "a backup was broken off: its reader takes no more of it"
-                );
+                tracing::warn!(event = "backup_stalled", "backup aborted: the client stopped reading");
                 return;
             }
             // It is whole, or nobody wants it any more.

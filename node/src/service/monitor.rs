@@ -62,9 +62,11 @@ pub(super) async fn within<T>(
     match tokio::time::timeout(limit, answer).await {
         Ok(answered) => answered,
         Err(_) => {
-            let detail = format!("the node did not say how it is within {} s", limit.as_secs());
+            let detail = format!("the node did not report its status within {} s", limit.as_secs());
             let problem = Problem::new(Code::Busy, detail);
-            Err(problem.with_hint("it is very busy, or its disk hangs: look at the disk and the log").into())
+            Err(problem
+                .with_hint("the node is overloaded or its disk is stalled; check the disk and the log")
+                .into())
         }
     }
 }
@@ -110,7 +112,7 @@ impl Standing {
         self.0.retain(|code, message| {
             let stands = now.contains_key(code);
             if !stands {
-                tracing::info!(event = "warning_over", code, said = message, "a warning no longer stands");
+                tracing::info!(event = "warning_over", code, said = message, "warning cleared");
             }
             stands
         });

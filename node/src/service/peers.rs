@@ -99,13 +99,11 @@ pub(super) fn one_of(
     match found.as_slice() {
         [one] => Ok(*one),
         [] => Err(Problem::new(Code::UnknownPeer, format!("no peer or member is called {text:?}"))
-            .with_hint(
-                "`starling peers` and `starling members` show names and keys; a whole key always works",
-            )
+            .with_hint("`starling peers` and `starling members` show names and keys; a full key always works")
             .into()),
         several => {
             let candidates = several.iter().take(CANDIDATES_MAX).map(ToString::to_string).collect();
-            let detail = format!("{} peers or members answer to {text:?}", several.len());
+            let detail = format!("{} peers or members match {text:?}", several.len());
             Err(Problem::new(Code::AmbiguousPeer, detail).with_candidates(candidates).into())
         }
     }

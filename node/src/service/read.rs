@@ -136,6 +136,6 @@ pub fn automerge_file(
 
 fn deleted(name: &DocumentName) -> ServiceError {
     Problem::new(Code::UnknownDocument, format!("document {name:?} is deleted"))
-        .with_hint("its past still answers: see its history, or read it at earlier heads")
+        .with_hint("use `starling history`, or read an earlier version with --at")
         .into()
 }

@@ -46,7 +46,7 @@ impl Service {
                 event = "store_unsound",
                 wrong = report.wrong,
                 lost = report.lost,
-                "the store does not agree with its history"
+                "the store is inconsistent with its history"
             );
         }
         Ok(Verification { found: verified(&report, Some(own)), repair })
@@ -73,7 +73,7 @@ fn repair(node: &Backend, spaces: &[SpaceId]) -> Result<Repaired, ServiceError> 
             wrong = report.wrong,
             lost = report.lost,
             aside,
-            "what could be mended in the store was mended"
+            "store repair finished"
         );
     }
     Ok(Repaired { repaired: verified(&report, Some(node.key())), aside })
@@ -101,7 +101,9 @@ fn unreadable(error: StoreError) -> ServiceError {
     let problem = error::store(&error);
     match error {
         StoreError::Corrupt(_) => problem
-            .with_hint("a page of the store's file is damaged, which cannot be mended while the node runs: stop it, then run `starling verify --repair`")
+            .with_hint(
+                "a page of the store file is damaged; stop the node, then run `starling verify --repair`",
+            )
             .into(),
         _ => problem.into(),
     }

@@ -67,9 +67,9 @@ impl Service {
             Some(since) if since.store != now.store || since.commit > now.commit => {
                 return Err(Problem::new(
                     Code::PositionOfAnotherStore,
-                    format!("position {since} is not one of this node's store, which stands at {now}"),
+                    format!("position {since} does not belong to this node's store, which is at {now}"),
                 )
-                .with_hint("positions belong to one node and end with a restore: watch from now on, then list the documents")
+                .with_hint("a position is valid on one node until it is restored; start a new watch, then list the documents")
                 .into());
             }
             Some(since) => since,
@@ -116,7 +116,7 @@ impl Watch {
                 if let Err(refused) = self.read_past().await {
                     // That the node left the space is no fault.
                     if refused.0.code != Code::UnknownSpace {
-                        tracing::warn!(event = "watch_ended", code = %refused.0.code, detail = refused.0.detail, "a watch ends");
+                        tracing::warn!(event = "watch_ended", code = %refused.0.code, detail = refused.0.detail, "a watch ended with an error");
                     }
                     return None;
                 }

@@ -84,7 +84,7 @@ pub(crate) fn status(directory: &Path, out: &mut Output) -> Outcome {
     let identity = id::known(directory)?;
     let bytes = store_path(directory)
         .metadata()
-        .map_err(|error| Failure::failed("the store's size is not known").caused_by(&error))?;
+        .map_err(|error| Failure::failed("cannot determine the store's size").caused_by(&error))?;
     let status = StoppedStatus {
         running: false,
         version: env!("CARGO_PKG_VERSION"),
@@ -105,7 +105,7 @@ pub(crate) fn status(directory: &Path, out: &mut Output) -> Outcome {
 pub(super) fn open(directory: &Path) -> Result<StoppedNode, Failure> {
     let node = StoppedNode::open(directory)?;
     // Scripts are told, too: what the store holds may be old.
-    note("no node runs here; this is what its store holds");
+    note("the node is not running; reading from its store");
     Ok(node)
 }
 

@@ -81,5 +81,6 @@ pub(super) fn refused(error: OpenError) -> Failure {
         OpenError::AlreadyOpen { .. } => Exit::TryLater,
         _ => Exit::Failed,
     };
-    Failure::new(exit, "store-unavailable", "no node answers, and its store cannot be read").caused_by(&error)
+    Failure::new(exit, "store-unavailable", "the node is not running, and its store cannot be read")
+        .caused_by(&error)
 }

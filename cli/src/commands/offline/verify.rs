@@ -20,21 +20,19 @@ use crate::failure::{Failure, Outcome};
 use crate::output::{Output, at_work, note};
 
 /// When other nodes give back what a stopped one lost.
-pub(super) const ASKED_LATER: &str = "after the next start other nodes are asked for what was lost";
+pub(super) const ASKED_LATER: &str = "after the next start, lost changes are fetched from other nodes";
 
-/// Check the store against its history: every signature, and every row that follows from it.
+/// Check the store's signatures, rows and indexes against its history.
 ///
-/// Ends with 8 if anything is wrong. A running node is checked while it works; where none runs, the
-/// store in the data directory is read.
+/// Exits with 8 if it finds a problem. Works on a running node without interrupting it, or on the data
+/// directory of a stopped node.
 #[derive(Debug, Args)]
 pub(crate) struct VerifyArgs {
-    /// Put right what can be: rows and indexes are rebuilt from history, what is damaged is moved into a
-    /// file beside the store and asked of other nodes. A running node goes on working; only damaged pages of
-    /// its file need it stopped.
+    /// Rebuild rows and indexes from history. Damaged rows are moved to a file next to the store and fetched
+    /// again from other nodes. Only damaged file pages require stopping the node.
     #[arg(long)]
     repair: bool,
-    /// Check a proof of a fork that `starling forks --export` wrote, instead of a store. It needs no node
-    /// and no network: the file holds every signature.
+    /// Check a fork proof from `starling forks --export` instead of a store. Needs no node or network.
     #[arg(long, value_name = "FILE", conflicts_with = "repair")]
     proof: Option<PathBuf>,
 }
@@ -51,7 +49,7 @@ pub(crate) async fn run(global: &Global, args: &VerifyArgs, out: &mut Output) ->
     let Verification { found, repair } = session.client.verify(Verify { repair: args.repair }).await?;
     drop(working);
     if let Some(repaired) = repair {
-        say_repaired(&repaired, "other nodes are being asked for what was lost", out)?;
+        say_repaired(&repaired, "lost changes are being fetched from other nodes", out)?;
     }
     print(&found, out)?;
     Ok(if found.sound { Exit::Done } else { Exit::CheckFailed })
@@ -65,7 +63,7 @@ fn stopped_node(global: &Global, args: &VerifyArgs, failure: Failure, out: &mut 
         // A sector that cannot be read is damage, too; what lies elsewhere can be saved.
         Err(OpenError::Corrupt { why, .. } | OpenError::Io { why, .. }) if !args.repair => {
             print(&verified(&rebuild::look(&directory, &why), own), out)?;
-            note("`starling verify --repair` makes a new store of what can be read, and keeps the old one");
+            note("`starling verify --repair` copies the readable data to a new store and keeps the old file");
             return Ok(Exit::CheckFailed);
         }
         Err(OpenError::Corrupt { why, .. } | OpenError::Io { why, .. }) => {
@@ -76,7 +74,7 @@ fn stopped_node(global: &Global, args: &VerifyArgs, failure: Failure, out: &mut 
                 kept.display()
             ));
             if let Some(why) = copied.log_damage {
-                note(&format!("{why}: what was committed after that could not be read"));
+                note(&format!("{why}: later commits could not be read"));
             }
             for (table, why) in copied.partly {
                 note(&format!("the table {} could be read only in part: {why}", table.name()));
@@ -121,7 +119,7 @@ pub(super) fn repair(store: &mut RedbStore, directory: &Path) -> Result<(Report,
         store.commit(&wrong.mend.batch)
     });
     let report = mended.map_err(|error| {
-        let what = "the repair stopped; what was mended before stays mended";
+        let what = "the repair stopped early; completed repairs are kept";
         Failure::new(Exit::Failed, "store-failed", what).caused_by(&error)
     })?;
     Ok((report, aside.path().map(Path::to_owned)))
@@ -143,7 +141,7 @@ pub(super) fn say_repaired(repaired: &Repaired, asked: &str, out: &mut Output) -
         note(&format!("damaged rows were moved to {aside}"));
     }
     if found.lost > 0 {
-        note(&format!("{asked}; what only this node held is gone"));
+        note(&format!("{asked}; changes that only this node had cannot be recovered"));
     }
     Ok(())
 }

@@ -42,7 +42,7 @@ impl Lines {
             let frame = tokio::select! {
                 frame = tokio::time::timeout(LINE_TIME_MAX, self.body.next()) => frame,
                 () = self.shutdown.requested() => {
-                    let detail = "the node stops; lines after this were not written";
+                    let detail = "the node is stopping; the remaining lines were not written";
                     return self.end(Some(Problem::new(Code::Stopping, detail)));
                 }
             };
@@ -50,10 +50,13 @@ impl Lines {
                 Ok(Some(Ok(bytes))) => self.take(&bytes),
                 Ok(None) => self.end(None),
                 Ok(Some(Err(error))) => {
-                    self.end(Some(Problem::new(Code::BadRequest, format!("the body broke off: {error}"))));
+                    self.end(Some(Problem::new(
+                        Code::BadRequest,
+                        format!("the request body is incomplete: {error}"),
+                    )));
                 }
                 Err(_) => {
-                    let detail = format!("no line came for {} s", LINE_TIME_MAX.as_secs());
+                    let detail = format!("no batch line received for {} s", LINE_TIME_MAX.as_secs());
                     self.end(Some(Problem::new(Code::RequestTimeout, detail)));
                 }
             }

@@ -83,19 +83,19 @@ pub(super) fn write(to: &mut Writer) {
 
 fn node(to: &mut Writer) {
     let status = to.schema::<Status>();
-    let operation = Operation::new("status", "The node, its spaces, its store, what needs a look.")
-        .answers(200, "How the node is.", status)
+    let operation = Operation::new("status", "Get the node's identity, spaces, store and warnings.")
+        .answers(200, "The status.", status)
         .refuses(&[INBOX]);
     to.operation(route::STATUS, "get", operation);
     let health = to.schema::<Health>();
     let operation =
-        Operation::new("health", "Whether the process lives.").answers(200, "It does.", health.clone());
+        Operation::new("health", "Liveness probe.").answers(200, "The check passed.", health.clone());
     to.operation(route::HEALTH, "get", operation);
-    let operation = Operation::new("ready", "Whether the node serves.")
-        .answers(200, "It does.", health)
+    let operation = Operation::new("ready", "Readiness probe.")
+        .answers(200, "The check passed.", health)
         .refuses(&[INBOX]);
     to.operation(route::READY, "get", operation);
-    let operation = Operation::new("metrics", "Figures of the node.").answers_as(
+    let operation = Operation::new("metrics", "Get Prometheus metrics.").answers_as(
         200,
         "OpenMetrics text.",
         Media::Text.name(),
@@ -109,81 +109,77 @@ fn node(to: &mut Writer) {
 }
 
 fn keeping(to: &mut Writer) {
-    let operation =
-        Operation::new("backup", "Everything the node holds but its private key, as of one moment.")
-            .answers_as(200, "A backup, which holds the keys of spaces.", BACKUP_MEDIA_TYPE, json!({}))
-            .refuses(&[INBOX]);
+    let operation = Operation::new("backup", "Download a consistent backup, without the node's private key.")
+        .answers_as(200, "The backup. It contains the spaces' secret keys.", BACKUP_MEDIA_TYPE, json!({}))
+        .refuses(&[INBOX]);
     to.operation(route::BACKUP, "get", operation);
     let (body, verification) = (to.schema::<Verify>(), to.schema::<Verification>());
-    let operation = Operation::new("verify", "Checks the store against its history, and may put it right.")
+    let operation = Operation::new("verify", "Verify the store, and optionally repair it.")
         .optional_body(body)
-        .answers(200, "What was found; after a repair what is left, and what it mended.", verification)
+        .answers(200, "The remaining problems, and any that were repaired.", verification)
         .refuses(&[BODY, INBOX]);
     to.operation(route::VERIFY, "post", operation);
     let compacted = to.schema::<Compacted>();
-    let operation = Operation::new("compact", "Merges deltas under later signatures of their authors.")
-        .answers(200, "What it gave.", compacted)
+    let operation = Operation::new("compact", "Compact the store by merging signed deltas.")
+        .answers(200, "Sizes before and after.", compacted)
         .refuses(&[INBOX]);
     to.operation(route::COMPACT, "post", operation);
     let level = to.schema::<LogLevel>();
-    let operation = Operation::new("log_level", "What the node logs.")
-        .answers(200, "The filter in force.", level.clone())
+    let operation = Operation::new("log_level", "Get the log filter.")
+        .answers(200, "The current filter.", level.clone())
         .refuses(&[&[Code::Busy]]);
     to.operation(route::LOG_LEVEL, "get", operation);
-    let operation = Operation::new("set_log_level", "Lets the node log by another filter until it stops.")
+    let operation = Operation::new("set_log_level", "Set the log filter until the next restart.")
         .body(level.clone())
-        .answers(200, "The filter in force.", level)
+        .answers(200, "The current filter.", level)
         .refuses(&[BODY, &[Code::Busy]]);
     to.operation(route::LOG_LEVEL, "put", operation);
 }
 
 fn spaces(to: &mut Writer) {
     let (list, space) = (to.schema::<SpaceList>(), to.schema::<Space>());
-    let operation = Operation::new("list_spaces", "The node's spaces.")
-        .answers(200, "In order of name.", list)
-        .refuses(&[INBOX]);
+    let operation =
+        Operation::new("list_spaces", "List spaces.").answers(200, "Sorted by name.", list).refuses(&[INBOX]);
     to.operation(route::SPACES, "get", operation);
     let body = to.schema::<CreateSpace>();
-    let operation = Operation::new("create_space", "Makes a space with this node as its founder.")
+    let operation = Operation::new("create_space", "Create a space with this node as its admin.")
         .body(body)
         .answers(201, "The space.", space.clone())
         .refuses(&[BODY, INBOX, &[Code::BadSpaceName, Code::LimitReached]]);
     to.operation(route::SPACES, "post", operation);
-    let operation =
-        Operation::new("show_space", "One space.").answers(200, "The space.", space).refuses(&[SPACE, INBOX]);
+    let operation = Operation::new("show_space", "Get a space.")
+        .answers(200, "The space.", space)
+        .refuses(&[SPACE, INBOX]);
     to.operation(route::SPACE, "get", operation);
     let (query, left) = (to.query::<LeaveQuery>(), to.schema::<SpaceLeft>());
-    let operation = Operation::new("leave_space", "Leaves a space and removes what the node holds of it.")
+    let operation = Operation::new("leave_space", "Leave a space and delete its data from this node.")
         .parameters(query)
-        .answers(200, "What was left, and who holds it.", left)
+        .answers(200, "The space, and the members that confirmed having a copy.", left)
         .refuses(&[SPACE, INBOX, &[Code::OnlyCopy]]);
     to.operation(route::SPACE, "delete", operation);
     let members = to.schema::<MemberList>();
-    let operation =
-        Operation::new("list_members", "Who belongs, and how their nodes stand as seen from here.")
-            .answers(200, "In order of name.", members)
-            .refuses(&[SPACE, INBOX]);
+    let operation = Operation::new("list_members", "List members and their state as seen by this node.")
+        .answers(200, "Sorted by name.", members)
+        .refuses(&[SPACE, INBOX]);
     to.operation(route::MEMBERS, "get", operation);
     let (body, invite) = (to.schema::<CreateInvite>(), to.schema::<Invite>());
-    let operation = Operation::new("invite", "Makes a ticket that others join with.")
+    let operation = Operation::new("invite", "Create an invite ticket.")
         .body(body)
         .answers(201, "The ticket, which is a secret.", invite)
         .refuses(&[SPACE, BODY, INBOX, &[Code::NotAllowed, Code::WithoutEffect, Code::LimitReached]]);
     to.operation(route::INVITES, "post", operation);
     let (body, waited) = (to.schema::<Wait>(), to.schema::<Waited>());
-    let operation = Operation::new(
-        "wait",
-        "Waits until so many nodes, this one among them, hold what this one holds now.",
-    )
-    .body(body)
-    .answers(200, "As many as asked hold it.", waited.clone())
-    .answers(202, "Fewer hold it in time.", waited)
-    .refuses(&[SPACE, BODY, INBOX, &[Code::BadDocumentName, Code::UnknownDocument]]);
+    let operation =
+        Operation::new("wait", "Wait until enough nodes, including this one, have this node's current data.")
+            .body(body)
+            .answers(200, "Enough nodes have it.", waited.clone())
+            .answers(202, "The timeout passed first.", waited)
+            .refuses(&[SPACE, BODY, INBOX, &[Code::BadDocumentName, Code::UnknownDocument]]);
     to.operation(route::WAIT, "post", operation);
     let (body, compared) = (to.schema::<Compare>(), to.schema::<ComparedList>());
-    let operation = Operation::new("compare", "What differs between this node and other members.")
+    let operation = Operation::new("compare", "Compare this node's data with other members'.")
         .body(body)
-        .answers(200, "One for each node, also for those that could not be asked.", compared)
+        .answers(200, "One result per node, including unreachable ones.", compared)
         .refuses(&[
             SPACE,
             BODY,
@@ -193,10 +189,10 @@ fn spaces(to: &mut Writer) {
         ]);
     to.operation(route::COMPARE, "post", operation);
     let (body, joined) = (to.schema::<Join>(), to.schema::<Joined>());
-    let operation = Operation::new("join", "Joins the space of a ticket.")
+    let operation = Operation::new("join", "Join a space with a ticket.")
         .body(body)
         .answers(200, "The node is a member.", joined.clone())
-        .answers(202, "No member has witnessed it yet; the node keeps trying.", joined)
+        .answers(202, "No member has approved the join yet; the node keeps trying.", joined)
         .refuses(&[
             BODY,
             INBOX,
@@ -207,25 +203,25 @@ fn spaces(to: &mut Writer) {
 
 fn documents(to: &mut Writer) {
     let (query, list) = (to.query::<ListQuery>(), to.schema::<DocumentList>());
-    let operation = Operation::new("list_documents", "A page of the documents, in order of name.")
+    let operation = Operation::new("list_documents", "List documents, sorted by name.")
         .parameters(query)
         .answers(200, "A page; pass `next` as `after`.", list)
         .refuses(&[SPACE, &[Code::StoreFailed, Code::Busy]]);
     to.operation(route::DOCUMENTS, "get", operation);
     let query = to.query::<ReadQuery>();
-    let operation = Operation::new("read_document", "A document, or a value in it.")
+    let operation = Operation::new("read_document", "Get a document or a value in it.")
         .parameters(query)
         .header("If-Match", "Only if the entity tag is one of these.")
-        .header("If-None-Match", "Not if the entity tag is one of these.")
+        .header("If-None-Match", "Return 304 if the entity tag is one of these.")
         .answers(200, "The value.", any())
         .answers_as(200, "", AUTOMERGE_MEDIA_TYPE, json!({}))
-        .answers_nothing(304, "It is what the client has.")
+        .answers_nothing(304, "Not modified.")
         .with_headers(&[200, 304], HEADS)
         .refuses(&[SPACE, READ, STATE, &[Code::BadPointer, Code::UnknownPointer, Code::PreconditionFailed]]);
     to.operation(route::DOCUMENT, "get", operation);
     let conflicts = to.schema::<ConflictList>();
-    let operation = Operation::new("list_conflicts", "Places that hold more than one value.")
-        .answers(200, "The value shown comes first.", conflicts)
+    let operation = Operation::new("list_conflicts", "List the conflicts in a document.")
+        .answers(200, "The winning value comes first.", conflicts)
         .refuses(&[SPACE, READ, INBOX]);
     to.operation(route::CONFLICTS, "get", operation);
 }
@@ -238,46 +234,46 @@ fn past(to: &mut Writer) {
             .answers(200, "Newest first; pass `next` as `after`.", page.clone())
             .refuses(&[SPACE, INBOX, &[Code::BadTime, Code::UnknownPeer, Code::AmbiguousPeer]])
     };
-    let operation = history("document_history", "Changes of a document.").refuses(&[READ]);
+    let operation = history("document_history", "List the changes to a document.").refuses(&[READ]);
     to.operation(route::HISTORY, "get", operation);
-    let operation = history("space_history", "Changes of all documents.");
+    let operation = history("space_history", "List the changes to all documents.");
     to.operation(route::SPACE_HISTORY, "get", operation);
     let (query, page) = (to.query::<BlameQuery>(), to.schema::<BlamePage>());
-    let operation = Operation::new("blame", "Who wrote each value of a document.")
+    let operation = Operation::new("blame", "Show who wrote each value of a document.")
         .parameters(query)
-        .answers(200, "In order of the document; pass `next` as `skip` and `heads` as `at`.", page)
+        .answers(200, "In document order; pass `next` as `skip` and `heads` as `at`.", page)
         .refuses(&[SPACE, READ, INBOX, STATE, &[Code::BadPointer, Code::UnknownPointer]]);
     to.operation(route::BLAME, "get", operation);
     let (query, diff) = (to.query::<DiffQuery>(), to.schema::<Diff>());
-    let operation = Operation::new("diff", "What differs between two states of a document.")
+    let operation = Operation::new("diff", "Compare two versions of a document.")
         .parameters(query)
-        .answers(200, "A JSON Patch that also says what was there before.", diff)
+        .answers(200, "A JSON Patch that includes the previous values.", diff)
         .refuses(&[SPACE, READ, STATE]);
     to.operation(route::DIFF, "get", operation);
     let (query, page) = (to.query::<ConflictsQuery>(), to.schema::<ConflictsPage>());
-    let operation =
-        Operation::new("list_space_conflicts", "Places of all documents with more than one value.")
-            .parameters(query)
-            .answers(200, "By name of the document; pass `next` as `after`.", page)
-            .refuses(&[SPACE, INBOX]);
+    let operation = Operation::new("list_space_conflicts", "List the conflicts in a space.")
+        .parameters(query)
+        .answers(200, "Sorted by document name; pass `next` as `after`.", page)
+        .refuses(&[SPACE, INBOX]);
     to.operation(route::SPACE_CONFLICTS, "get", operation);
     evidence(to);
 }
 
 fn evidence(to: &mut Writer) {
     let (query, page) = (to.query::<QuarantineQuery>(), to.schema::<QuarantinePage>());
-    let operation =
-        Operation::new("list_quarantine", "Changes that are kept out of their documents, and why.")
-            .parameters(query)
-            .answers(200, "By name of the document; pass `next` as `after`.", page)
-            .refuses(&[SPACE, INBOX, &[Code::BadDocumentName, Code::UnknownDocument]]);
+    let operation = Operation::new("list_quarantine", "List quarantined changes and the reasons.")
+        .parameters(query)
+        .answers(200, "Sorted by document name; pass `next` as `after`.", page)
+        .refuses(&[SPACE, INBOX, &[Code::BadDocumentName, Code::UnknownDocument]]);
     to.operation(route::QUARANTINE, "get", operation);
     let (query, page) = (to.query::<ForksQuery>(), to.schema::<ForksPage>());
-    let operation =
-        Operation::new("list_forks", "Authors who signed two changes with one number, with proofs.")
-            .parameters(query)
-            .answers(200, "By document and actor; pass `next` as `after`.", page)
-            .refuses(&[SPACE, INBOX, &[Code::BadDocumentName, Code::UnknownDocument]]);
+    let operation = Operation::new(
+        "list_forks",
+        "List forks (two changes signed with one sequence number) and their proofs.",
+    )
+    .parameters(query)
+    .answers(200, "By document and actor; pass `next` as `after`.", page)
+    .refuses(&[SPACE, INBOX, &[Code::BadDocumentName, Code::UnknownDocument]]);
     to.operation(route::FORKS, "get", operation);
 }
 
@@ -290,20 +286,20 @@ fn write_of(to: &mut Writer, id: &'static str, summary: &'static str) -> Operati
         .parameters(query)
         .header("If-Match", "Only if the entity tag on this node is one of these, or `*`: if it exists.")
         .header("If-None-Match", "`*`: only if it does not exist on this node.")
-        .header("Idempotency-Key", "Names the write: sent again within 24 hours it changes nothing.")
+        .header("Idempotency-Key", "Repeating a write with the same key within 24 hours changes nothing.")
         .answers(200, "Durable on this node.", written.clone())
-        .answers(201, "Durable on this node; it made the document or the counter.", written.clone())
-        .answers(202, "Durable on this node, but held by fewer others than asked for.", written)
+        .answers(201, "Durable on this node; the document or counter was created.", written.clone())
+        .answers(202, "Durable on this node, but confirmation timed out.", written)
         .with_headers(WRITTEN, HEADS)
         .refuses(&[SPACE, INBOX, WRITE])
 }
 
 fn writes(to: &mut Writer) {
-    let put = write_of(to, PUT, "Writes the difference between the base and the body.")
+    let put = write_of(to, PUT, "Write a document. Only the difference from the base is stored.")
         .body(json!({ "type": "object" }))
         .refuses(&[BODY, VALUE, &[Code::UnknownHeads]]);
     to.operation(route::DOCUMENT, "put", put);
-    let patch = write_of(to, "patch_document", "Applies a patch, all of it or nothing.")
+    let patch = write_of(to, "patch_document", "Apply a patch atomically.")
         .body_of(&[
             (MERGE_PATCH_MEDIA_TYPE, json!({ "type": "object" })),
             (
@@ -313,11 +309,11 @@ fn writes(to: &mut Writer) {
         ])
         .refuses(&[BODY, VALUE, &[Code::BadPatch, Code::PatchTestFailed, Code::UnsupportedMediaType]]);
     to.operation(route::DOCUMENT, "patch", patch);
-    let delete = write_of(to, "delete_document", "Deletes a document. Its past still answers.")
+    let delete = write_of(to, "delete_document", "Delete a document. Its history stays readable.")
         .refuses(&[&[Code::UnknownDocument]]);
     to.operation(route::DOCUMENT, "delete", delete);
     let body = to.schema::<DocumentOperation>();
-    let operate = write_of(to, "operate", "Does one operation in a document.").body(body).refuses(&[
+    let operate = write_of(to, "operate", "Apply one operation to a document.").body(body).refuses(&[
         BODY,
         VALUE,
         STATE,
@@ -329,24 +325,24 @@ fn writes(to: &mut Writer) {
 fn streams(to: &mut Writer) {
     let (line, result) = (to.schema::<BatchLine>(), to.schema::<BatchResult>());
     let query = to.query::<BatchQuery>();
-    let operation = Operation::new("batch", "Many writes; each line is one of its own, answered in order.")
+    let operation = Operation::new("batch", "Apply many independent writes, one per line.")
         .parameters(query)
         .header(
             "Idempotency-Key",
-            "Names the batch: the same lines sent again within 24 hours change nothing.",
+            "Repeating the same lines with the same key within 24 hours changes nothing.",
         )
         .body_of(&[(Media::Ndjson.name(), line)])
-        .answers_as(200, "One line for each.", Media::Ndjson.name(), result)
+        .answers_as(200, "One result per line, in order.", Media::Ndjson.name(), result)
         .refuses(&[SPACE, &[Code::BadRequest, Code::Busy]]);
     to.operation(route::BATCH, "post", operation);
     let (query, event) = (to.query::<WatchQuery>(), to.schema::<WatchEvent>());
     let operation =
-        Operation::new("watch", "Changes as Server-Sent Events; `id` is a position to resume from.")
+        Operation::new("watch", "Watch changes as Server-Sent Events; `id` is a position to resume from.")
             .parameters(query)
-            .header("Last-Event-ID", "Go on after this position.")
+            .header("Last-Event-ID", "Resume after this position.")
             .answers_as(
                 200,
-                "Events; `data` is this, and a comment goes to a silent stream.",
+                "The schema describes `data`. An idle stream gets keep-alive comments.",
                 Media::EventStream.name(),
                 event,
             )
@@ -366,30 +362,30 @@ fn streams(to: &mut Writer) {
 
 fn peers(to: &mut Writer) {
     let list = to.schema::<PeerList>();
-    let operation = Operation::new("list_peers", "Connections and blocks.")
+    let operation = Operation::new("list_peers", "List connected and blocked peers.")
         .answers(200, "Connected ones first.", list)
         .refuses(&[INBOX]);
     to.operation(route::PEERS, "get", operation);
     let (body, added) = (to.schema::<AddPeer>(), to.schema::<PeerAdded>());
-    let operation = Operation::new("add_peer", "Dials an address now and for ever.")
+    let operation = Operation::new("add_peer", "Add an address that the node keeps dialling.")
         .body(body)
         .answers(202, "It is being dialled.", added)
         .refuses(&[BODY, INBOX, &[Code::BadAddress]]);
     to.operation(route::PEERS, "post", operation);
     let query = to.query::<RemovePeer>();
-    let operation = Operation::new("remove_peer", "Forgets an address that was added.")
+    let operation = Operation::new("remove_peer", "Remove an added address.")
         .parameters(query)
-        .answers_nothing(204, "It is not dialled again; a connection that stands stays.")
+        .answers_nothing(204, "Removed. An open connection stays open.")
         .refuses(&[INBOX, &[Code::BadRequest, Code::BadAddress, Code::UnknownPeer]]);
     to.operation(route::PEERS, "delete", operation);
     let peer = &[Code::BadRequest, Code::UnknownPeer, Code::AmbiguousPeer, Code::WithoutEffect];
     let body = to.schema::<BlockPeer>();
-    let operation = Operation::new("block_peer", "Cuts a peer off, for a time or until it is unblocked.")
+    let operation = Operation::new("block_peer", "Block a peer, for a time or until it is unblocked.")
         .body(body)
         .answers_nothing(204, "It is blocked.")
         .refuses(&[BODY, INBOX, peer]);
     to.operation(route::PEER_BLOCK, "put", operation);
-    let operation = Operation::new("unblock_peer", "Lets a peer connect again.")
+    let operation = Operation::new("unblock_peer", "Unblock a peer.")
         .answers_nothing(204, "It is not blocked.")
         .refuses(&[INBOX, peer]);
     to.operation(route::PEER_BLOCK, "delete", operation);

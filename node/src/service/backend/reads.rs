@@ -105,7 +105,7 @@ impl Backend {
             let _turn = turn;
             work(&reader)
         });
-        working.await.map_err(|_| refused(Code::Internal, "reading failed inside; the log says more"))
+        working.await.map_err(|_| refused(Code::Internal, "internal error during a read; see the node's log"))
     }
 }
 

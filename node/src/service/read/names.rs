@@ -72,13 +72,13 @@ pub fn find_space(spaces: &BTreeMap<SpaceId, String>, text: &str) -> Result<Spac
     };
     match found.as_slice() {
         [(id, _)] => Ok(**id),
-        [] => Err(Problem::new(Code::UnknownSpace, format!("this node holds no space {text:?}"))
+        [] => Err(Problem::new(Code::UnknownSpace, format!("this node has no space {text:?}"))
             .with_hint("`starling space list` shows the spaces of this node")
             .into()),
         several => {
             let candidates = several.iter().map(|(id, name)| format!("{name} {id}")).collect();
-            Err(Problem::new(Code::AmbiguousSpace, format!("{} spaces answer to {text:?}", several.len()))
-                .with_hint("say more digits of the id")
+            Err(Problem::new(Code::AmbiguousSpace, format!("{} spaces match {text:?}", several.len()))
+                .with_hint("use the space ID, or more digits of it")
                 .with_candidates(candidates)
                 .into())
         }
