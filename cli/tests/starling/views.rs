@@ -101,7 +101,7 @@ fn what_means_ill_is_told_of_without_steering_the_terminal() {
             assert!(!shown.is_empty() && !shown.contains(steers), "{view:?} at {columns}: {shown:?}");
             let wide = |line: &&str| line.chars().count() > usize::from(columns);
             // What is said beside the data is a sentence of its own.
-            let wide = shown.lines().filter(|line| !line.starts_with("node is not running")).find(wide);
+            let wide = shown.lines().filter(|line| !line.starts_with("the node is not running")).find(wide);
             assert_eq!(wide, None, "{view:?} at {columns}");
         }
     };
