@@ -80,14 +80,14 @@ async fn connections_above_the_bound_are_told_to_come_back_and_leave_the_socket_
         answer
     };
     let told = ask("GET /v1/spaces HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-    assert_told_to_come_back(&told, "1024 connections are open already");
+    assert_told_to_come_back(&told, "limit of 1024 connections");
     assert_eq!(ask("").await, "", "whoever asks nothing is not kept");
     let long = format!("\"{}\"", "x".repeat(900_000));
     let written = timeout(DEADLINE, client.put("shop", "d", long, &WriteOptions::default())).await;
     assert_eq!(code(written.expect("in time")), (Code::Busy, 503, ExitCode::TryLater));
     client.ready().await.expect("it is no less ready");
     let [(code, said)] = warnings(&node).await.try_into().expect("one warning");
-    assert!(code == "busy" && said.contains("1024 connections are open already"), "{said}");
+    assert!(code == "busy" && said.contains("limit of 1024 connections"), "{said}");
     open.pop();
     let give_up = tokio::time::Instant::now() + DEADLINE;
     while client.spaces().await.is_err() {
@@ -109,9 +109,9 @@ async fn watches_above_the_bound_are_told_to_come_back_and_taken_once_others_end
         open.push(stream);
     }
     let (_, told) = asked(&node, WATCH, "too-many-watchers").await;
-    assert_told_to_come_back(&told, "256 watches are open already");
+    assert_told_to_come_back(&told, "limit of 256 concurrent watches");
     let [(code, said)] = warnings(&node).await.try_into().expect("one warning");
-    assert!(code == "busy" && said.contains("256 watches are open already"), "{said}");
+    assert!(code == "busy" && said.contains("limit of 256 concurrent watches"), "{said}");
     let figures = node.client.metrics().await.expect("figures");
     assert!(figures.contains("starling_warnings{code=\"busy\"} 1\n"), "{figures}");
     node.put("d", json!({})).await;
@@ -134,7 +134,7 @@ async fn batches_above_the_bound_are_told_to_come_back_and_taken_once_others_end
     }
     let refused = batch("{\"op\":\"put\",\"doc\":\"refused\",\"value\":{}}");
     let (_, told) = asked(&node, &refused, "\"busy\"").await;
-    assert_told_to_come_back(&told, "64 batches are running already");
+    assert_told_to_come_back(&told, "limit of 64 concurrent batches");
     assert!(warnings(&node).await.iter().any(|(code, _)| code == "busy"));
     let absent = node.client.document("shop", "refused").await;
     assert_eq!(code(absent), (Code::UnknownDocument, 404, ExitCode::NotFound));
