@@ -22,57 +22,57 @@ use crate::scenario::Complaint;
 /// What `sim` can do.
 #[derive(Clone, Debug, Subcommand)]
 pub enum SimCommand {
-    /// Runs scenarios and judges them.
+    /// Run scenarios in virtual time and check the results.
     Run(RunArgs),
-    /// Checks scenario files; says file, line, column and what would be right.
+    /// Check scenario files for errors.
     Lint {
-        /// Files, or names of shipped scenarios.
+        /// Scenario files, or names of built-in scenarios.
         #[arg(required_unless_present = "schema")]
         scenarios: Vec<PathBuf>,
-        /// Prints the JSON Schema of scenario files instead.
+        /// Print the JSON Schema of scenario files instead.
         #[arg(long)]
         schema: bool,
     },
-    /// Lists the shipped scenarios and what each teaches.
+    /// List the built-in scenarios.
     List,
-    /// Writes a scenario to begin with.
+    /// Create a scenario file from a template.
     New {
         /// The file to write; it must not exist.
         file: PathBuf,
-        /// A shipped scenario to copy; without it, a short one with a word on every part.
+        /// Copy this built-in scenario instead of the template.
         #[arg(long, value_name = "NAME")]
         from: Option<String>,
     },
-    /// Runs a stored run again and compares the trace.
+    /// Repeat a saved run and compare its trace.
     Replay {
-        /// A file that `sim run` stored: one that did not hold, or any with --out or --report.
+        /// A JSON file saved by `sim run`.
         #[arg(value_name = "RUN")]
         run: PathBuf,
     },
-    /// Makes the HTML report of a stored run.
+    /// Write the HTML report of a saved run.
     Report {
-        /// A file that `sim run` stored: one that did not hold, or any with --out or --report.
+        /// A JSON file saved by `sim run`.
         #[arg(value_name = "RUN")]
         run: PathBuf,
-        /// Where to write it. Default: beside the run.
+        /// Output file (default: next to the run).
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
     },
-    /// Says who missed what, since when, because of which fault.
+    /// List a saved run's violations and its late or lost writes.
     Explain {
-        /// A file that `sim run` stored: one that did not hold, or any with --out or --report.
+        /// A JSON file saved by `sim run`.
         #[arg(value_name = "RUN")]
         run: PathBuf,
     },
 }
 
-/// How output looks.
+/// Output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum OutputFormat {
-    /// For people and pipes.
+    /// Plain text.
     #[default]
     Table,
-    /// For programs.
+    /// JSON.
     Json,
 }
 

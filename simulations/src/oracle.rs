@@ -169,7 +169,7 @@ impl Oracle {
             delta_key(&row).ok_or("a delta key is malformed")?;
             let delta: DeltaRecord = record(&value, "delta record").map_err(|error| error.to_string())?;
             for bytes in &delta.changes {
-                let change = chunk::read(bytes).ok_or("a stored change does not read")?;
+                let change = chunk::read(bytes).ok_or("a stored change cannot be decoded")?;
                 if change.seq > after {
                     found.push(change);
                 }

@@ -41,7 +41,7 @@ use crate::world::log::EventLog;
 
 /// Why a run could not begin.
 #[derive(Debug, thiserror::Error)]
-#[error("the run could not begin: {0}")]
+#[error("cannot start the run: {0}")]
 pub struct RunError(String);
 
 /// The defect planted in this process, if any.

@@ -12,17 +12,17 @@ use starling_simulations::report::terminal::Colour;
 #[global_allocator]
 static GLOBAL: MiMalloc = MiMalloc;
 
-/// Rehearses partitions, crashes and hostile peers with the code of Starling.
+/// Simulate partitions, crashes and hostile peers against Starling's real code.
 #[derive(Debug, Parser)]
 #[command(
     name = "starling-sim",
     version,
-    after_help = "Exit codes: 0 everything held, 8 something did not, 1 the run could not tell, 2 wrong usage, 3 not found."
+    after_help = "Exit codes: 0 held, 8 violated, 1 undecided or failed, 2 usage error, 3 not found."
 )]
 struct Arguments {
     #[command(subcommand)]
     command: SimCommand,
-    /// How output looks.
+    /// Output format.
     #[arg(long, global = true, value_enum, default_value_t, env = "STARLING_OUTPUT", value_name = "FORMAT")]
     output: OutputFormat,
 }

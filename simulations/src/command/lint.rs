@@ -87,8 +87,8 @@ pub(super) fn new(file: &Path, from: Option<&str>, console: &mut Console<'_>) ->
         None => TEMPLATE,
         Some((_, Some(shipped))) => shipped.text,
         Some((name, None)) => {
-            let list = format!("`{} list` names them", console.program);
-            return console.fail(NOT_FOUND, format!("no shipped scenario is called {name:?}; {list}"));
+            let list = format!("see `{} list`", console.program);
+            return console.fail(NOT_FOUND, format!("no built-in scenario is called {name:?}; {list}"));
         }
     };
     let made = std::fs::OpenOptions::new().write(true).create_new(true).open(file);
@@ -103,7 +103,7 @@ pub(super) fn new(file: &Path, from: Option<&str>, console: &mut Console<'_>) ->
             Ok(HELD)
         }
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-            console.fail(USAGE, format!("{} is there already; nothing was written", file.display()))
+            console.fail(USAGE, format!("{} already exists; nothing was written", file.display()))
         }
         Err(error) => console.fail(FAILED, format!("cannot write {}: {error}", file.display())),
     }

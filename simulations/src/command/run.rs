@@ -25,34 +25,34 @@ const SEEDS_MAX: u64 = 1_000_000;
 /// What `run` takes.
 #[derive(Clone, Debug, Args)]
 pub struct RunArgs {
-    /// Files, or names of shipped scenarios.
+    /// Scenario files, or names of built-in scenarios.
     #[arg(required = true)]
     pub scenarios: Vec<PathBuf>,
-    /// How many seeds, counted from the scenario's own, or which: `20`, or `100..119` with both ends.
+    /// Run N seeds starting at the scenario's seed, or the inclusive range A..B.
     #[arg(long, value_name = "N|A..B", conflicts_with = "seed")]
     pub seeds: Option<Seeds>,
-    /// One seed. Default: the scenario's own.
+    /// Run this seed (default: the scenario's seed).
     #[arg(long, value_name = "S")]
     pub seed: Option<u64>,
-    /// Stores every run in this directory, as JSON. Default: runs that did not hold, in starling-runs.
+    /// Save every run here as JSON (default: only failing runs, in starling-runs).
     #[arg(long, value_name = "DIR")]
     pub out: Option<PathBuf>,
-    /// Makes an HTML report of the run that tells most, for each scenario.
+    /// Write an HTML report of each scenario's worst run.
     #[arg(long)]
     pub report: bool,
-    /// Writes the verdicts as JUnit.
+    /// Write the results as JUnit XML.
     #[arg(long, value_name = "FILE")]
     pub junit: Option<PathBuf>,
-    /// Writes every event as JSON Lines, one run after the other. Takes far longer than the runs alone.
+    /// Write every event as JSON Lines. This is much slower and runs one seed at a time.
     #[arg(long, value_name = "FILE")]
     pub trace: Option<PathBuf>,
-    /// Runs every seed twice: two runs of one seed that differ are a violation.
+    /// Run every seed twice to check determinism.
     #[arg(long, conflicts_with = "trace")]
     pub twice: bool,
-    /// How many runs at once. Default: one for each core.
+    /// Number of parallel runs (default: one per core).
     #[arg(long, value_name = "N")]
     pub jobs: Option<usize>,
-    /// Plants a defect, in a build that was made to know some.
+    /// Inject a defect (needs a build with STARLING_PLANTED=1).
     #[arg(long, value_name = "DEFECT", hide = true)]
     pub plant: Option<String>,
 }
@@ -70,12 +70,14 @@ impl FromStr for Seeds {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let number = |part: &str| part.parse::<u64>().map_err(|_| format!("{text:?} is neither N nor A..B"));
+        let number = |part: &str| {
+            part.parse::<u64>().map_err(|_| format!("expected a count or a range A..B, found {text:?}"))
+        };
         let (seeds, count) = match text.split_once("..") {
             Some((first, last)) => {
                 let (first, last) = (number(first)?, number(last.trim_start_matches('='))?);
                 if last < first {
-                    return Err(format!("{text:?} has no seed in it"));
+                    return Err(format!("the range {text:?} is empty"));
                 }
                 (Self::Range(first, last), (last - first).saturating_add(1))
             }
@@ -85,9 +87,9 @@ impl FromStr for Seeds {
             }
         };
         match count {
-            0 => Err("zero seeds would show nothing".into()),
+            0 => Err("at least one seed is required".into()),
             1..=SEEDS_MAX => Ok(seeds),
-            _ => Err(format!("more than {SEEDS_MAX} seeds in one call")),
+            _ => Err(format!("at most {SEEDS_MAX} seeds are allowed")),
         }
     }
 }
@@ -120,7 +122,7 @@ pub(super) enum CarryError {
 
 pub(super) fn run(args: &RunArgs, console: &mut Console<'_>) -> io::Result<u8> {
     if let Some(defect) = args.plant.as_deref().filter(|defect| !starling_crdt::planted::plant(defect)) {
-        let why = format!("this build cannot plant {defect}: one that can is built with STARLING_PLANTED=1");
+        let why = format!("cannot inject {defect}: this needs a build with STARLING_PLANTED=1");
         return console.fail(USAGE, why);
     }
     let mut loaded = Vec::new();
@@ -164,9 +166,7 @@ fn mistakable(loaded: &[Loaded]) -> Option<String> {
     });
     let (one, other) = replaced?;
     let (first, second, name) = (&one.label, &other.label, &one.scenario.name);
-    Some(format!(
-        "{first} and {second} are both called {name:?}, which tells their runs apart: give one another name"
-    ))
+    Some(format!("{first} and {second} are both called {name:?}: rename one, because runs are saved by name"))
 }
 
 /// Carries out the runs of every scenario, or says why that could not be.

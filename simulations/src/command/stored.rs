@@ -78,14 +78,13 @@ pub(super) fn replay(path: &Path, console: &mut Console<'_>) -> io::Result<u8> {
     run::show(&again, &[kept], console)?;
     let same = again.iter().all(|record| record.trace_hash == before.trace_hash);
     if same {
-        writeln!(console.err, "the same trace as the stored run")?;
+        writeln!(console.err, "the replay has the same trace as the saved run")?;
         return Ok(crate::report::verdict(&again).exit_code());
     }
     let planted = before.planted.as_ref();
-    let planted = planted.map_or(String::new(), |planted| format!(" with the planted defect {planted}"));
+    let planted = planted.map_or(String::new(), |planted| format!(" with the injected defect {planted}"));
     let (binary, own) = (&before.binary, env!("CARGO_PKG_VERSION"));
-    let why = format!(
-        "another trace than the stored run: that was made by starling {binary}{planted}, this is {own}"
-    );
+    let why =
+        format!("the trace differs: the run was saved by starling {binary}{planted}, and this is {own}");
     console.fail(FAILED, harmless(&why))
 }

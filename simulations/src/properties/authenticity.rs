@@ -59,9 +59,7 @@ pub fn check(signed: &Signed) -> Option<Finding> {
         return found(format!("shows change {seq} by {{other}}, which may not write"));
     }
     if !signed.is_chain {
-        return found(format!(
-            "shows changes up to {seq} by {{other}} of which one does not rest on the other"
-        ));
+        return found(format!("shows changes up to {seq} by {{other}} that do not form a chain"));
     }
     let number = signed.last_seq.to_be_bytes();
     let fields: [&[u8]; 6] = [
@@ -78,15 +76,15 @@ pub fn check(signed: &Signed) -> Option<Finding> {
         bytes.extend_from_slice(field);
     }
     let Ok(key) = VerifyingKey::from_bytes(&signed.author) else {
-        return found(format!("shows change {seq} by no key"));
+        return found(format!("shows change {seq} with an invalid author key"));
     };
     if key.verify_strict(&bytes, &Signature::from_bytes(&signed.signature)).is_ok() {
         return None;
     }
     found(match signed.taken {
-        Taken::Work => format!("took change {seq}, which {{other}} never signed, for work of {{other}}"),
+        Taken::Work => format!("stored change {seq} as written by {{other}}, which never signed it"),
         Taken::Proof => {
-            format!("took change {seq}, which {{other}} never signed, for proof that {{other}} forked")
+            format!("used change {seq}, which {{other}} never signed, as proof that {{other}} forked")
         }
     })
 }
@@ -100,7 +98,7 @@ pub fn accepted(node: usize, document: &str, author: usize, seq: u64) -> Finding
 /// A change that nobody in the fleet made, honest or not.
 pub fn foreign(node: usize, wrong: &Wrong) -> Option<Finding> {
     let Wrong::Foreign { document } = wrong else { return None };
-    Some(Finding::at(5, node, "shows a change that the author it names never made").in_document(document))
+    Some(Finding::at(5, node, "shows a change that its claimed author never made").in_document(document))
 }
 
 #[cfg(test)]
@@ -134,7 +132,7 @@ mod tests {
         assert_eq!(check(&signed), None);
         assert!(check(&Signed { is_chain: false, ..signed.clone() }).is_some());
         let proof = Signed { taken: Taken::Proof, signature: [0; 64], ..signed.clone() };
-        assert!(check(&proof).is_some_and(|found| found.words.contains("for proof")));
+        assert!(check(&proof).is_some_and(|found| found.words.contains("as proof")));
         assert!(check(&Signed { last_seq: 5, ..signed.clone() }).is_some());
         assert!(check(&Signed { may_write: false, ..signed.clone() }).is_some());
         assert!(check(&Signed { signature: [0; 64], ..signed }).is_some());

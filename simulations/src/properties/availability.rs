@@ -33,7 +33,7 @@ pub fn check(fared: &Fared) -> Option<Finding> {
 
 /// A document that could not be read at a node that runs.
 pub fn check_read(node: usize, document: &str, harmed: bool, why: &str) -> Option<Finding> {
-    let words = format!("did not let a document be read on its own host: {why}");
+    let words = format!("refused a local read: {why}");
     (!harmed).then(|| Finding::at(13, node, words).in_document(document))
 }
 

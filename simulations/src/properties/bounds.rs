@@ -35,7 +35,7 @@ pub struct Disk {
 pub fn check_disk(node: usize, disk: &Disk) -> Option<Finding> {
     let most = DISK_BYTES_ALWAYS + DISK_FACTOR * disk.admitted + DISK_BYTES_PER_CHANGE * disk.changes;
     let Disk { stored, changes, .. } = disk;
-    let words = format!("stores {stored} bytes for {changes} changes, where {most} are the most");
+    let words = format!("stores {stored} bytes for {changes} changes (limit {most})");
     (*stored > most).then(|| Finding::at(11, node, words))
 }
 
@@ -58,14 +58,14 @@ pub fn check(node: usize, used: &Use) -> Option<Finding> {
         ("bytes of documents in memory", used.views, VIEWS_MAX),
     ];
     let (what, used, max) = over.into_iter().find(|(_, used, max)| used > max)?;
-    Some(Finding::at(11, node, format!("{used} {what}, where {max} are the most")))
+    Some(Finding::at(11, node, format!("{used} {what} (limit {max})")))
 }
 
 /// A step that did too much for what came in.
 pub fn check_step(node: usize, inputs: usize, effects: usize) -> Option<Finding> {
     let max = (inputs + 1) * EFFECTS_PER_INPUT_MAX;
     (effects > max)
-        .then(|| Finding::at(11, node, format!("{effects} effects of one step with {inputs} inputs")))
+        .then(|| Finding::at(11, node, format!("one step produced {effects} effects from {inputs} inputs")))
 }
 
 #[cfg(test)]

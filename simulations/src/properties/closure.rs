@@ -9,7 +9,7 @@ use crate::oracle::wrong::Wrong;
 /// A change that just came to a node which does not hold what it rests on.
 pub fn bare(node: usize, wrong: &Wrong) -> Option<Finding> {
     let Wrong::Bare { document, seq } = wrong else { return None };
-    let words = format!("took change {seq} of an actor without what it rests on");
+    let words = format!("stored an actor's change {seq} without its dependencies");
     Some(Finding::at(4, node, words).in_document(document))
 }
 
@@ -18,7 +18,7 @@ pub fn check(node: usize, document: &str, admitted: &[Change]) -> Vec<Finding> {
     let held: BTreeSet<_> = admitted.iter().map(|change| change.hash).collect();
     let bare = admitted.iter().find(|change| change.dependencies.iter().any(|on| !held.contains(on)));
     bare.map(|change| {
-        let words = format!("shows change {} of an actor without what it rests on", change.seq);
+        let words = format!("shows an actor's change {} without its dependencies", change.seq);
         Finding::at(4, node, words).in_document(document)
     })
     .into_iter()

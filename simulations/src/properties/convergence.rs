@@ -38,7 +38,7 @@ pub fn check(shown: &[Shown]) -> Vec<Finding> {
                 continue;
             }
         }
-        let words = format!("holds the same changes as {{other}} but shows other {what}");
+        let words = format!("holds the same changes as {{other}} but shows different {what}");
         findings.push(Finding::at(1, this.node, words).in_document(&this.document).about(other.node));
     }
     findings

@@ -7,7 +7,8 @@ pub const NUMBER: u32 = 17;
 
 /// Two runs of one seed.
 pub fn check(first: &str, second: &str) -> Option<Finding> {
-    (first != second).then(|| Finding::fleet(NUMBER, format!("one seed went two ways: {first} and {second}")))
+    (first != second)
+        .then(|| Finding::fleet(NUMBER, format!("one seed produced two traces: {first} and {second}")))
 }
 
 #[cfg(test)]

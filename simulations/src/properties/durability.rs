@@ -29,7 +29,7 @@ pub fn check(fate: &Fate) -> Option<Finding> {
         return None;
     }
     let words = if fate.holders == 0 {
-        format!("acknowledged write {} is nowhere any more", fate.number)
+        format!("acknowledged write {} is missing from every node", fate.number)
     } else {
         format!("acknowledged write {} is gone from the node that acknowledged it", fate.number)
     };
@@ -50,7 +50,7 @@ pub struct Hidden {
 /// A change that is held, not shown, and not quarantined with a reason either.
 pub fn check_hidden(hidden: &Hidden) -> Option<Finding> {
     let seq = hidden.without_reason.first()?;
-    let words = format!("holds change {seq} of an actor, does not show it and gives no reason");
+    let words = format!("stores an actor's change {seq}, but neither shows nor quarantines it");
     Some(Finding::at(3, hidden.node, words).in_document(&hidden.document))
 }
 
@@ -76,11 +76,11 @@ pub fn check_vanished(vanished: &Vanished) -> Finding {
     let Vanished { node, document, author, write, from, before } = vanished;
     let words = match before {
         Some((rests_on, by)) => format!(
-            "received write {write} of {{other}} from {from} before write {rests_on} of {by}, on which it rests, \
-             vouched for it and let it vanish: a lost orphan"
+            "received write {write} of {{other}} from {from} before write {rests_on} of {by}, which it depends on, \
+             accepted it and then lost it"
         ),
         None => {
-            format!("received write {write} of {{other}} from {from}, vouched for it and does not hold it")
+            format!("received write {write} of {{other}} from {from}, accepted it, but does not hold it")
         }
     };
     Finding::at(3, *node, words).in_document(document).about(*author)
@@ -192,7 +192,7 @@ fn not_among(reading: &Reading, place: Place) -> Option<String> {
     match shown {
         Some(shown) if may_be.contains(&shown) => None,
         Some(shown) => {
-            Some(format!("shows {shown:?} at {name}, which is none of the last acknowledged writes"))
+            Some(format!("shows {shown:?} at {name}, which is not one of the latest acknowledged writes"))
         }
         None if certain == 0 => None,
         None => Some(format!("shows nothing at {name}, where {:?} was acknowledged", may_be[0])),

@@ -14,7 +14,7 @@ pub fn check_behaviours<'a>(hostile: impl IntoIterator<Item = (&'a str, u64)>) -
     hostile
         .into_iter()
         .filter(|(_, acts)| *acts == 0)
-        .map(|(name, _)| format!("{name} was to be hostile and never did anything"))
+        .map(|(name, _)| format!("{name} is configured as hostile but never misbehaved"))
         .collect()
 }
 

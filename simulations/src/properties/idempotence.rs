@@ -9,7 +9,7 @@ pub fn check_replies(
     first: &[[u8; 32]],
     second: &[[u8; 32]],
 ) -> Option<Finding> {
-    let words = "answered a repeated request with another change";
+    let words = "answered a retried request with a different change";
     (first != second).then(|| Finding::at(9, node, words).in_document(document))
 }
 

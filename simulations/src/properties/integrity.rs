@@ -19,13 +19,13 @@ pub struct Row {
 /// A store whose rows disagree.
 pub fn check(row: &Row) -> Option<Finding> {
     let words = match &row.stored {
-        Err(why) => format!("a stored run cannot be read: {why}"),
+        Err(why) => format!("an actor's stored changes cannot be read: {why}"),
         Ok(stored) => {
             let whole = (1..=row.tip.0).all(|seq| stored.iter().any(|(held, _)| *held == seq));
             if !whole {
-                format!("a frontier says {} and not all changes up to there are stored", row.tip.0)
+                format!("a frontier is at {}, but some changes up to there are missing", row.tip.0)
             } else if !stored.contains(&row.tip) {
-                format!("a frontier's hash at {} is not that of the stored change", row.tip.0)
+                format!("a frontier's hash at {} does not match the stored change", row.tip.0)
             } else {
                 return None;
             }
@@ -37,7 +37,7 @@ pub fn check(row: &Row) -> Option<Finding> {
 /// A node that says it has a change of its own and does not store it.
 pub fn hollow(node: usize, wrong: &Wrong) -> Option<Finding> {
     let Wrong::Hollow { document, seq } = wrong else { return None };
-    let words = format!("says that it has its own change {seq} and does not store it");
+    let words = format!("claims its own change {seq}, but does not store it");
     Some(Finding::at(10, node, words).in_document(document))
 }
 

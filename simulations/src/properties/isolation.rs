@@ -19,7 +19,7 @@ pub struct Progress {
 /// Honest work that stands in a liar's shadow.
 pub fn check_progress(progress: &Progress) -> Option<Finding> {
     let words = format!(
-        "lacks {} acknowledged writes after {} s although nothing but a hostile peer is wrong",
+        "lacks {} acknowledged writes after {} s although the only fault is a hostile peer",
         progress.overdue,
         ARRIVES_WITHIN / 1_000_000
     );
@@ -40,10 +40,10 @@ pub struct Despite {
 /// Honest nodes that paid for what others did.
 pub fn check(despite: &Despite) -> Vec<Finding> {
     let kept_away =
-        || format!("{} arrivals of honest writes were kept away by others' faults", despite.missing);
+        || format!("{} deliveries of honest writes were blocked by hostile nodes", despite.missing);
     let missing = (despite.harm && despite.missing > 0).then(|| Finding::fleet(12, kept_away()));
     let charged = despite.charged.iter().map(|(of, by, times)| {
-        let words = format!("charged {{other}}, which is honest, with {times} offences");
+        let words = format!("attributed {times} protocol violations to the honest node {{other}}");
         Finding::at(12, *by, words).about(*of).since(0)
     });
     missing.into_iter().chain(charged).collect()

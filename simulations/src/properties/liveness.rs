@@ -35,13 +35,13 @@ pub fn check(settled: &Settled) -> Vec<Finding> {
             Finding::at(
                 2,
                 *node,
-                format!("misses {missing} acknowledged writes {seconds} s after the last heal"),
+                format!("lacks {missing} acknowledged writes {seconds} s after the last heal"),
             )
         })
         .collect();
     let down = settled.down.iter();
     findings.extend(
-        down.map(|node| Finding::at(2, *node, format!("does not run {seconds} s after the last heal"))),
+        down.map(|node| Finding::at(2, *node, format!("is still down {seconds} s after the last heal"))),
     );
     if findings.is_empty() && settled.states > 1 {
         let words = format!("{} different states {seconds} s after the last heal", settled.states);

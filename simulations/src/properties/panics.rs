@@ -15,13 +15,13 @@ pub enum Misbehaved {
 pub fn check(node: usize, misbehaved: &Misbehaved) -> Finding {
     match misbehaved {
         Misbehaved::Panicked(words) => Finding::at(16, node, format!("panicked: {words}")),
-        Misbehaved::Spins => Finding::at(16, node, "asks to be woken again and again and does nothing"),
+        Misbehaved::Spins => Finding::at(16, node, "is in a busy loop: its timer fires without progress"),
     }
 }
 
 /// A fleet in which something happens without end and time does not pass.
 pub fn stands_still(at: u64) -> Finding {
-    Finding::fleet(16, format!("something happens without end at {at} µs: time stands still"))
+    Finding::fleet(16, format!("livelock at {at} µs: virtual time does not advance"))
 }
 
 #[cfg(test)]

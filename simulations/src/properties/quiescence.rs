@@ -55,8 +55,7 @@ pub fn check(idle: &Idle) -> Option<Finding> {
     let rate = idle.bytes / (idle.seconds * idle.nodes).max(1);
     let lively = lively_bytes_max(idle.nodes);
     let most = if idle.rested >= REST_SECONDS { REST_BYTES_MAX } else { lively };
-    let words =
-        format!("{rate} bytes a second and node although nothing is written, where {most} are the most");
+    let words = format!("idle traffic is {rate} B/s per node (limit {most})");
     (rate > most).then(|| Finding::fleet(14, words))
 }
 
@@ -81,7 +80,7 @@ pub fn check_heal(heal: &Heal) -> Option<Finding> {
     let idle = lively_bytes_max(heal.nodes) * heal.seconds * heal.nodes;
     let most = idle + STORM_FACTOR * heal.lacking + STORM_BYTES_PER_PAIR * heal.pairs;
     let words = format!(
-        "{} bytes were sent after the heal for {} bytes that nodes lacked, where {most} are the most",
+        "{} bytes were sent after the heal for {} bytes that nodes lacked (limit {most})",
         heal.bytes, heal.lacking
     );
     (heal.bytes > most).then(|| Finding::fleet(14, words))
@@ -104,7 +103,7 @@ pub struct Talk {
 pub fn storm(talk: &Talk) -> Option<Finding> {
     let Talk { events, seconds, nodes, writes } = *talk;
     let most = (TALK_EVENTS_MAX * seconds + TALK_EVENTS_PER_WRITE * writes) * nodes;
-    let words = || format!("{events} events within {seconds} s: a storm that does not end");
+    let words = || format!("{events} events within {seconds} s: a message storm");
     (events > most).then(|| Finding::fleet(14, words()))
 }
 

@@ -10,7 +10,8 @@ use crate::oracle::wrong::Wrong;
 pub fn check(seen_at: usize, wrong: &Wrong, is_honest: impl Fn(usize) -> bool) -> Option<Finding> {
     let Wrong::Forked { author, document, seq, .. } = wrong else { return None };
     is_honest(*author).then(|| {
-        let words = format!("{{other}} made two different changes {seq} under one actor");
+        let words =
+            format!("{{other}} made two different changes with the same actor and sequence number {seq}");
         Finding::at(7, seen_at, words).in_document(document).about(*author).since(0)
     })
 }

@@ -19,7 +19,7 @@ pub fn explain(record: &RunRecord) -> String {
     let _ = writeln!(out, "{}: {} (seed {})", record.verdict.word(), record.scenario, record.seed);
     let _ = writeln!(out, "{}", words::cause(record));
     if let Some(planted) = &record.planted {
-        let _ = writeln!(out, "This build has a planted defect: {planted}.");
+        let _ = writeln!(out, "This build has an injected defect: {planted}.");
     }
     violations(record, &mut out);
     expectations(record, &mut out);
@@ -33,7 +33,7 @@ pub fn explain(record: &RunRecord) -> String {
 fn violations(record: &RunRecord, out: &mut String) {
     for (index, violation) in record.violations.iter().take(LINES_MAX).enumerate() {
         if index == 0 {
-            out.push_str("\nwhat did not hold\n");
+            out.push_str("\nviolations\n");
         }
         match expectation(record, violation) {
             Some(judged) => {
@@ -49,10 +49,10 @@ fn violations(record: &RunRecord, out: &mut String) {
             }
         }
         if let Some(culprits) = words::culprits(record, violation) {
-            let _ = writeln!(out, "  {:>12}  at fault: {culprits}", "");
+            let _ = writeln!(out, "  {:>12}  responsible: {culprits}", "");
         }
         if let Some(fault) = words::blamed(record, violation) {
-            let _ = writeln!(out, "  {:>12}  because of {}", "", words::fault(record, fault));
+            let _ = writeln!(out, "  {:>12}  likely cause: {}", "", words::fault(record, fault));
         }
     }
     more(record.violations.len() as u64, LINES_MAX, out);
@@ -86,7 +86,7 @@ fn lost(record: &RunRecord, out: &mut String) {
     for missed in lost.iter().take(LINES_MAX) {
         let _ = writeln!(
             out,
-            "  {} is without write {} of {} in {}, acknowledged at {} ({})",
+            "  {} is missing write {} by {} in {}, acknowledged at {} ({})",
             record.node_name(missed.node),
             missed.write,
             record.node_name(missed.author),
@@ -111,7 +111,7 @@ fn waited(record: &RunRecord, out: &mut String) {
     waits.sort_by_key(|waited| (Reverse(waited.longest_us), waited.node));
     let all: u64 = waits.iter().map(|waited| waited.late).sum();
     let kept = record.missed.iter().filter(|missed| missed.until_us.is_some()).count();
-    let _ = writeln!(out, "\nwho waited longest, of {} that came late", of_which(all, kept));
+    let _ = writeln!(out, "\nwho waited longest, of {} that arrived late", of_which(all, kept));
     let shown = shown(&waits);
     for waited in &shown {
         let _ = writeln!(
@@ -169,7 +169,7 @@ mod tests {
         let text = explain(&super::super::sample::violated());
         for part in [
             "violated: sample (seed 7)",
-            "west-1 is without write 41 of west-1 in config/web",
+            "west-1 is missing write 41 by west-1 in config/web",
             "acknowledged at 1 min 30 s",
             "lose-unsynced (power fails at west-1)",
             "east-0 waited up to 58 s for 2 writes",
@@ -201,7 +201,7 @@ mod tests {
         record.waits.extend((0..30).map(|_| wait(1, 0, 1, 50_000_000)));
         record.waits.push(wait(4, 1, 7, 2_000_000));
         let text = explain(&record);
-        assert!(text.contains("5\u{202f}443 writes (of which 3 are kept) that came late"), "{text}");
+        assert!(text.contains("5\u{202f}443 writes (of which 3 are kept) that arrived late"), "{text}");
         assert!(text.contains("west-1 waited up to 2 s for 7 writes"), "{text}");
         assert!(text.contains("… and 19 more"), "{text}");
     }

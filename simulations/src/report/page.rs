@@ -73,15 +73,16 @@ fn head(record: &RunRecord, beside: &[Beside], out: &mut String) {
         let failing = beside.iter().filter(|run| run.verdict != Verdict::Held);
         let seeds: Vec<String> = failing.take(12).map(|run| run.seed.to_string()).collect();
         let failing =
-            if seeds.is_empty() { String::new() } else { format!(" Not so seeds {}.", seeds.join(", ")) };
+            if seeds.is_empty() { String::new() } else { format!(" Failing seeds: {}.", seeds.join(", ")) };
         let _ = write!(
             out,
-            "<p class=\"beside\">{held} of {} runs of this scenario held; this one tells most.{failing}</p>",
+            "<p class=\"beside\">{held} of {} runs of this scenario held; this is the worst.{failing}</p>",
             beside.len()
         );
     }
     if let Some(planted) = &record.planted {
-        let _ = write!(out, "<p class=\"beside\">This build has a planted defect: {}.</p>", escape(planted));
+        let _ =
+            write!(out, "<p class=\"beside\">This build has an injected defect: {}.</p>", escape(planted));
     }
     out.push_str("</header>");
 }
@@ -103,7 +104,7 @@ fn tiles(record: &RunRecord, out: &mut String) {
     tile("converged after the heal", settled, expected(record, "converges_within"));
     let writes = record.writes;
     let mut note =
-        format!("of {} asked for", number("/writes/asked", writes.asked, figures::count(writes.asked)));
+        format!("of {} attempted", number("/writes/asked", writes.asked, figures::count(writes.asked)));
     let lost = writes.lost_with_disks;
     if lost > 0 {
         let lost = number("/writes/lost_with_disks", lost, figures::count(lost));
@@ -119,12 +120,12 @@ fn tiles(record: &RunRecord, out: &mut String) {
         Some((index, us)) => {
             let path = format!("/propagation/points/{index}/us");
             tile(
-                "to 99 of 100 nodes",
+                "99th percentile of delivery",
                 number(&path, us, figures::time(us)),
                 expected(record, "propagation_p99_max"),
             );
         }
-        None => tile("to 99 of 100 nodes", "<b>none</b>".into(), String::new()),
+        None => tile("99th percentile of delivery", "<b>none</b>".into(), String::new()),
     }
     if let (Some(bytes), Some(last)) = (record.bytes.last(), record.bytes.len().checked_sub(1)) {
         let path = format!("/bytes/{last}/useful");
@@ -154,7 +155,7 @@ fn expected(record: &RunRecord, name: &str) -> String {
 }
 
 fn tables(record: &RunRecord, out: &mut String) {
-    out.push_str("<section class=\"tables\"><div><h2>What was expected</h2><table>");
+    out.push_str("<section class=\"tables\"><div><h2>Expectations</h2><table>");
     for judged in &record.expectations {
         let class = if judged.held { "held" } else { "violated" };
         let _ = write!(
@@ -184,8 +185,8 @@ fn tables(record: &RunRecord, out: &mut String) {
 fn foot(record: &RunRecord, out: &mut String) {
     let _ = write!(
         out,
-        "<section><h2>Who missed what</h2><pre>{}</pre></section>\
-         <details><summary>The scenario as it ran</summary><pre>{}</pre></details>\
+        "<section><h2>Details</h2><pre>{}</pre></section>\
+         <details><summary>Scenario file</summary><pre>{}</pre></details>\
          <footer>starling {} · trace {} · scenario {} · {} events</footer>",
         escape(&super::explain::explain(record)),
         escape(&record.scenario_toml),
@@ -273,8 +274,8 @@ mod tests {
             assert!(!page.contains(outside), "{outside}");
         }
         let place = |part: &str| page.find(part).unwrap_or_else(|| panic!("{part} is not there"));
-        assert!(place("✕ violated") < place("Noticed at"));
-        assert!(place("Noticed at") < place("--seed 7"));
+        assert!(place("✕ violated") < place("Detected at"));
+        assert!(place("Detected at") < place("--seed 7"));
         assert!(place("--seed 7") < place("<svg"));
     }
 

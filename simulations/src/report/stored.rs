@@ -9,7 +9,7 @@ use crate::record::{RECORD_VERSION, RunRecord};
 const FILE_BYTES_MAX: u64 = 1 << 30;
 
 /// What a scenario in the place of a run is told.
-const SCENARIO_WORDS: &str = "it is a scenario; run it first, with --out DIR, and take the file in DIR";
+const SCENARIO_WORDS: &str = "it is a scenario; run it first, with --out DIR, and pass the JSON file in DIR";
 
 /// A run that cannot be stored or read.
 #[derive(Debug, thiserror::Error)]
@@ -23,7 +23,7 @@ pub enum StoredError {
         error: std::io::Error,
     },
     /// It is not a run.
-    #[error("{} is not a stored run: {words}", path.display())]
+    #[error("{} is not a saved run: {words}", path.display())]
     NotARun {
         /// The file.
         path: PathBuf,
@@ -82,7 +82,10 @@ pub fn read(path: &Path) -> Result<RunRecord, StoredError> {
         not(if is_scenario { SCENARIO_WORDS.into() } else { error.to_string() })
     })?;
     if record.version != RECORD_VERSION {
-        return Err(not(format!("version {} where this build reads {RECORD_VERSION}", record.version)));
+        return Err(not(format!(
+            "its format is version {}, but this build reads {RECORD_VERSION}",
+            record.version
+        )));
     }
     Ok(record)
 }

@@ -63,7 +63,7 @@ pub fn summary(records: &[RunRecord], kept: &[Kept], colour: Colour) -> String {
     if !few {
         table(records, &mut out);
         for (record, kept) in with_files().filter(|(record, kept)| !is_shown(record) && kept.page.is_some()) {
-            files(kept, &format!("  (seed {}, which tells most)", record.seed), &mut out);
+            files(kept, &format!("  (seed {}, the worst run)", record.seed), &mut out);
         }
     }
     if kept.iter().all(|kept| *kept == none) {
@@ -71,7 +71,7 @@ pub fn summary(records: &[RunRecord], kept: &[Kept], colour: Colour) -> String {
         line(
             &mut out,
             "stored",
-            "nothing; --report makes a page, --out DIR keeps runs for explain and replay",
+            "nothing; --report writes an HTML report, --out DIR saves runs for explain and replay",
         );
     }
     out
@@ -111,7 +111,7 @@ fn run(record: &RunRecord, colour: Colour, out: &mut String) {
     );
     line(out, "", &words::cause(record));
     if let Some(planted) = &record.planted {
-        line(out, "planted", &format!("this build has a planted defect: {planted}"));
+        line(out, "planted", &format!("this build has an injected defect: {planted}"));
     }
     for judged in &record.expectations {
         let measured = words::measured(judged);
@@ -228,7 +228,7 @@ mod tests {
         let (many, mut files) = (vec![held(); 9], vec![Kept::default(); 8]);
         files.push(kept);
         let text = summary(&many, &files, Colour::Off);
-        assert!(text.contains("report    a-7.html  (seed 7, which tells most)"), "{text}");
+        assert!(text.contains("report    a-7.html  (seed 7, the worst run)"), "{text}");
     }
 
     #[test]

@@ -13,9 +13,9 @@ pub fn verdict(record: &RunRecord) -> String {
             let checks = record.properties.iter().map(|property| property.checks).sum();
             format!("everything held, in {}", several(checks, "check"))
         }
-        Verdict::Undecided => "the run could not tell".into(),
+        Verdict::Undecided => "the run is inconclusive".into(),
         Verdict::Violated => match record.violations.as_slice() {
-            [] => "something that must hold did not".into(),
+            [] => "a check failed".into(),
             [one] => format!("{} did not hold", title(one)),
             [first, rest @ ..] => {
                 format!("{} did not hold, and {} more", title(first), rest.len())
@@ -50,13 +50,13 @@ pub fn cause(record: &RunRecord) -> String {
     }
     let fired = record.faults.iter().filter(|fault| fault.fired > 0).count() as u64;
     let hostile = record.nodes.iter().filter(|node| node.behaviour != "honest").count() as u64;
-    let struck = (fired > 0).then(|| format!("{} struck", several(fired, "fault")));
-    let lied = (hostile > 0).then(|| format!("{} did not keep to the protocol", several(hostile, "node")));
+    let struck = (fired > 0).then(|| format!("{} injected", several(fired, "fault")));
+    let lied = (hostile > 0).then(|| format!("{} violated the protocol", several(hostile, "node")));
     let went: Vec<String> = struck.into_iter().chain(lied).collect();
-    let went = if went.is_empty() { "Nothing went wrong.".into() } else { sentence(&went.join(", and ")) };
+    let went = if went.is_empty() { "No fault was injected.".into() } else { sentence(&went.join(", and ")) };
     let settled = match record.timings.convergence_us {
-        Some(0) => " All honest nodes showed the same already when the last fault was healed.".into(),
-        Some(us) => format!(" All honest nodes showed the same {} after the last heal.", time(us)),
+        Some(0) => " All honest nodes had already converged at the last heal.".into(),
+        Some(us) => format!(" All honest nodes converged {} after the last heal.", time(us)),
         None => String::new(),
     };
     let lost = match record.writes.lost_with_disks {
@@ -86,7 +86,7 @@ fn violated(record: &RunRecord, violation: &Violation) -> String {
     let missed = record.expectations.iter().find(|judged| judged.name == violation.name && !judged.held);
     if let (None, Some(judged)) = (violation.property, missed) {
         let fault = blamed(record, violation)
-            .map_or(String::new(), |fault| format!(" The fault behind it: {}.", self::fault(record, fault)));
+            .map_or(String::new(), |fault| format!(" Likely cause: {}.", self::fault(record, fault)));
         let uncharged = if judged.name == "offences_min" { uncharged(record) } else { String::new() };
         let measured = measured(judged);
         return format!("Expected {} {}, measured {measured}.{uncharged}{fault}", judged.name, judged.bound);
@@ -97,14 +97,14 @@ fn violated(record: &RunRecord, violation: &Violation) -> String {
         (None, Some(document)) => format!(", in {document}"),
         (None, None) => String::new(),
     };
-    let culprits = culprits(record, violation).map(|culprits| format!(" At fault: {culprits}."));
-    let blamed = blamed(record, violation)
-        .map(|fault| format!(" The fault behind it: {}.", self::fault(record, fault)));
+    let culprits = culprits(record, violation).map(|culprits| format!(" Responsible: {culprits}."));
+    let blamed =
+        blamed(record, violation).map(|fault| format!(" Likely cause: {}.", self::fault(record, fault)));
     let blamed = match (culprits, blamed) {
-        (None, None) => " No fault was going on there.".into(),
+        (None, None) => " No fault was identified as the cause.".into(),
         (culprits, blamed) => culprits.unwrap_or_default() + &blamed.unwrap_or_default(),
     };
-    format!("{} Noticed at {}{place}.{blamed}", sentence(&violation.words), time(violation.at_us))
+    format!("{} Detected at {}{place}.{blamed}", sentence(&violation.words), time(violation.at_us))
 }
 
 /// A fault in words: `partition (halves: east | west)`, or `restart at node-0` where only its kind says what it is.
@@ -189,7 +189,7 @@ fn who(record: &RunRecord, violation: &Violation, node: u32) -> String {
     let name = record.node_name(node).to_owned();
     let behaviour = record.nodes.get(node as usize).map_or("", |node| node.behaviour.as_str());
     if !matches!(behaviour, "honest" | "") {
-        return format!("{name}, which does not keep to the protocol ({behaviour})");
+        return format!("{name}, which is hostile ({behaviour})");
     }
     let struck = |fault: &&FaultRecord| {
         fault.kind == "hostile" && fault.spans.iter().any(|span| span.nodes.contains(&node))
@@ -198,7 +198,7 @@ fn who(record: &RunRecord, violation: &Violation, node: u32) -> String {
     match blamed.or(record.faults.iter().find(struck)) {
         Some(fault) => {
             let does = fault.words.split(" at ").next().unwrap_or_default();
-            format!("{name}, which did not keep to the protocol ({does})")
+            format!("{name}, which was hostile ({does})")
         }
         None => name,
     }
@@ -209,7 +209,11 @@ fn uncharged(record: &RunRecord) -> String {
     let hostile = record.nodes.iter().filter(|node| node.behaviour != "honest" && node.offences_done == 0);
     let names: Vec<String> =
         hostile.take(NAMES_MAX).map(|node| format!("{} ({})", node.name, node.behaviour)).collect();
-    if names.is_empty() { String::new() } else { format!(" Nobody charged {}.", names.join(", ")) }
+    if names.is_empty() {
+        String::new()
+    } else {
+        format!(" No violation was attributed to {}.", names.join(", "))
+    }
 }
 
 /// The fault behind a violation: the one it names, or the one that kept most of what is still missing
@@ -239,12 +243,12 @@ pub fn received(record: &RunRecord, missed: &Missed) -> Option<String> {
     let before = received.before.map_or(String::new(), |write| {
         let known = record.missed.iter().find(|missed| missed.write == write);
         let by = known.map_or(String::new(), |missed| format!(" of {}", record.node_name(missed.author)));
-        format!(" before write {write}{by}, on which it rests")
+        format!(" before write {write}{by}, which it depends on")
     });
     let then = match (received.accepted, missed.until_us) {
-        (true, _) => "vouched for it and did not hold it: it vanished there",
-        (false, None) => "set it aside, and never took it",
-        (false, Some(_)) => "set it aside until then",
+        (true, _) => "accepted it, but did not store it",
+        (false, None) => "buffered it, and never applied it",
+        (false, Some(_)) => "buffered it until then",
     };
     let (at, from) = (time(received.at_us), record.node_name(received.from));
     Some(format!("received it from {from} at {at}{before}, {then}"))
@@ -253,7 +257,7 @@ pub fn received(record: &RunRecord, missed: &Missed) -> Option<String> {
 /// Why somebody was without a write.
 pub fn because(record: &RunRecord, fault: Option<u32>) -> String {
     let fault = fault.and_then(|fault| record.faults.get(fault as usize));
-    fault.map_or_else(|| "no fault was going on".into(), |fault| self::fault(record, fault))
+    fault.map_or_else(|| "no fault identified".into(), |fault| self::fault(record, fault))
 }
 
 #[cfg(test)]
@@ -296,9 +300,9 @@ mod tests {
     fn a_node_that_misbehaves_from_the_start_is_something_that_went_wrong() {
         let mut record = super::super::sample::held();
         record.nodes[1].behaviour = "forge".into();
-        assert!(cause(&record).contains("1 node did not keep to the protocol"), "{}", cause(&record));
+        assert!(cause(&record).contains("1 node violated the protocol"), "{}", cause(&record));
         record.faults.clear();
-        assert!(cause(&record).starts_with("1 node did not"), "{}", cause(&record));
+        assert!(cause(&record).starts_with("1 node violated"), "{}", cause(&record));
     }
 
     #[test]
@@ -314,7 +318,7 @@ mod tests {
             ..Violation::default()
         }];
         let (first, second) = (record.nodes[0].name.clone(), record.nodes[1].name.clone());
-        let said = format!("At fault: {first}, and {second}, which does not keep to the protocol (forge).");
+        let said = format!("Responsible: {first}, and {second}, which is hostile (forge).");
         assert!(cause(&record).ends_with(&said), "{}", cause(&record));
     }
 
@@ -324,11 +328,11 @@ mod tests {
         let come = Received { at_us: 2_000_000, from: 0, accepted: true, before: Some(7) };
         let missed = Missed { received: Some(come.clone()), ..record.missed[0].clone() };
         let said = received(&record, &missed).expect("it came");
-        assert!(said.contains("at 2 s before write 7, on which it rests"), "{said}");
-        assert!(said.ends_with("it vanished there"), "{said}");
+        assert!(said.contains("at 2 s before write 7, which it depends on"), "{said}");
+        assert!(said.ends_with("did not store it"), "{said}");
         record.missed.clear();
         let waits = Missed { received: Some(Received { accepted: false, ..come }), until_us: None, ..missed };
-        assert!(received(&record, &waits).is_some_and(|said| said.ends_with("never took it")));
+        assert!(received(&record, &waits).is_some_and(|said| said.ends_with("never applied it")));
         assert_eq!(received(&record, &Missed { received: None, ..waits }), None);
     }
 

@@ -119,12 +119,13 @@ impl Run<'_> {
         never.extend(properties::firing::check_behaviours(behaved));
         self.findings.undecided.extend(never);
         if self.world.unseen() > 0 {
-            self.findings
-                .undecided
-                .push(format!("{} things happened that nobody looked at", self.world.unseen()));
+            self.findings.undecided.push(format!(
+                "{} events went unchecked because the observation buffer was full",
+                self.world.unseen()
+            ));
         }
         if sound.is_empty() {
-            self.findings.undecided.push("no honest node was left to judge".to_owned());
+            self.findings.undecided.push("no honest node was left to check".to_owned());
         }
         if self.scenario.workload.rate > 0.0 && self.clients.counts.acknowledged == 0 {
             self.findings.undecided.push("no write was acknowledged".to_owned());

@@ -295,7 +295,7 @@ impl<'a> Run<'a> {
         } else if let Some(found) = quiescence::storm(&talk) {
             self.find(found);
         } else if events > EVENTS_MAX {
-            self.findings.undecided.push(format!("the run was not over after {EVENTS_MAX} events"));
+            self.findings.undecided.push(format!("the run did not finish within {EVENTS_MAX} events"));
         } else {
             return false;
         }

@@ -26,7 +26,7 @@ pub(super) fn span_words(run: &Run<'_>, fault: usize, sides: &[Vec<usize>]) -> S
 
 fn not_as_expected(judged: &Judged, at_us: Time) -> Violation {
     let (name, bound, measured) = (&judged.name, &judged.bound, words::measured(judged));
-    let words = format!("{name} was to be {bound} and is {measured}");
+    let words = format!("expected {name} {bound}, measured {measured}");
     Violation { property: None, name: name.clone(), at_us, words, ..Violation::default() }
 }
 

@@ -22,7 +22,7 @@ pub(crate) fn lint(scenario: &Scenario, tree: &Node) -> Vec<Complaint> {
     let count: u64 = scenario.groups.iter().map(|group| u64::from(group.count)).sum();
     if count > u64::from(NODES_MAX) {
         // Everything else looks at each node, and a file of a megabyte can speak of millions.
-        let words = format!("{count} nodes are more than a fleet may have, {NODES_MAX}");
+        let words = format!("{count} nodes exceed the limit of {NODES_MAX}");
         return vec![tree.at(&["group"]).place.complain(words)];
     }
     let names = scenario.nodes().into_iter().map(|node| node.name);
@@ -64,20 +64,20 @@ impl Lint<'_> {
                 self.complain(&path, format!("there are two groups called {:?}", group.name));
             }
             if group.disk.capacity.is_some() && group.disk.kind == DiskKind::Memory {
-                let words = "a store in memory has no capacity: it never fills (disk = { kind = \"redb\" })";
+                let words = "a memory disk has no capacity: use kind = \"redb\"";
                 self.complain(&["group", &index, "disk", "capacity"], words);
             }
             if group.name == "all" || group.name.chars().any(|c| c.is_whitespace() || c == '|') {
                 self.complain(
                     &path,
-                    format!("{:?} cannot be a name: selectors could not tell it apart", group.name),
+                    format!("{:?} is an invalid name: avoid \"all\", spaces and \"|\"", group.name),
                 );
             } else if let Err(error) = Label::new(longest) {
-                self.complain(&path, format!("no node can be called after this group: {error}"));
+                self.complain(&path, format!("this group gives invalid node names: {error}"));
             }
         }
         if self.scenario.duration.0 == 0 {
-            self.complain(&["duration"], "a run without time shows nothing");
+            self.complain(&["duration"], "the duration must be greater than zero");
         }
     }
 
@@ -104,7 +104,7 @@ impl Lint<'_> {
             let nodes: BTreeSet<String> = self.scenario.nodes().into_iter().map(|node| node.name).collect();
             for name in pairs.iter().flat_map(|(a, b)| [a, b]) {
                 if !nodes.contains(name) {
-                    let words = format!("the file names {name:?}, which is no node");
+                    let words = format!("the file names {name:?}, which is not a node");
                     self.complain(&["topology", "path"], words);
                 }
             }
@@ -118,7 +118,7 @@ impl Lint<'_> {
             Latency::Constant { .. } | Latency::Normal { .. } => false,
         };
         if wrong {
-            self.complain(path, "the least is more than the rest");
+            self.complain(path, "\"min\" must not exceed \"max\" or \"mean\"");
         }
     }
 
@@ -128,30 +128,30 @@ impl Lint<'_> {
         let nodes = self.scenario.nodes();
         let chosen = workload.writers.candidates(self.scenario);
         if !chosen.iter().any(|index| nodes[*index].group.role != Role::Reader) {
-            self.complain(&["workload", "writers"], "nobody of these may write: all are readers");
+            self.complain(&["workload", "writers"], "none of these nodes can write: all are readers");
         }
         let until = workload.until.unwrap_or(self.scenario.duration);
         if workload.from >= until || until > self.scenario.duration {
-            let words = "nothing is ever written: writing ends before it begins, or after the duration";
+            let words = "\"until\" must be after \"from\" and within the duration";
             self.complain(&["workload"], words);
         }
         let seconds = until.min(self.scenario.duration).0.saturating_sub(workload.from.0) as f64 / 1e6;
         let writes = workload.rate * seconds * (1.0 + workload.conflicts + workload.retries);
         if writes > WRITES_MAX as f64 {
             let words = format!(
-                "{writes:.0} writes are more than a run may ask for, {WRITES_MAX}: lower \"rate\", or end them with \"until\""
+                "{writes:.0} writes exceed the limit of {WRITES_MAX}: lower \"rate\" or set \"until\""
             );
             self.complain(&["workload", "rate"], words);
         }
         let mix = workload.mix;
         if u64::from(mix.map) + u64::from(mix.list) + u64::from(mix.text) + u64::from(mix.counter) == 0 {
-            self.complain(&["workload", "mix"], "every kind of edit has the weight 0");
+            self.complain(&["workload", "mix"], "at least one weight must be greater than zero");
         }
         // Where one text replaces another, each letter of both is an operation.
         let longest =
             if mix.text > 0 { CHANGE_OPS_MAX / 2 } else { CHANGE_BYTES_MAX as u64 - CHANGE_REST_BYTES };
         if workload.value.0 > longest {
-            let words = format!("no change holds a value of {}: {longest}B is the most here", workload.value);
+            let words = format!("a value of {} is too large: the limit is {longest}B", workload.value);
             self.complain(&["workload", "value"], words);
         }
     }
@@ -161,7 +161,7 @@ impl Lint<'_> {
         for name in &selector.of {
             if !self.known.contains(name) {
                 let instead = instead(name, self.known.iter().map(String::as_str));
-                let words = format!("{name:?} selects nobody: it is neither a group nor a node{instead}");
+                let words = format!("{name:?} selects no nodes: it is neither a group nor a node{instead}");
                 self.complain(path, words);
             }
         }
@@ -182,7 +182,7 @@ impl Lint<'_> {
                 );
             }
             FaultKind::ClockOffset { by } | FaultKind::ClockStep { by } if by.0 == 0 => {
-                self.complain(&path("by"), "this fault can never fire: a clock moved by nothing");
+                self.complain(&path("by"), "this fault can never fire: \"by\" is zero");
             }
             kind if kind.needs_disk() => self.needs_redb(fault, &index),
             kind if needs_links(kind) && self.scenario.nodes().len() < 2 => {
@@ -205,29 +205,23 @@ impl Lint<'_> {
             self.complain(&path("until"), "this fault can never fire: it stops before it begins");
         }
         if fault.lasts == Some(Span(0)) {
-            self.complain(&path("for"), "this fault can never fire: it lasts no time");
+            self.complain(&path("for"), "this fault can never fire: \"for\" is zero");
         }
         if let Some(every) = fault.every {
             if every.0 == 0 || fault.lasts.is_some_and(|lasts| lasts >= every) {
-                self.complain(&path("every"), "it would come again before it is over");
+                self.complain(&path("every"), "\"every\" must be longer than \"for\"");
             } else {
                 let left = fault.stops(duration).0.saturating_sub(fault.at.0);
                 self.often(left.div_ceil(every.0), OCCURRENCES_MAX, &path("every"));
             }
             if fault.lasts.is_none() && fault.kind.lasts() {
-                self.complain(
-                    &path("every"),
-                    "what comes again needs to say how long it lasts, with \"for\"",
-                );
+                self.complain(&path("every"), "a repeating fault needs \"for\"");
             }
         } else if fault.lasts.is_none() && fault.until.is_none() && fault.kind.lasts() {
-            self.complain(
-                &path("at"),
-                "say how long it lasts, with \"for\", or that it lasts until = \"healed\"",
-            );
+            self.complain(&path("at"), "this fault needs an end: set \"for\", or until = \"healed\"");
         }
         if fault.lasts.is_some() && !fault.kind.lasts() {
-            let words = format!("{} is over in a moment: it has no \"for\"", fault.kind.name());
+            let words = format!("{} is instantaneous: remove \"for\"", fault.kind.name());
             self.complain(&path("for"), words);
         }
     }
@@ -235,8 +229,7 @@ impl Lint<'_> {
     /// Whether something comes more often than a run has room for.
     fn often(&mut self, times: u64, most: usize, path: &[&str]) {
         if times > most as u64 {
-            let words =
-                format!("it would come {times} times, and {most} are the most: let more time pass between");
+            let words = format!("it would repeat {times} times (limit {most}): use a longer interval");
             self.complain(path, words);
         }
     }
@@ -260,16 +253,14 @@ impl Lint<'_> {
             self.complain(&path("sides"), "this shape has two sides");
         }
         if partition.shape != Shape::Bridge && overlap(&sides) {
-            self.complain(&path("sides"), "a node stands on two sides");
+            self.complain(&path("sides"), "a node is on two sides");
         }
         let least = match (partition.shape, partition.count) {
             (Shape::Ways, None) if sides.len() < 2 => {
-                return self
-                    .complain(&path("shape"), "say how many sides there are, with \"count\" or \"sides\"");
+                return self.complain(&path("shape"), "this shape needs \"count\" or \"sides\"");
             }
             (Shape::Isolate, None) if sides.is_empty() => {
-                return self
-                    .complain(&path("shape"), "say how many nodes stand alone, with \"count\" or \"sides\"");
+                return self.complain(&path("shape"), "this shape needs \"count\" or \"sides\"");
             }
             (Shape::Ways, Some(count)) => count as usize,
             (Shape::Isolate, Some(count)) => count as usize + usize::from(fault.on.is_all()),
@@ -279,8 +270,7 @@ impl Lint<'_> {
         };
         let reachable = if sides.is_empty() { nodes } else { self.scenario.nodes().len() };
         if reachable < least {
-            let words =
-                format!("this fault can never fire: it takes {least} nodes and there are {reachable}");
+            let words = format!("this fault can never fire: it needs {least} nodes, but has {reachable}");
             self.complain(&path("shape"), words);
         }
     }
@@ -292,15 +282,15 @@ impl Lint<'_> {
         let is_swizzle = partition.shape == Shape::SwizzleClog;
         let (count, flaps) = (partition.count.is_some(), partition.flap.is_some());
         let rows = [
-            ("count", count && has_sides, "\"sides\" say who stands where"),
+            ("count", count && has_sides, "\"sides\" already selects the nodes"),
             ("count", count && !has_sides && has_two, "this shape has two sides"),
-            ("on", !fault.on.is_all() && has_sides, "\"sides\" say whom it strikes"),
+            ("on", !fault.on.is_all() && has_sides, "\"sides\" already selects the nodes"),
             ("flap", flaps && is_swizzle, "its nodes come back one by one"),
             ("heal_over", partition.heal_over.is_some() && is_swizzle, "its nodes come back one by one"),
-            ("heal_over", partition.heal_over.is_some() && flaps, "a line that flaps is whole at once"),
+            ("heal_over", partition.heal_over.is_some() && flaps, "a flapping link heals all at once"),
         ];
         for (key, _, why) in rows.into_iter().filter(|(_, is_unused, _)| *is_unused) {
-            self.complain(&["fault", index, key], format!("{key:?} changes nothing here: {why}"));
+            self.complain(&["fault", index, key], format!("{key:?} has no effect here: {why}"));
         }
     }
 
@@ -315,7 +305,7 @@ impl Lint<'_> {
         } else if without == chosen.len() {
             "this fault can never fire: these nodes have no disk (disk = { kind = \"memory\" })"
         } else if without > 0 && fault.on.take(chosen.len()) <= without {
-            "this fault may never fire: the draw may take only nodes without a disk (disk = { kind = \"memory\" })"
+            "this fault may never fire: the random choice may include only nodes without a disk (disk = { kind = \"memory\" })"
         } else {
             return;
         };
@@ -339,11 +329,11 @@ impl Lint<'_> {
         if (Expect { no_lost_writes, ..expect.clone() }) == Expect::default() {
             self.complain(
                 &["expect"],
-                "nothing is expected here: set at least one bound, such as converges_within = \"30s\"",
+                "no expectations: set at least one, such as converges_within = \"30s\"",
             );
         }
         if expect.converges_within.is_some_and(|within| within > self.scenario.drain) {
-            let words = format!("the run would end before this bound: drain is {}", self.scenario.drain);
+            let words = format!("the run would end before this limit: drain is {}", self.scenario.drain);
             self.complain(&["expect", "converges_within"], words);
         }
     }

@@ -46,7 +46,7 @@ pub fn load(path: &Path) -> Result<Loaded, Vec<Complaint>> {
             return load_text(&label, shipped.text, None);
         }
         let known = shipped::SHIPPED.iter().map(|shipped| shipped.name);
-        let words = format!("there is no such file, nor a shipped scenario{}", instead(&label, known));
+        let words = format!("no such file or built-in scenario{}", instead(&label, known));
         return Err(vec![Place::start(&label).complain(words)]);
     }
     let text = read_file(path, &label).map_err(|complaint| vec![complaint])?;
@@ -99,9 +99,7 @@ fn read_file(path: &Path, label: &str) -> Result<String, Complaint> {
     let file = File::open(path).map_err(|error| cannot(&error))?;
     file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(|error| cannot(&error))?;
     if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(cannot(&format!(
-            "it holds more than {FILE_BYTES_MAX} bytes, the most a scenario may have"
-        )));
+        return Err(cannot(&format!("it is larger than {FILE_BYTES_MAX} bytes")));
     }
     String::from_utf8(bytes).map_err(|error| cannot(&error))
 }
@@ -122,14 +120,14 @@ fn extended(label: &str, text: &str, path: Option<&Path>) -> Result<Node, Compla
             None => {
                 let known = shipped::SHIPPED.iter().map(|shipped| shipped.name);
                 let words = format!(
-                    "{base:?} is neither a file beside this one nor shipped{}",
+                    "{base:?} is neither a file in this directory nor a built-in scenario{}",
                     instead(&base, known)
                 );
                 return Err(place.complain(words));
             }
         };
         if !seen.insert(identity(&label, next.as_deref())) {
-            return Err(place.complain(format!("extends itself in a circle, through {base:?}")));
+            return Err(place.complain(format!("\"extends\" forms a cycle through {base:?}")));
         }
         if layers.len() >= EXTENDS_MAX {
             return Err(place.complain(format!("extends more than {EXTENDS_MAX} files in a row")));
@@ -172,7 +170,7 @@ fn read_pairs(scenario: &mut Scenario, merged: &Node, base: Option<&Path>, found
             [a, b] => pairs.push(((*a).to_owned(), (*b).to_owned())),
             _ => {
                 let here = Place { file: label.as_str().into(), line: number + 1, column: 1 };
-                found.push(here.complain("a line names two nodes, with a blank between"));
+                found.push(here.complain("expected two node names separated by a space"));
             }
         }
     }
@@ -226,48 +224,40 @@ converges_within = "30s"
             (
                 "\"isolate\"",
                 "\"izolate\"",
-                "t.toml:14:9: \"izolate\" is not known here: did you mean \"isolate\"?",
+                "t.toml:14:9: \"izolate\" is not a valid value: did you mean \"isolate\"?",
             ),
             ("kind = \"partition\"", "kind = \"partitoin\"", "did you mean \"partition\"?"),
             ("at = \"10s\"", "at = \"70s\"", "this fault can never fire: the duration ends at 1m"),
             ("at = \"10s\"", "at = \"10s\"\non = \"esat\"", "did you mean \"east\"?"),
-            ("at = \"10s\"", "at = \"10s\"\non = []", "this selects nobody"),
-            ("at = \"10s\"", "at = \"10s\"\non = { of = [], random = 1 }", "this selects nobody"),
-            ("at = \"10s\"", "at = \"10s\"\nsides = [\"east-0\"]", "\"count\" changes nothing here"),
+            ("at = \"10s\"", "at = \"10s\"\non = []", "this selects no nodes"),
+            ("at = \"10s\"", "at = \"10s\"\non = { of = [], random = 1 }", "this selects no nodes"),
+            ("at = \"10s\"", "at = \"10s\"\nsides = [\"east-0\"]", "\"count\" has no effect here"),
             (
                 "at = \"10s\"",
                 "at = \"10s\"\nheal_over = \"5s\"\nflap = { cut = \"1s\", whole = \"1s\" }",
-                "\"heal_over\" changes nothing here",
+                "\"heal_over\" has no effect here",
             ),
-            ("for = \"10s\"", "for = \"ten\"", "\"ten\" is not a span of time"),
-            ("converges_within = \"30s\"", "", "nothing is expected here"),
-            ("converges_within = \"30s\"", "no_lost_writes = false", "nothing is expected here"),
+            ("for = \"10s\"", "for = \"ten\"", "\"ten\" is not a duration"),
+            ("converges_within = \"30s\"", "", "no expectations"),
+            ("converges_within = \"30s\"", "no_lost_writes = false", "no expectations"),
             ("duration = \"1m\"", "", "\"duration\" is missing here"),
-            (
-                "for = \"10s\"",
-                "for = \"1ms\"\nevery = \"2ms\"",
-                "it would come 25000 times, and 10000 are the most",
-            ),
+            ("for = \"10s\"", "for = \"1ms\"\nevery = \"2ms\"", "it would repeat 25000 times (limit 10000)"),
             (
                 "for = \"10s\"",
                 "for = \"10s\"\nflap = { cut = \"100us\", whole = \"100us\" }",
-                "it would come 50000 times, and 10000 are the most",
+                "it would repeat 50000 times (limit 10000)",
             ),
-            (
-                "[expect]",
-                "[workload]\nrate = 50000.0\n\n[expect]",
-                "3000000 writes are more than a run may ask for",
-            ),
-            ("[expect]", "[workload]\nvalue = \"2MiB\"\n\n[expect]", "no change holds a value of 2MiB"),
+            ("[expect]", "[workload]\nrate = 50000.0\n\n[expect]", "3000000 writes exceed the limit"),
+            ("[expect]", "[workload]\nvalue = \"2MiB\"\n\n[expect]", "a value of 2MiB is too large"),
             (
                 "[expect]",
                 "[workload]\nvalue = \"64KiB\"\nmix = { text = 1 }\n\n[expect]",
-                "50000B is the most here",
+                "the limit is 50000B",
             ),
             (
                 "[expect]",
                 "[topology]\nkind = \"file\"\npath = \"p\"\npairs = [[\"east\", \"east-1\"]]\n\n[expect]",
-                "the file names \"east\", which is no node",
+                "the file names \"east\", which is not a node",
             ),
             (
                 "kind = \"partition\"\nshape = \"isolate\"\ncount = 1",
@@ -275,7 +265,7 @@ converges_within = "30s"
                 "200000 is out of range: -100000 to 100000",
             ),
             ("version = 1", "version = 2", "2 is out of range: 1 to 1"),
-            ("version = 1", "version = ", "this is not TOML"),
+            ("version = 1", "version = ", "invalid TOML"),
         ];
         for (right, wrong, words) in rows {
             let found = complaints(&WHOLE.replacen(right, wrong, 1));
@@ -298,7 +288,7 @@ converges_within = "30s"
             (
                 "kind = \"partition\"\nshape = \"isolate\"\ncount = 1",
                 "kind = \"disk-full\"\non = \"esat\"",
-                "\"esat\" selects nobody",
+                "\"esat\" selects no nodes",
             ),
             ("[[fault]]", &second.replacen("[[group]]", "[group]", 1), "write [[group]]"),
         ];
@@ -317,7 +307,7 @@ converges_within = "30s"
         std::fs::write(&b, "version = 1\nextends = \"a.toml\"\n").expect("a file");
         let found = load(&a).expect_err("a circle");
         std::fs::remove_dir_all(&directory).expect("the directory goes");
-        assert!(found[0].words.contains("circle"), "{found:?}");
+        assert!(found[0].words.contains("cycle"), "{found:?}");
         assert!(found[0].place.file.ends_with("b.toml") && found[0].place.line == 2, "{found:?}");
     }
 
@@ -329,7 +319,7 @@ converges_within = "30s"
             WHOLE.replacen("[[fault]]", "[topology]\nkind = \"file\"\npath = \"/dev/zero\"\n\n[[fault]]", 1),
         ] {
             let found = complaints(&text);
-            assert!(found[0].contains("it holds more than 1048576 bytes"), "{found:?}");
+            assert!(found[0].contains("it is larger than 1048576 bytes"), "{found:?}");
         }
     }
 
@@ -339,7 +329,7 @@ converges_within = "30s"
         let groups: String = (0..20_000).map(group).collect();
         let found = complaints(&WHOLE.replacen("[[group]]", &format!("{groups}[[group]]"), 1));
         assert_eq!(found.len(), 1, "{found:?}");
-        assert!(found[0].contains("40000003 nodes are more than a fleet may have, 2000"), "{found:?}");
+        assert!(found[0].contains("40000003 nodes exceed the limit of 2000"), "{found:?}");
     }
 
     #[test]

@@ -111,7 +111,7 @@ impl std::str::FromStr for Span {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        parse(text, &TIME_UNITS, "a span of time").map(Self)
+        parse(text, &TIME_UNITS, "a duration").map(Self)
     }
 }
 
@@ -123,8 +123,8 @@ impl std::str::FromStr for Offset {
             Some(rest) => (-1, rest),
             None => (1, text.trim().trim_start_matches('+')),
         };
-        let amount = parse(rest, &TIME_UNITS, "a span of time")?;
-        let amount = i64::try_from(amount).map_err(|_| format!("{text:?} is too long a span of time"))?;
+        let amount = parse(rest, &TIME_UNITS, "a duration")?;
+        let amount = i64::try_from(amount).map_err(|_| format!("{text:?} is too long a duration"))?;
         Ok(Self(sign * amount))
     }
 }

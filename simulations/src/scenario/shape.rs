@@ -68,8 +68,8 @@ pub(crate) const fn may(name: &'static str, shape: Shape, words: &'static str) -
 /// The members of a selector written as a table.
 pub(crate) const SELECTOR_TABLE: &[Field] = &[
     may("of", Shape::List(&Shape::Text), "Names of groups or nodes; without it, every node."),
-    may("percent", Shape::Number(0.1, 100.0), "Only so many percent of those."),
-    may("random", Shape::Whole(1, super::NODES_MAX as i64), "Only so many of those."),
+    may("percent", Shape::Number(0.1, 100.0), "Choose this percentage of them at random."),
+    may("random", Shape::Whole(1, super::NODES_MAX as i64), "Choose this many of them at random."),
 ];
 
 /// Checks `node` against `shape` and adds what is wrong to `found`.
@@ -92,7 +92,7 @@ pub(crate) fn check(node: &Node, shape: &Shape, found: &mut Vec<Complaint>) {
             }
         }
         (Shape::Choice(words), Value::Text(text)) if !words.contains(&text.as_str()) => {
-            complain(format!("{text:?} is not known here{}", instead(text, words.iter().copied())));
+            complain(format!("{text:?} is not a valid value{}", instead(text, words.iter().copied())));
         }
         (Shape::Choice(_), Value::Text(_)) => {}
         (Shape::Until, Value::Text(text)) if text == "healed" => {}
@@ -102,7 +102,7 @@ pub(crate) fn check(node: &Node, shape: &Shape, found: &mut Vec<Complaint>) {
             }
         }
         (Shape::Selector, _) if selects_nobody(&node.value) => {
-            complain("this selects nobody: write \"all\" for everybody".into());
+            complain("this selects no nodes: write \"all\" for every node".into());
         }
         (Shape::Selector, Value::Text(_)) => {}
         (Shape::Selector, Value::List(_)) => check(node, &Shape::List(&Shape::Text), found),
@@ -150,7 +150,7 @@ fn check_tagged(
     let Some(variant) = word.text().and_then(|text| variants.iter().find(|variant| variant.name == text))
     else {
         let text = word.text().unwrap_or_default();
-        found.push(word.place.complain(format!("{text:?} is not known here{}", instead(text, names()))));
+        found.push(word.place.complain(format!("{text:?} is not a valid value{}", instead(text, names()))));
         return;
     };
     let tag_field = [must(tag, Shape::Text, "")];
@@ -170,7 +170,7 @@ fn check_members<'a>(
         match (fields.clone().find(|field| field.name == key), &member.value) {
             (Some(Field { shape: Shape::List(inner), .. }), Value::Table(_)) if inner.is_table() => {
                 let header = list_header(key);
-                found.push(place.complain(format!("this is one of a list of tables: write {header}")));
+                found.push(place.complain(format!("expected a list of tables: write {header}")));
             }
             (Some(field), _) => check(member, &field.shape, found),
             (None, _) => {
@@ -232,8 +232,8 @@ impl Shape {
             Self::Whole(min, max) => format!("a whole number from {min} to {max}"),
             Self::Number(min, max) => format!("a number from {min} to {max}"),
             Self::Flag => "true or false".into(),
-            Self::Span => "a span of time in quotes, such as \"90s\"".into(),
-            Self::Offset => "a span of time in quotes, such as \"-2s\"".into(),
+            Self::Span => "a duration in quotes, such as \"90s\"".into(),
+            Self::Offset => "a duration in quotes, such as \"-2s\"".into(),
             Self::Size => "a size in quotes, such as \"64KiB\"".into(),
             Self::Bandwidth => "a bandwidth in quotes, such as \"10Mbit\"".into(),
             Self::Until => "a time in quotes, such as \"90s\", or \"healed\"".into(),
@@ -255,7 +255,7 @@ pub(crate) fn instead<'a>(word: &str, words: impl Iterator<Item = &'a str>) -> S
     match near(word, words.iter().copied()) {
         Some(known) => format!(": did you mean {known:?}?"),
         None if words.is_empty() => String::new(),
-        None => format!(": known are {}", words.join(", ")),
+        None => format!(": expected one of {}", words.join(", ")),
     }
 }
 
@@ -292,7 +292,7 @@ mod tests {
     fn the_nearest_word_is_found_and_a_far_one_lists_all() {
         let words = ["duration", "drain", "seed"];
         assert_eq!(instead("druation", words.into_iter()), ": did you mean \"duration\"?");
-        assert_eq!(instead("xyzzy-plugh", words.into_iter()), ": known are duration, drain, seed");
+        assert_eq!(instead("xyzzy-plugh", words.into_iter()), ": expected one of duration, drain, seed");
     }
 
     #[test]

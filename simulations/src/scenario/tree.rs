@@ -118,7 +118,7 @@ impl<'a> Source<'a> {
             DeValue::Boolean(flag) => Value::Flag(*flag),
             DeValue::Datetime(_) => {
                 return Err(
-                    place.complain("a date has no meaning here: times count from the start, as \"90s\"")
+                    place.complain("dates are not supported: give the time since the start, such as \"90s\"")
                 );
             }
             DeValue::Array(items) => {
@@ -170,8 +170,8 @@ pub(crate) fn read(file: &str, text: &str) -> Result<Node, Complaint> {
         let offset = error.span().map_or(0, |span| span.start);
         let place = source.place(offset);
         match single_header(text, place.line) {
-            Some(list) => place.complain(format!("this is one of a list of tables: write [[{list}]]")),
-            None => place.complain(format!("this is not TOML: {}", error.message())),
+            Some(list) => place.complain(format!("expected a list of tables: write [[{list}]]")),
+            None => place.complain(format!("invalid TOML: {}", error.message())),
         }
     })?;
     Ok(Node { place: Place::start(file), value: source.table(table.get_ref())? })

@@ -42,7 +42,7 @@ pub struct Founding {
 
 /// Why a fleet could not be founded: a defect of the simulator or of the core.
 #[derive(Debug, thiserror::Error)]
-#[error("the fleet could not be founded: {what}")]
+#[error("cannot create the fleet: {what}")]
 pub struct FoundingError {
     what: String,
 }

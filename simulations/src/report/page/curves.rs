@@ -42,7 +42,7 @@ fn divergence(record: &RunRecord, out: &mut String) {
     let curve =
         curve(&record.divergence, "divergence", "missing", "c0", "missing", |at| at.at_us, |at| at.missing);
     Chart {
-        title: "How far the fleet was apart",
+        title: "Divergence",
         words: "Writes missing, summed over all honest nodes.".into(),
         curves: vec![curve],
         unit: figures::count,
@@ -54,8 +54,8 @@ fn states(record: &RunRecord, out: &mut String) {
     let curve =
         curve(&record.divergence, "divergence", "states", "c0", "states", |at| at.at_us, |at| at.states);
     Chart {
-        title: "Different states among honest nodes",
-        words: "One is agreement.".into(),
+        title: "Distinct states among honest nodes",
+        words: "One state means that the fleet has converged.".into(),
         curves: vec![curve],
         unit: figures::count,
     }
@@ -72,14 +72,18 @@ fn propagation(record: &RunRecord, out: &mut String) {
         label: format!("{:.0} % within {}", point.share * 100.0, figures::time(point.us)),
     });
     let mut said =
-        format!("Share of {} that had come after so long", figures::several(all.arrivals, "arrival"));
+        format!("Time from a write to another node, over {}", figures::several(all.arrivals, "arrival"));
     let _ = write!(
         said,
         "{}.",
-        if all.missing > 0 { format!("; {} never came", figures::count(all.missing)) } else { String::new() }
+        if all.missing > 0 {
+            format!("; {} never arrived", figures::count(all.missing))
+        } else {
+            String::new()
+        }
     );
     Chart {
-        title: "From a write to another node",
+        title: "Delivery latency",
         words: said,
         curves: vec![Curve { class: "c0", name: "arrived", points: points.collect() }],
         unit: figures::count,
@@ -92,8 +96,8 @@ fn bytes(record: &RunRecord, out: &mut String) {
         curve(&record.bytes, "bytes", key, class, name, |at| at.at_us, value)
     };
     Chart {
-        title: "Bytes sent since the start",
-        words: "Useful: changes the receiver lacked. Redundant: it had them. Control: all else.".into(),
+        title: "Cumulative traffic",
+        words: "Useful: changes the receiver lacked. Redundant: duplicates. Control: everything else.".into(),
         curves: vec![
             of("useful", "c0", "useful", |at| at.useful),
             of("control", "c2", "control", |at| at.control),
@@ -110,7 +114,7 @@ fn memory(record: &RunRecord, out: &mut String) {
     };
     Chart {
         title: "Memory",
-        words: "Bytes of state and of orphans at the node that holds most.".into(),
+        words: "Maximum per node. Orphans are changes waiting for their dependencies.".into(),
         curves: vec![
             of("memory_max", "c0", "state", |at| at.memory_max),
             of("orphans_max", "c1", "orphans", |at| at.orphans_max),
@@ -126,10 +130,10 @@ fn queues(record: &RunRecord, out: &mut String) {
     };
     Chart {
         title: "Queues",
-        words: "Inputs waiting at the node where most wait, and frames under way between all.".into(),
+        words: "The longest input queue, and frames in flight in the whole fleet.".into(),
         curves: vec![
-            of("inbox_max", "c0", "waiting", |at| at.inbox_max),
-            of("frames", "c2", "under way", |at| at.frames),
+            of("inbox_max", "c0", "queued", |at| at.inbox_max),
+            of("frames", "c2", "in flight", |at| at.frames),
         ],
         unit: figures::count,
     }

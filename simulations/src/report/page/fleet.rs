@@ -84,9 +84,9 @@ fn faults(record: &RunRecord, out: &mut String) {
     let height = 19.0;
     let bottom = 4.0 + height * shown as f64;
     let words = if shown < record.faults.len() {
-        "The first of them; the table of faults in the JSON has all."
+        "Only the first faults are shown; the JSON file lists all."
     } else {
-        "When each was there, and what it really did."
+        "When each fault was active, and its effect."
     };
     begin("Faults", words, bottom + 22.0, WIDTH, out);
     let time = TimeAxis::of(record);
@@ -175,7 +175,7 @@ fn bands(record: &RunRecord, rows: &[usize], out: &mut String) {
     let height = row_height(rows.len()).min(14.0);
     let bottom = 4.0 + height * rows.len() as f64;
     let mut words = format!(
-        "Who could hear whom: nodes of one colour did; without colour, no cut. Of more than {} islands at one time \
+        "Nodes of one colour could reach each other. With more than {} groups, \
          some share a colour.",
         islands::COLOURS
     );
@@ -222,12 +222,11 @@ fn lag(record: &RunRecord, rows: &[usize], out: &mut String) {
     let bottom = 4.0 + height * rows.len() as f64;
     let most = record.lag.missing.iter().flatten().copied().max().unwrap_or_default().max(0);
     let mut words =
-        "Writes acknowledged somewhere that a node did not hold yet; hatched: its process did not run."
-            .to_owned();
+        "Acknowledged writes that each node did not have yet. Hatched: the process was down.".to_owned();
     if rows.len() < record.nodes.len() {
-        let _ = write!(words, " The {} nodes that missed most, of {}.", rows.len(), record.nodes.len());
+        let _ = write!(words, " Showing the worst {} of {} nodes.", rows.len(), record.nodes.len());
     }
-    begin("What each node missed", &words, bottom + 46.0, WIDTH, out);
+    begin("Missing writes", &words, bottom + 46.0, WIDTH, out);
     out.push_str(
         "<defs><pattern id=\"down\" width=\"5\" height=\"5\" patternUnits=\"userSpaceOnUse\" patternTransform=\"rotate(45)\">\
          <path class=\"hatch\" d=\"M0 0V5\"/></pattern></defs>",

@@ -14,13 +14,13 @@ const HOSTILITIES: &[&str] = match BEHAVIOURS {
 };
 
 const FLAP: Shape = Shape::Table(&[
-    must("cut", Shape::Span, "How long it is cut each time."),
-    must("whole", Shape::Span, "How long it is whole each time."),
+    must("cut", Shape::Span, "How long the link is down each time."),
+    must("whole", Shape::Span, "How long the link is up each time."),
 ]);
 
 const SHAPES: &[&str] = &["halves", "ways", "isolate", "bridge", "one-way", "non-transitive", "swizzle-clog"];
 
-const RATE: Field = must("rate", SOME, "Share of frames, above 0 to 1.");
+const RATE: Field = must("rate", SOME, "Fraction of frames, above 0 to 1.");
 
 /// One fault.
 pub(super) const FAULT: Shape = Shape::Tagged {
@@ -28,9 +28,13 @@ pub(super) const FAULT: Shape = Shape::Tagged {
     common: &[
         must("at", Shape::Span, "When it begins."),
         may("for", Shape::Span, "How long it lasts."),
-        may("every", Shape::Span, "How long from one beginning to the next."),
-        may("until", Shape::Until, "When it stops, or stops coming; \"healed\" is the end of the duration."),
-        may("on", Shape::Selector, "Whom it strikes. Default all."),
+        may("every", Shape::Span, "Interval between repetitions."),
+        may(
+            "until",
+            Shape::Until,
+            "When it stops, or stops repeating; \"healed\" is the end of the duration.",
+        ),
+        may("on", Shape::Selector, "The affected nodes. Default all."),
     ],
     variants: &KINDS,
 };
@@ -54,13 +58,13 @@ const KINDS: [Variant; 25] = [
         words: "Links between some of the nodes carry nothing.",
         fields: &[
             must("shape", Shape::Choice(SHAPES), "Which links."),
-            may("sides", Shape::List(&Shape::Selector), "The sides; without them they are drawn."),
+            may("sides", Shape::List(&Shape::Selector), "The sides; by default they are random."),
             may("count", NODES, "How many sides (ways) or nodes alone (isolate)."),
-            may("flap", FLAP, "The cut opens and closes all the while."),
+            may("flap", FLAP, "The links go down and up repeatedly."),
             may("heal_over", Shape::Span, "Links come back one after the other over this time."),
         ],
     },
-    Variant { name: "loss", words: "Links lose frames, each by itself.", fields: &[RATE] },
+    Variant { name: "loss", words: "Links lose frames independently.", fields: &[RATE] },
     Variant {
         name: "burst",
         words: "Links lose frames in bursts.",
@@ -70,16 +74,16 @@ const KINDS: [Variant; 25] = [
     Variant { name: "reorder", words: "Frames overtake others.", fields: &[RATE] },
     Variant {
         name: "slow",
-        words: "Links have another latency.",
-        fields: &[must("latency", LATENCY, "How long one frame travels one way.")],
+        words: "Sets link latency.",
+        fields: &[must("latency", LATENCY, "One-way latency.")],
     },
     Variant {
         name: "narrow",
-        words: "Links carry no more than this.",
-        fields: &[must("bandwidth", Shape::Bandwidth, "How much.")],
+        words: "Limits link bandwidth.",
+        fields: &[must("bandwidth", Shape::Bandwidth, "The limit.")],
     },
     Variant { name: "corrupt", words: "Links damage frames, which breaks the connection.", fields: &[RATE] },
-    Variant { name: "pause", words: "The process stands still and goes on afterwards.", fields: &[] },
+    Variant { name: "pause", words: "The process freezes, then resumes.", fields: &[] },
     Variant {
         name: "crash",
         words: "The process dies, unsynced writes are lost; it starts again afterwards.",
@@ -90,11 +94,7 @@ const KINDS: [Variant; 25] = [
         words: "The process dies inside a disk operation.",
         fields: &[must("step", Shape::Whole(1, 1_000_000), "Which one, the first is 1.")],
     },
-    Variant {
-        name: "restart",
-        words: "The process stops in order and starts again afterwards.",
-        fields: &[],
-    },
+    Variant { name: "restart", words: "The process stops cleanly, then restarts.", fields: &[] },
     Variant {
         name: "wipe",
         words: "Its data directory is emptied; it starts again with its old key.",
@@ -102,7 +102,7 @@ const KINDS: [Variant; 25] = [
     },
     Variant {
         name: "restore",
-        words: "Its data directory becomes what it was some time ago.",
+        words: "Its data directory is restored from a backup.",
         fields: &[must("age", Shape::Span, "How long ago the backup was made.")],
     },
     Variant {
@@ -112,7 +112,7 @@ const KINDS: [Variant; 25] = [
     },
     Variant {
         name: "churn",
-        words: "Processes die and start again all the time.",
+        words: "Processes crash and restart repeatedly.",
         fields: &[
             must("up", Shape::Span, "Mean time a process runs."),
             must("down", Shape::Span, "Mean time it is down."),
@@ -130,7 +130,7 @@ const KINDS: [Variant; 25] = [
     },
     Variant {
         name: "clock-step",
-        words: "Wall clocks jump, for good.",
+        words: "Wall clocks jump permanently.",
         fields: &[must("by", Shape::Offset, "How far.")],
     },
     Variant {
@@ -140,7 +140,7 @@ const KINDS: [Variant; 25] = [
     },
     Variant { name: "torn-write", words: "Power fails while a write is half done.", fields: &[] },
     Variant { name: "io-error", words: "Disk operations fail while it lasts.", fields: &[RATE] },
-    Variant { name: "disk-full", words: "The disk takes no more bytes while it lasts.", fields: &[] },
+    Variant { name: "disk-full", words: "The disk has no free space.", fields: &[] },
     Variant {
         name: "bit-rot",
         words: "Stored bits flip, once.",
@@ -148,7 +148,7 @@ const KINDS: [Variant; 25] = [
     },
     Variant {
         name: "hostile",
-        words: "The nodes leave the protocol while it lasts.",
+        words: "The nodes violate the protocol.",
         fields: &[must("does", Shape::Choice(HOSTILITIES), "What they do.")],
     },
 ];

@@ -16,14 +16,14 @@ pub(super) const LATENCY: Shape = Shape::Tagged {
         Variant {
             name: "uniform",
             words: "Anything between two bounds.",
-            fields: &[must("min", Shape::Span, "The least."), must("max", Shape::Span, "The most.")],
+            fields: &[must("min", Shape::Span, "The minimum."), must("max", Shape::Span, "The maximum.")],
         },
         Variant {
             name: "exponential",
             words: "A floor and an exponential tail.",
             fields: &[
-                must("min", Shape::Span, "The least."),
-                must("mean", Shape::Span, "The mean of the whole."),
+                must("min", Shape::Span, "The minimum."),
+                must("mean", Shape::Span, "The overall mean."),
             ],
         },
         Variant {
@@ -38,7 +38,7 @@ pub(super) const LATENCY: Shape = Shape::Tagged {
 };
 
 const BURST: Shape = Shape::Table(&[
-    must("share", SHARE, "Share of frames lost over a long time."),
+    must("share", SHARE, "Fraction of frames lost over a long time."),
     must("length", Shape::Number(1.0, 10_000.0), "Mean length of a burst, in frames."),
 ]);
 
@@ -46,12 +46,12 @@ const LINK: Shape = Shape::Table(&[
     must("from", Shape::Selector, "One end."),
     must("to", Shape::Selector, "The other end."),
     may("one_way", Shape::Flag, "Only in this direction. Default false."),
-    may("latency", LATENCY, "How long one frame travels one way."),
-    may("loss", SHARE, "Share of frames lost, each by itself."),
+    may("latency", LATENCY, "One-way latency."),
+    may("loss", SHARE, "Fraction of frames lost independently."),
     may("burst", BURST, "Loss in bursts."),
-    may("duplicate", SHARE, "Share of frames that arrive twice."),
-    may("reorder", SHARE, "Share of frames that overtake others."),
-    may("bandwidth", Shape::Bandwidth, "How much the link carries each way."),
+    may("duplicate", SHARE, "Fraction of frames that arrive twice."),
+    may("reorder", SHARE, "Fraction of frames that overtake others."),
+    may("bandwidth", Shape::Bandwidth, "Bandwidth per direction."),
 ]);
 
 /// What links are like.
@@ -59,15 +59,15 @@ pub(super) const NETWORK: Shape = Shape::Table(&[
     may(
         "preset",
         Shape::Choice(&["lan", "wan-8", "mobile", "satellite"]),
-        "Where figures come from that this section does not say. Default lan.",
+        "Default link properties. Default lan.",
     ),
-    may("latency", LATENCY, "How long one frame travels one way, on every link."),
-    may("loss", SHARE, "Share of frames lost, each by itself."),
+    may("latency", LATENCY, "One-way latency, on every link."),
+    may("loss", SHARE, "Fraction of frames lost independently."),
     may("burst", BURST, "Loss in bursts."),
-    may("duplicate", SHARE, "Share of frames that arrive twice."),
-    may("reorder", SHARE, "Share of frames that overtake others."),
-    may("bandwidth", Shape::Bandwidth, "How much each link carries each way."),
-    may("link", Shape::List(&LINK), "Figures between selected nodes."),
+    may("duplicate", SHARE, "Fraction of frames that arrive twice."),
+    may("reorder", SHARE, "Fraction of frames that overtake others."),
+    may("bandwidth", Shape::Bandwidth, "Bandwidth per link and direction."),
+    may("link", Shape::List(&LINK), "Overrides between selected nodes."),
 ]);
 
 /// Who has whose address at the start.
@@ -75,16 +75,16 @@ pub(super) const TOPOLOGY: Shape = Shape::Tagged {
     tag: "kind",
     common: &[],
     variants: &[
-        Variant { name: "full", words: "Everyone has everyone's.", fields: &[] },
-        Variant { name: "ring", words: "Each has the next one's.", fields: &[] },
+        Variant { name: "full", words: "Each node knows the others.", fields: &[] },
+        Variant { name: "ring", words: "Each node knows the next.", fields: &[] },
         Variant {
             name: "tree",
-            words: "Each has its parent's.",
+            words: "Each node knows its parent.",
             fields: &[may("fanout", Shape::Whole(1, 1_000), "Children of one node. Default 2.")],
         },
         Variant {
             name: "k-regular",
-            words: "Each has as many others'.",
+            words: "Each node knows a fixed number of others.",
             fields: &[may("degree", Shape::Whole(2, 64), "How many. Default 4.")],
         },
         Variant {
@@ -99,7 +99,7 @@ pub(super) const TOPOLOGY: Shape = Shape::Tagged {
                 may(
                     "pairs",
                     Shape::List(&Shape::List(&Shape::Text)),
-                    "Its pairs, where the scenario travels without the file.",
+                    "The pairs inline, used instead of the file.",
                 ),
             ],
         },
