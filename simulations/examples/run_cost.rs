@@ -7,7 +7,7 @@ fn main() {
     let path = arguments.next().expect("a scenario file");
     let seeds: Vec<u64> = arguments.filter_map(|seed| seed.parse().ok()).collect();
     let loaded = starling_simulations::scenario::load(std::path::Path::new(&path)).expect("a sound scenario");
-    let stage = runner::Stage::new(&loaded.scenario).expect("a fleet");
+    let stage = runner::Stage::load(&loaded).expect("a fleet");
     for seed in if seeds.is_empty() { vec![loaded.scenario.seed] } else { seeds } {
         let record = stage.run(seed).expect("a run");
         let timings = record.timings;

@@ -18,7 +18,7 @@ use starling_simulations::properties;
 use starling_simulations::record::{RunRecord, Verdict};
 use starling_simulations::report::stored;
 use starling_simulations::runner;
-use starling_simulations::scenario::{Scenario, load};
+use starling_simulations::scenario::{Loaded, load};
 
 /// Pairs the file may hold: all of them are run for every release.
 const PAIRS_MAX: usize = 200;
@@ -114,7 +114,7 @@ fn main() -> ExitCode {
         }
         let loaded = load(&here.join(&pair.scenario)).expect("a sound scenario");
         for seed in &pair.seeds {
-            let mut outcome = run(loaded.scenario.clone(), *seed);
+            let mut outcome = run(loaded.clone(), *seed);
             if let Outcome::Judged(record) = &mut outcome {
                 record.scenario_toml.clone_from(&loaded.toml);
                 if let Some(directory) = directory.as_deref().filter(|_| record.verdict != Verdict::Held) {
@@ -135,9 +135,9 @@ fn main() -> ExitCode {
 }
 
 /// One run. If a defect keeps it from ending, its thread is left behind.
-fn run(scenario: Scenario, seed: u64) -> Outcome {
+fn run(loaded: Loaded, seed: u64) -> Outcome {
     let (done, is_done) = mpsc::channel();
-    thread::spawn(move || drop(done.send(runner::run(&scenario, seed))));
+    thread::spawn(move || drop(done.send(runner::Stage::load(&loaded).and_then(|stage| stage.run(seed)))));
     match is_done.recv_timeout(PAIR_MAX) {
         Ok(record) => Outcome::Judged(Box::new(record.expect("a run"))),
         Err(RecvTimeoutError::Disconnected) => Outcome::Panicked,

@@ -20,7 +20,7 @@ pub mod quiescence;
 pub mod selffork;
 pub mod sessions;
 
-/// Number and name of every property that is checked.
+/// Number and name of the properties of release 0.1.0. [`all`] includes later ones.
 pub const ALL: [(u32, &str); 16] = [
     (1, "convergence"),
     (2, "liveness"),
@@ -39,6 +39,14 @@ pub const ALL: [(u32, &str); 16] = [
     (17, "determinism"),
     (18, "every-fault-fired"),
 ];
+
+/// Later properties. The length of [`ALL`] is part of its type, so it cannot grow.
+const ADDED: &[(u32, &str)] = &[];
+
+/// Number and name of every property.
+pub fn all() -> impl Iterator<Item = &'static (u32, &'static str)> {
+    ALL.iter().chain(ADDED)
+}
 
 /// Something that does not hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -102,5 +110,5 @@ impl Finding {
 
 /// The name of a property.
 pub fn name(number: u32) -> &'static str {
-    ALL.iter().find(|(known, _)| *known == number).map_or("unknown", |(_, name)| name)
+    all().find(|(known, _)| *known == number).map_or("unknown", |(_, name)| name)
 }

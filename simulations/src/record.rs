@@ -124,7 +124,7 @@ pub struct Violation {
     pub document: Option<String>,
     /// What happened, in a sentence.
     pub words: String,
-    /// The fault that was going on there, if one was.
+    /// The fault without which the run does not have this violation, if one was found.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fault: Option<u32>,
     /// The nodes whose doing it is, where that can be told: the one that went wrong first, hostile ones after it.
@@ -277,6 +277,13 @@ impl RunRecord {
     /// The name of a node, or a plain mark for one that is not in the record.
     pub fn node_name(&self, node: u32) -> &str {
         self.nodes.get(node as usize).map_or("unknown node", |node| node.name.as_str())
+    }
+}
+
+impl PropertyCount {
+    /// Whether the run says anything about this property.
+    pub(crate) fn was_checked(&self) -> bool {
+        self.checks > 0 || self.violations > 0
     }
 }
 

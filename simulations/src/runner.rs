@@ -4,6 +4,8 @@
 //! long it took.
 
 mod act;
+mod blame;
+mod compat;
 mod expected;
 pub mod faults;
 mod findings;
@@ -33,9 +35,12 @@ use std::thread;
 
 use starling_crdt::identity::remembering;
 
+pub use self::compat::{run, run_seeds};
+use self::faults::PlannedFault;
 use crate::properties::{self, determinism};
 use crate::record::{RunRecord, Verdict, Violation};
-use crate::scenario::{Role, Scenario};
+use crate::scenario::extensions::Extensions;
+use crate::scenario::{Loaded, Role, Scenario};
 use crate::world::founding::Founding;
 use crate::world::log::EventLog;
 
@@ -52,11 +57,23 @@ pub fn planted() -> Option<&'static str> {
 /// A scenario whose fleet is founded: ready for any number of seeds.
 pub struct Stage<'a> {
     scenario: &'a Scenario,
+    extensions: Extensions,
+    /// The whole scenario, as runs save it.
+    toml: String,
     founding: Founding,
 }
 
 impl<'a> Stage<'a> {
-    /// Founds the scenario's fleet.
+    /// Creates the fleet of a loaded scenario, with all of its keys.
+    ///
+    /// # Errors
+    /// [`RunError`] when the core refuses it.
+    pub fn load(loaded: &'a Loaded) -> Result<Self, RunError> {
+        let extensions = loaded.extensions().map_err(|error| RunError(error.to_string()))?;
+        Ok(Self { extensions, toml: loaded.toml.clone(), ..Self::new(&loaded.scenario)? })
+    }
+
+    /// Like [`Stage::load`], with defaults for the keys that [`Scenario`] has no field for.
     ///
     /// # Errors
     /// [`RunError`] when the core refuses it.
@@ -64,7 +81,8 @@ impl<'a> Stage<'a> {
         let roles: Vec<Role> = scenario.nodes().iter().map(|node| node.group.role).collect();
         let founding = remembering(|| Founding::new(&roles, scenario.workload.documents))
             .map_err(|error| RunError(error.to_string()))?;
-        Ok(Self { scenario, founding })
+        let toml = toml::to_string(scenario).unwrap_or_default();
+        Ok(Self { scenario, extensions: Extensions::default(), toml, founding })
     }
 
     /// Runs one seed.
@@ -80,7 +98,29 @@ impl<'a> Stage<'a> {
     /// # Errors
     /// [`RunError`] when a node's store cannot be made.
     pub fn run_logged(&self, seed: u64, log: Option<EventLog>) -> Result<RunRecord, RunError> {
-        let run = || run::Run::new(self.scenario, &self.founding, seed, log).map(run::Run::finish);
+        let faults = faults::plan(self.scenario, seed);
+        let mut record = self.execute(seed, faults.clone(), log)?;
+        blame::verify(&mut record, |suspect| {
+            // The fault keeps its index, so the others make the same random choices.
+            let mut faults = faults.clone();
+            faults[suspect as usize].occurrences.clear();
+            self.execute(seed, faults, None)
+        })?;
+        Ok(record)
+    }
+
+    /// Runs one seed without the extra runs that establish which fault caused a violation.
+    pub(crate) fn run_once(&self, seed: u64) -> Result<RunRecord, RunError> {
+        self.execute(seed, faults::plan(self.scenario, seed), None)
+    }
+
+    fn execute(
+        &self,
+        seed: u64,
+        faults: Vec<PlannedFault>,
+        log: Option<EventLog>,
+    ) -> Result<RunRecord, RunError> {
+        let run = || run::Run::new(self, seed, faults, log).map(|run| run.finish(&self.toml));
         remembering(run).map_err(RunError)
     }
 
@@ -90,8 +130,46 @@ impl<'a> Stage<'a> {
     /// [`RunError`] when a node's store cannot be made.
     pub fn run_twice(&self, seed: u64) -> Result<RunRecord, RunError> {
         let first = self.run(seed)?;
-        let second = self.run(seed)?;
+        let second = self.run_once(seed)?;
         Ok(compared(first, &second))
+    }
+
+    /// Runs seeds on `jobs` threads, telling of each when it is done, in no order. The
+    /// records come back in the order of the seeds, as whoever was told left them.
+    ///
+    /// # Errors
+    /// [`RunError`] when any could not begin.
+    pub fn run_seeds(
+        &self,
+        seeds: &[u64],
+        turns: Turns,
+        jobs: usize,
+        done: impl Fn(&mut RunRecord) + Sync,
+    ) -> Result<Vec<RunRecord>, RunError> {
+        let next = AtomicUsize::new(0);
+        let records: Mutex<Vec<(usize, Result<RunRecord, RunError>)>> = Mutex::default();
+        thread::scope(|scope| {
+            for _ in 0..jobs.clamp(1, seeds.len().max(1)) {
+                scope.spawn(|| {
+                    while let Some((place, seed)) = {
+                        let place = next.fetch_add(1, Ordering::Relaxed);
+                        seeds.get(place).map(|seed| (place, *seed))
+                    } {
+                        let mut record = match turns {
+                            Turns::Once => self.run(seed),
+                            Turns::Twice => self.run_twice(seed),
+                        };
+                        if let Ok(record) = &mut record {
+                            done(record);
+                        }
+                        records.lock().unwrap_or_else(PoisonError::into_inner).push((place, record));
+                    }
+                });
+            }
+        });
+        let mut records = records.into_inner().unwrap_or_else(PoisonError::into_inner);
+        records.sort_by_key(|(place, _)| *place);
+        records.into_iter().map(|(_, record)| record).collect()
     }
 }
 
@@ -123,53 +201,6 @@ fn compared(mut first: RunRecord, second: &RunRecord) -> RunRecord {
         first.verdict = Verdict::Violated;
     }
     first
-}
-
-/// Runs one seed of a scenario.
-///
-/// # Errors
-/// [`RunError`] when it could not begin.
-pub fn run(scenario: &Scenario, seed: u64) -> Result<RunRecord, RunError> {
-    Stage::new(scenario)?.run(seed)
-}
-
-/// Runs seeds of a scenario on `jobs` threads, telling of each when it is done, in no order. The
-/// records come back in the order of the seeds, as whoever was told left them.
-///
-/// # Errors
-/// [`RunError`] when any could not begin.
-pub fn run_seeds(
-    scenario: &Scenario,
-    seeds: &[u64],
-    turns: Turns,
-    jobs: usize,
-    done: impl Fn(&mut RunRecord) + Sync,
-) -> Result<Vec<RunRecord>, RunError> {
-    let stage = Stage::new(scenario)?;
-    let next = AtomicUsize::new(0);
-    let records: Mutex<Vec<(usize, Result<RunRecord, RunError>)>> = Mutex::default();
-    thread::scope(|scope| {
-        for _ in 0..jobs.clamp(1, seeds.len().max(1)) {
-            scope.spawn(|| {
-                while let Some((place, seed)) = {
-                    let place = next.fetch_add(1, Ordering::Relaxed);
-                    seeds.get(place).map(|seed| (place, *seed))
-                } {
-                    let mut record = match turns {
-                        Turns::Once => stage.run(seed),
-                        Turns::Twice => stage.run_twice(seed),
-                    };
-                    if let Ok(record) = &mut record {
-                        done(record);
-                    }
-                    records.lock().unwrap_or_else(PoisonError::into_inner).push((place, record));
-                }
-            });
-        }
-    });
-    let mut records = records.into_inner().unwrap_or_else(PoisonError::into_inner);
-    records.sort_by_key(|(place, _)| *place);
-    records.into_iter().map(|(_, record)| record).collect()
 }
 
 #[cfg(test)]

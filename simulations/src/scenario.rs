@@ -4,6 +4,7 @@
 //! shall happen, never how: which random nodes a selector takes is drawn by the world, from the seed.
 //! What it leaves out: authority (grants and revocations) and faults of several spaces.
 
+pub(crate) mod extensions;
 mod format;
 mod lint;
 mod shape;
@@ -41,7 +42,7 @@ pub const SCENARIO_VERSION: u32 = 1;
 /// Most nodes a fleet may have: what fits in memory with every replica whole.
 pub const NODES_MAX: u32 = 2_000;
 
-/// A scenario as it runs: complete, checked, nothing left to look up.
+/// A checked scenario, limited to the keys of release 0.1.0. [`Loaded`] also carries later keys, such as `nat`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Scenario {

@@ -272,7 +272,8 @@ impl World {
                 self.under_way -= 1;
                 self.arrive(connection, way, parcel);
             }
-            Event::Dialled { node, process, dial } => self.dialled(node, process, *dial),
+            Event::DialRetransmit { node, process, dial } => self.send_dial(node, process, dial),
+            Event::Dialled { node, process, dial } => self.dialled(node, process, dial),
             Event::DialFailed { node, process, target } => {
                 self.hand_over(node, process, Input::DialFailed { target: *target });
             }

@@ -15,7 +15,7 @@ use super::{Console, FAILED, NOT_FOUND, OutputFormat, USAGE};
 use crate::record::{RunRecord, Verdict};
 use crate::report::terminal::{self, Kept};
 use crate::report::{self, stored, trace};
-use crate::runner::{self, RunError, Stage, Turns};
+use crate::runner::{RunError, Stage, Turns};
 use crate::scenario::{self, Loaded};
 use crate::world::log::EventLog;
 
@@ -242,7 +242,8 @@ impl Carry<'_> {
             Some(trace) => traced(loaded, self.seeds, trace, done),
             None => {
                 let jobs = self.jobs.unwrap_or(cores);
-                let runs = runner::run_seeds(&loaded.scenario, self.seeds, self.turns, jobs, done);
+                let runs =
+                    Stage::load(loaded).and_then(|stage| stage.run_seeds(self.seeds, self.turns, jobs, done));
                 runs.map_err(CarryError::from)
             }
         };
@@ -264,7 +265,7 @@ fn traced(
     mut trace: &File,
     done: impl Fn(&mut RunRecord),
 ) -> Result<Vec<RunRecord>, CarryError> {
-    let stage = Stage::new(&loaded.scenario)?;
+    let stage = Stage::load(loaded)?;
     let mut records = Vec::new();
     for seed in seeds {
         trace.write_all(trace::begins(&loaded.scenario, &loaded.digest, *seed).as_bytes())?;
@@ -278,10 +279,8 @@ fn traced(
     Ok(records)
 }
 
-/// Adds what only the caller knows: the whole scenario, and the command that runs it again.
+/// Adds what only the caller knows: the command that runs it again.
 fn complete(record: &mut RunRecord, loaded: &Loaded, program: &str) {
-    record.scenario_toml.clone_from(&loaded.toml);
-    record.scenario_digest.clone_from(&loaded.digest);
     let plant = record.planted.as_ref().map_or(String::new(), |defect| format!(" --plant {defect}"));
     record.replay = format!("{program} run {} --seed {}{plant}", quoted(&loaded.label), record.seed);
 }

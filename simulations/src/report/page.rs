@@ -169,14 +169,20 @@ fn tables(record: &RunRecord, out: &mut String) {
     out.push_str("</table></div><div><h2>Invariants</h2><table>");
     for (index, property) in record.properties.iter().enumerate() {
         let path = |key: &str| format!("/properties/{index}/{key}");
-        let class = if property.violations == 0 { "held" } else { "violated" };
+        let (class, result) = if property.was_checked() {
+            let checks = number(&path("checks"), property.checks, figures::several(property.checks, "check"));
+            let violations =
+                number(&path("violations"), property.violations, figures::count(property.violations));
+            let class = if property.violations == 0 { "held" } else { "violated" };
+            (class, format!("<td>{checks}</td><td>{violations} violated</td>"))
+        } else {
+            ("unchecked", "<td>not checked</td><td></td>".to_owned())
+        };
         let _ = write!(
             out,
-            "<tr class=\"{class}\"><td>{}</td><td class=\"words\">{}</td><td>{} checks</td><td>{} violated</td></tr>",
+            "<tr class=\"{class}\"><td>{}</td><td class=\"words\">{}</td>{result}</tr>",
             number(&path("number"), property.number, property.number),
-            escape(&property.name),
-            number(&path("checks"), property.checks, figures::count(property.checks)),
-            number(&path("violations"), property.violations, figures::count(property.violations)),
+            escape(&property.name)
         );
     }
     out.push_str("</table></div></section>");

@@ -126,6 +126,11 @@ fn run(record: &RunRecord, colour: Colour, out: &mut String) {
         };
         line(out, "fault", &format!("{}{drawn}: {did}", words::fault(record, fault)));
     }
+    let unchecked = record.properties.iter().filter(|property| !property.was_checked());
+    let unchecked: Vec<&str> = unchecked.map(|property| property.name.as_str()).collect();
+    if !unchecked.is_empty() {
+        line(out, "skipped", &format!("not checked: {}", unchecked.join(", ")));
+    }
     figures(record, out);
     line(out, "trace", &record.trace_hash);
     line(out, "again", &record.replay);

@@ -216,17 +216,9 @@ fn uncharged(record: &RunRecord) -> String {
     }
 }
 
-/// The fault behind a violation: the one it names, or the one that kept most of what is still missing
-/// there away.
+/// The fault that caused a violation, if one was identified.
 pub fn blamed<'a>(record: &'a RunRecord, violation: &Violation) -> Option<&'a FaultRecord> {
-    let there = |missed: &&Missed| violation.node.is_none_or(|node| node == missed.node);
-    let lost = record.missed.iter().filter(|missed| missed.until_us.is_none()).filter(there);
-    let mut counts: BTreeMap<u32, usize> = BTreeMap::new();
-    lost.filter_map(|missed| missed.fault).for_each(|fault| *counts.entry(fault).or_default() += 1);
-    let most = counts.into_iter().max_by_key(|(_, count)| *count).map(|(fault, _)| fault);
-    // What is missing tells nothing about a violation of another kind.
-    let most = most.filter(|_| matches!(violation.property, None | Some(1 | 2 | 12)));
-    record.faults.get(violation.fault.or(most)? as usize)
+    record.faults.get(violation.fault? as usize)
 }
 
 /// `words` as a sentence: a capital first, a full stop last.

@@ -26,10 +26,10 @@ impl Run<'_> {
         let p99 = propagation.points.iter().find(|point| point.share >= 0.99).map(|point| Span(point.us));
         [
             expect.converges_within.map(|bound| at_most("converges_within", bound, converged)),
-            expect.no_lost_writes.filter(|wanted| *wanted).map(|_| {
-                let lost = self.sound().into_iter().map(|node| self.unexcused(node)).sum();
-                at_most("no_lost_writes", 0, Some(lost))
-            }),
+            expect
+                .no_lost_writes
+                .filter(|wanted| *wanted)
+                .map(|_| at_most("no_lost_writes", 0, Some(self.lost_writes()))),
             expect.writes_accepted_min.map(|bound| {
                 let (asked, accepted) = self.clients.fair;
                 let share = if asked == 0 { 0.0 } else { accepted as f64 / asked as f64 };
@@ -40,6 +40,18 @@ impl Run<'_> {
             }),
             expect.propagation_p99_max.map(|bound| at_most("propagation_p99_max", bound, p99)),
         ]
+    }
+
+    /// Acknowledged writes that at least one honest node lacks.
+    fn lost_writes(&self) -> usize {
+        let (ledger, nodes) = (&self.oracle.ledger, self.sound());
+        let lost = ledger.entries().filter(|(key, seq, entry)| {
+            let mut holdings = nodes.iter().filter_map(|node| ledger.holdings().get(*node));
+            entry.acknowledged.is_some()
+                && !entry.excused
+                && holdings.any(|holding| holding.tips.get(*key).is_none_or(|(held, _)| held < seq))
+        });
+        lost.count()
     }
 
     /// What it takes of links and memory.

@@ -7,7 +7,7 @@ use super::run::Run;
 use crate::properties::{self, Finding};
 use crate::record::{Band, FaultSpan, PropertyCount, Verdict, Violation};
 use crate::scenario::FaultKind;
-use crate::world::queue::Time;
+use crate::world::queue::{SECOND, Time};
 
 /// Violations kept of one run: the first ones tell the cause.
 const VIOLATIONS_MAX: usize = 100;
@@ -40,7 +40,7 @@ impl Findings {
 
     /// How often each property was checked and did not hold.
     pub(super) fn counts(&self) -> Vec<PropertyCount> {
-        let counts = properties::ALL.iter().map(|(number, name)| PropertyCount {
+        let counts = properties::all().map(|(number, name)| PropertyCount {
             number: *number,
             name: (*name).to_owned(),
             checks: self.checks.get(number).copied().unwrap_or(0),
@@ -137,35 +137,52 @@ impl Run<'_> {
         begun.max().map(|(_, fault)| fault)
     }
 
-    /// The fault that was going on at a node, or between it and another, at some time of a span.
+    /// The fault that stood between a node and another, or any other, from the start of a span.
     pub(super) fn blame(&self, node: usize, other: Option<usize>, from: Time, to: Time) -> Option<u32> {
-        let overlaps = |since: u64, until: u64| since <= to && until >= from;
+        // A write that was already late when a fault began was not delayed by it.
+        let is_active = |span: &FaultSpan| span.from_us <= to.min(from + SECOND) && span.to_us >= from;
         // A twin stands on the side of the node it is a copy of.
         let place = |node: usize| self.world.stands_at(node);
-        cut_between(&self.bands, (place(node), other.map(place)), (from, to)).or_else(|| {
-            let keeps_away = |fault: usize| {
-                // What comes twice, or later than what was sent after it, comes all the same.
-                !matches!(self.faults[fault].kind, FaultKind::Duplicate { .. } | FaultKind::Reorder { .. })
-            };
-            let strikes = |span: &FaultSpan| {
+        let bands =
+            self.bands.iter().filter(|band| self.faults[band.fault as usize].spans.iter().any(is_active));
+        cut_between(bands, (place(node), other.map(place)), (from, to)).or_else(|| {
+            let is_in_the_way = |span: &FaultSpan| {
                 let struck = |node: usize| span.nodes.contains(&(node as u32));
-                (struck(node) || other.is_some_and(struck)) && overlaps(span.from_us, span.to_us)
+                let mut hubs = (0..self.plans.len()).filter(|node| !self.world.is_behind_nat(*node));
+                is_active(span) && (struck(node) || other.is_some_and(struck) || hubs.all(struck))
             };
-            // A cut that does not stand between them is the last to be thought of.
-            let is_cut = |fault: &usize| matches!(self.faults[*fault].kind, FaultKind::Partition(_));
-            let mut struck: Vec<usize> = (0..self.faults.len())
-                .filter(|fault| keeps_away(*fault) && self.faults[*fault].spans.iter().any(strikes))
-                .collect();
-            struck.sort_by_key(is_cut);
-            struck.first().map(|fault| *fault as u32)
+            let fault = self
+                .faults
+                .iter()
+                .position(|fault| delays_its_nodes(&fault.kind) && fault.spans.iter().any(is_in_the_way));
+            fault.map(|fault| fault as u32)
         })
     }
 }
 
+/// Whether a fault can delay any write to or from the nodes it affects. A partition delays only writes that cross it.
+fn delays_its_nodes(kind: &FaultKind) -> bool {
+    !matches!(
+        kind,
+        FaultKind::Partition(_)
+            | FaultKind::Duplicate { .. }
+            | FaultKind::Reorder { .. }
+            | FaultKind::ClockOffset { .. }
+            | FaultKind::ClockDrift { .. }
+            | FaultKind::ClockStep { .. }
+    )
+}
+
 /// The cut that kept a node from another, or from anybody, for most of a span; of two that did as long the earlier.
-fn cut_between(bands: &[Band], nodes: (usize, Option<usize>), (from, to): (Time, Time)) -> Option<u32> {
+pub(crate) fn cut_between<'a>(
+    bands: impl IntoIterator<Item = &'a Band>,
+    nodes: (usize, Option<usize>),
+    (from, to): (Time, Time),
+) -> Option<u32> {
     let mut stood: Vec<(u32, Time)> = Vec::new();
-    for band in bands.iter().filter(|band| band.from_us <= to && band.to_us >= from && parts(band, nodes)) {
+    for band in
+        bands.into_iter().filter(|band| band.from_us <= to && band.to_us >= from && parts(band, nodes))
+    {
         let covered = band.to_us.min(to) - band.from_us.max(from);
         match stood.iter_mut().find(|(fault, _)| *fault == band.fault) {
             Some((_, all)) => *all += covered,

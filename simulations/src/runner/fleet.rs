@@ -6,8 +6,9 @@ use starling_crdt::id::StoreId;
 use starling_crdt::store::Store;
 
 use super::faults::some_of;
+use crate::scenario::extensions::{Extensions, Profile};
 use crate::scenario::fleet::DiskKind as PlannedDisk;
-use crate::scenario::network::{Preset, REGIONS, Topology};
+use crate::scenario::network::{REGIONS, Topology};
 use crate::scenario::{Region, Scenario, Selector};
 use crate::world::WorldSetup;
 use crate::world::chance::{Chance, Draws, Purpose};
@@ -25,14 +26,19 @@ const SEEDS_GIVEN_MAX: usize = 16;
 /// # Errors
 /// What a store said that could not be made.
 pub fn setup(scenario: &Scenario, founding: &Founding, seed: u64) -> Result<WorldSetup, String> {
+    setup_with(scenario, &Extensions::default(), founding, seed)
+}
+
+pub(super) fn setup_with(
+    scenario: &Scenario,
+    extensions: &Extensions,
+    founding: &Founding,
+    seed: u64,
+) -> Result<WorldSetup, String> {
     let chance = Chance::new(seed);
     let plans = scenario.nodes();
-    let regions: Vec<Region> = plans
-        .iter()
-        .enumerate()
-        .map(|(index, plan)| plan.group.region.unwrap_or(REGIONS[index % REGIONS.len()]))
-        .collect();
-    let seeds = topology(scenario, &chance);
+    let regions = regions(scenario);
+    let seeds = topology(scenario, &extensions.behind_nat(scenario), &chance);
     let mut nodes = Vec::with_capacity(plans.len());
     for (index, plan) in plans.iter().enumerate() {
         let id = StoreId(chance.bytes(Purpose::StoreId, index as u64, 0));
@@ -61,12 +67,18 @@ pub fn setup(scenario: &Scenario, founding: &Founding, seed: u64) -> Result<Worl
     }
     let (links, link_of) = links(scenario, &regions, &chance);
     let epoch_key = founding.ticket.epoch_key.clone();
-    let local = scenario.network.preset == Preset::Lan;
+    let local = extensions.profile(scenario) == Profile::Lan;
     Ok(WorldSetup { seed, nodes, space: founding.space, epoch_key, links, link_of, local })
 }
 
+/// The region of each node.
+pub(crate) fn regions(scenario: &Scenario) -> Vec<Region> {
+    let nodes = scenario.nodes().into_iter().enumerate();
+    nodes.map(|(index, plan)| plan.group.region.unwrap_or(REGIONS[index % REGIONS.len()])).collect()
+}
+
 /// Whose addresses each node has at the start.
-fn topology(scenario: &Scenario, chance: &Chance) -> Vec<Vec<usize>> {
+pub(crate) fn topology(scenario: &Scenario, behind_nat: &[bool], chance: &Chance) -> Vec<Vec<usize>> {
     let plans = scenario.nodes();
     let count = plans.len();
     let mut known: Vec<Vec<usize>> = vec![Vec::new(); count];
@@ -74,7 +86,8 @@ fn topology(scenario: &Scenario, chance: &Chance) -> Vec<Vec<usize>> {
     match &scenario.topology {
         Topology::Full => {
             for (node, known) in known.iter_mut().enumerate() {
-                let mut others: Vec<usize> = (0..count).filter(|other| *other != node).collect();
+                let mut others: Vec<usize> =
+                    (0..count).filter(|other| *other != node && !behind_nat[*other]).collect();
                 if others.len() > SEEDS_GIVEN_MAX {
                     draws.shuffle(&mut others);
                     others.truncate(SEEDS_GIVEN_MAX);
@@ -125,7 +138,7 @@ fn know_some(known: &mut [Vec<usize>], degree: usize, draws: &mut Draws) {
 }
 
 /// The different links there are, and which each pair has.
-fn links(scenario: &Scenario, regions: &[Region], chance: &Chance) -> (Vec<Link>, Vec<u16>) {
+pub(crate) fn links(scenario: &Scenario, regions: &[Region], chance: &Chance) -> (Vec<Link>, Vec<u16>) {
     let count = regions.len();
     let plans = &scenario.network.links;
     let members = |selector: &Selector, draws: &mut Draws| {

@@ -108,9 +108,9 @@ impl Run<'_> {
         self.idle(sound.len() as u64);
         self.storm(&sound);
         self.count_check(16);
-        self.count_check(18);
         let requested = self.faults.iter().filter(|fault| !fault.drawn);
         let requested: Vec<(&str, u64)> = requested.map(|fault| (fault.kind.name(), fault.fired)).collect();
+        self.findings.count_checks(18, (requested.len() + self.acts.len()) as u64);
         let mut never = properties::firing::check(requested);
         let behaved =
             self.plans.iter().enumerate().filter(|(_, plan)| plan.group.behaviour.hostility().is_some());

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use super::act::StagedFault;
-use super::faults;
+use super::faults::PlannedFault;
 use super::findings::Findings;
 use super::harm::Harm;
 use super::presence::Presences;
@@ -13,7 +13,7 @@ use super::sample::Samples;
 use super::sides::Standing;
 use super::workload::{self, PlannedWrite};
 use super::writes::Clients;
-use super::{fleet, judge};
+use super::{Stage, fleet, judge};
 use crate::oracle::Oracle;
 use crate::properties::{self, quiescence};
 use crate::record::{Band, RunRecord, SAMPLES_MAX, Waited};
@@ -168,13 +168,15 @@ pub(super) struct Run<'a> {
 impl<'a> Run<'a> {
     /// Sets everything up and puts it on the agenda.
     pub(super) fn new(
-        scenario: &'a Scenario,
-        founding: &'a Founding,
+        stage: &'a Stage<'a>,
         seed: u64,
+        faults: Vec<PlannedFault>,
         log: Option<EventLog>,
     ) -> Result<Self, String> {
         let began = Instant::now();
-        let mut world = World::new(fleet::setup(scenario, founding, seed)?);
+        let Stage { scenario, extensions, founding, .. } = stage;
+        let mut world = World::new(fleet::setup_with(scenario, extensions, founding, seed)?);
+        world.put_behind_nat(extensions.behind_nat(scenario));
         if let Some(log) = log {
             world.log_to(log);
         }
@@ -195,7 +197,7 @@ impl<'a> Run<'a> {
             oracle: Oracle::watching(hostile),
             agenda: Vec::new(),
             writes: workload::plan(scenario, seed),
-            faults: faults::plan(scenario, seed).into_iter().map(StagedFault::from).collect(),
+            faults: faults.into_iter().map(StagedFault::from).collect(),
             bands: Vec::new(),
             handles: BTreeMap::new(),
             backups: BTreeMap::new(),
@@ -253,7 +255,7 @@ impl<'a> Run<'a> {
     }
 
     /// Lets the run happen and tells what it was.
-    pub(super) fn finish(mut self) -> RunRecord {
+    pub(super) fn finish(mut self, scenario_toml: &str) -> RunRecord {
         let mut pace = Pace::default();
         loop {
             let goes_on = match self.world.go_on() {
@@ -272,7 +274,7 @@ impl<'a> Run<'a> {
             }
         }
         self.judge_end();
-        self.tell()
+        self.tell(scenario_toml.to_owned())
     }
 
     /// Whether so much happens in so little virtual time that the run would never be over.

@@ -32,10 +32,9 @@ fn not_as_expected(judged: &Judged, at_us: Time) -> Violation {
 
 impl Run<'_> {
     /// The record of this run.
-    pub(super) fn tell(mut self) -> RunRecord {
+    pub(super) fn tell(mut self, scenario_toml: String) -> RunRecord {
         self.oracle.delays.sort_unstable();
         self.put_twins_on_sides();
-        let scenario_toml = toml::to_string(self.scenario).unwrap_or_default();
         let now = self.world.now();
         // Everyone shows the same at the end, and had caught up with what the last fault kept away.
         let goal = self.oracle.goal;

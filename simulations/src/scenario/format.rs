@@ -3,7 +3,7 @@
 mod faults;
 mod network;
 
-use super::shape::{Shape, may, must};
+use super::shape::{Shape, added, may, must};
 use super::{NODES_MAX, SCENARIO_VERSION};
 use faults::FAULT;
 pub(crate) use faults::FAULT_KINDS;
@@ -37,6 +37,11 @@ pub(crate) const SCENARIO: Shape = Shape::Table(&[
     must("duration", Shape::Span, "How long the workload runs; at its end every fault is healed."),
     may("drain", Shape::Span, "How long the healed fleet may take to converge. Default 120s."),
     may("seed", Shape::Whole(0, i64::MAX), "The seed to use when none is given. Default 1."),
+    added(
+        "profile",
+        Shape::Choice(&["lan", "wan"]),
+        "The nodes' --profile. Default: lan with the lan preset, otherwise wan.",
+    ),
     must("group", Shape::List(&GROUP), "The fleet: groups of identical nodes."),
     may("network", NETWORK, "Link properties."),
     may("topology", TOPOLOGY, "Which addresses each node knows at the start."),
@@ -51,6 +56,11 @@ const GROUP: Shape = Shape::Table(&[
     must("count", NODES, "How many nodes."),
     may("role", Shape::Choice(&["reader", "writer", "admin"]), "Their role in the space. Default writer."),
     may("region", Shape::Choice(REGION_NAMES), "Their wan-8 region. Default: spread over all regions."),
+    added(
+        "nat",
+        Shape::Flag,
+        "Each node is behind its own NAT: it dials, but cannot be dialled. Default false.",
+    ),
     may("clock", CLOCK, "Clock offset and drift."),
     may("disk", DISK, "Their storage."),
     may("behaviour", Shape::Choice(BEHAVIOURS), "Honest, or a hostile behaviour. Default honest."),

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use starling_crdt::charter::Label;
 use starling_crdt::limits::{CHANGE_BYTES_MAX, CHANGE_OPS_MAX};
 
+use super::extensions::Extensions;
 use super::fault::{DISK_KINDS, FLAPS_MAX, FaultKind, OCCURRENCES_MAX, Partition, Shape};
 use super::fleet::{DiskKind, Role};
 use super::network::{Latency, Topology};
@@ -18,7 +19,7 @@ use super::{Expect, Fault, NODES_MAX, Scenario, Selector, Span, Until};
 const CHANGE_REST_BYTES: u64 = 48 * 1024;
 
 /// Everything that is wrong with a scenario whose keys, types and ranges are right.
-pub(crate) fn lint(scenario: &Scenario, tree: &Node) -> Vec<Complaint> {
+pub(crate) fn lint(scenario: &Scenario, extensions: &Extensions, tree: &Node) -> Vec<Complaint> {
     let count: u64 = scenario.groups.iter().map(|group| u64::from(group.count)).sum();
     if count > u64::from(NODES_MAX) {
         // Everything else looks at each node, and a file of a megabyte can speak of millions.
@@ -28,7 +29,7 @@ pub(crate) fn lint(scenario: &Scenario, tree: &Node) -> Vec<Complaint> {
     let names = scenario.nodes().into_iter().map(|node| node.name);
     let groups = scenario.groups.iter().map(|group| group.name.clone());
     let known = groups.chain(names).collect();
-    let mut lint = Lint { scenario, tree, known, found: Vec::new() };
+    let mut lint = Lint { scenario, extensions, tree, known, found: Vec::new() };
     lint.fleet();
     lint.network();
     lint.workload();
@@ -42,6 +43,7 @@ pub(crate) fn lint(scenario: &Scenario, tree: &Node) -> Vec<Complaint> {
 
 struct Lint<'a> {
     scenario: &'a Scenario,
+    extensions: &'a Extensions,
     tree: &'a Node,
     known: BTreeSet<String>,
     found: Vec<Complaint>,
@@ -89,6 +91,13 @@ impl Lint<'_> {
     }
 
     fn network(&mut self) {
+        let behind_nat = self.extensions.behind_nat(self.scenario);
+        if behind_nat.len() > 1 && !behind_nat.contains(&false) {
+            self.complain(
+                &["group", "0", "nat"],
+                "every group is behind NAT, so no node can connect: add a hub without \"nat\"",
+            );
+        }
         if let Some(latency) = self.scenario.network.all.latency {
             self.latency(latency, &["network", "latency"]);
         }

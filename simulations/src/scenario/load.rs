@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use sha2::{Digest, Sha256};
 
+use super::extensions::{self, Extensions};
 use super::network::Topology;
 use super::shape::{check, instead};
 use super::tree::{self, Complaint, Node, Place};
@@ -33,6 +34,13 @@ pub struct Loaded {
     pub toml: String,
     /// SHA-256 of `toml`, in hex.
     pub digest: String,
+}
+
+impl Loaded {
+    /// The keys that `scenario` has no field for.
+    pub(crate) fn extensions(&self) -> Result<Extensions, toml::de::Error> {
+        toml::from_str(&self.toml)
+    }
 }
 
 /// Reads a scenario by path, or by name if there is no such file but a shipped one is called so.
@@ -62,15 +70,17 @@ pub fn load_text(label: &str, text: &str, path: Option<&Path>) -> Result<Loaded,
     let mut found = Vec::new();
     check(&merged, &format::SCENARIO, &mut found);
     if found.is_empty() {
-        match merged.plain().try_into::<Scenario>() {
-            Ok(mut scenario) => {
+        let mut value = merged.plain();
+        let added = extensions::split_off(&mut value, &format::SCENARIO);
+        match (value.try_into::<Scenario>(), merged.plain().try_into::<Extensions>()) {
+            (Ok(mut scenario), Ok(extensions)) => {
                 read_pairs(&mut scenario, &merged, path, &mut found);
-                found.extend(lint::lint(&scenario, &merged));
+                found.extend(lint::lint(&scenario, &extensions, &merged));
                 if found.is_empty() {
-                    return Ok(complete(label, scenario));
+                    return Ok(complete(label, scenario, added));
                 }
             }
-            Err(error) => found.push(merged.place.complain(error.message())),
+            (Err(error), _) | (_, Err(error)) => found.push(merged.place.complain(error.message())),
         }
     }
     found.sort();
@@ -79,8 +89,15 @@ pub fn load_text(label: &str, text: &str, path: Option<&Path>) -> Result<Loaded,
 }
 
 /// Writes the scenario out and digests it.
-fn complete(label: &str, scenario: Scenario) -> Loaded {
-    let toml = toml::to_string(&scenario).unwrap_or_default();
+fn complete(label: &str, scenario: Scenario, added: Option<toml::Value>) -> Loaded {
+    let toml = match added {
+        None => toml::to_string(&scenario),
+        Some(added) => toml::Value::try_from(&scenario).and_then(|mut value| {
+            extensions::merge(&mut value, added);
+            toml::to_string(&value)
+        }),
+    };
+    let toml = toml.unwrap_or_default();
     let digest = digest(&toml);
     Loaded { scenario, label: label.to_owned(), toml, digest }
 }
@@ -264,6 +281,7 @@ converges_within = "30s"
                 "kind = \"clock-drift\"\nppm = 200000",
                 "200000 is out of range: -100000 to 100000",
             ),
+            ("count = 3", "count = 3\nnat = true", "every group is behind NAT"),
             ("version = 1", "version = 2", "2 is out of range: 1 to 1"),
             ("version = 1", "version = ", "invalid TOML"),
         ];

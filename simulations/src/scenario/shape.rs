@@ -45,6 +45,8 @@ pub(crate) struct Field {
     pub words: &'static str,
     pub shape: Shape,
     pub required: bool,
+    /// Whether it is read into `Extensions` instead of `Scenario`.
+    pub added: bool,
 }
 
 /// What goes with one word of a tag.
@@ -57,12 +59,17 @@ pub(crate) struct Variant {
 
 /// A member that must be there.
 pub(crate) const fn must(name: &'static str, shape: Shape, words: &'static str) -> Field {
-    Field { name, words, shape, required: true }
+    Field { name, words, shape, required: true, added: false }
 }
 
 /// A member that may be there.
 pub(crate) const fn may(name: &'static str, shape: Shape, words: &'static str) -> Field {
-    Field { name, words, shape, required: false }
+    Field { name, words, shape, required: false, added: false }
+}
+
+/// An optional member that is read into [`Extensions`](super::extensions::Extensions).
+pub(crate) const fn added(name: &'static str, shape: Shape, words: &'static str) -> Field {
+    Field { added: true, ..may(name, shape, words) }
 }
 
 /// The members of a selector written as a table.

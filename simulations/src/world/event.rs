@@ -19,6 +19,8 @@ pub(super) enum Event {
     Release { node: usize, process: u64, effects: Vec<Effect> },
     /// A frame arrives.
     Arrive { connection: u64, way: usize, parcel: Parcel },
+    /// An unanswered dial retransmits its first packet.
+    DialRetransmit { node: usize, process: u64, dial: Box<Dial> },
     /// A dial reaches somebody, or nobody.
     Dialled { node: usize, process: u64, dial: Box<Dial> },
     /// A dial is given up.
@@ -44,6 +46,8 @@ pub(super) struct Dial {
     pub(super) expected: Option<AuthorKey>,
     /// Who is there.
     pub(super) to: Option<usize>,
+    /// When the first packet was sent.
+    pub(super) started: Time,
 }
 
 /// What travels over a connection.

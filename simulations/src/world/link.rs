@@ -13,6 +13,9 @@ use crate::scenario::network::{Latency, LinkOverrides};
 const RESEND_MIN: Time = 200 * MILLISECOND;
 /// Times a frame is sent again before its connection counts as broken: with doubling, 25 s.
 const RESENDS_MAX: u32 = 7;
+/// When an unanswered dial retransmits, from its start. TCP (RFC 6298) and QUIC (RFC 9002) both wait about a second
+/// and then double the wait.
+pub(crate) const DIAL_RETRANSMITS: [Time; 3] = [SECOND, 3 * SECOND, 7 * SECOND];
 /// Standard normal quantiles times 1,024 at the middles of 32 equal parts, upper half.
 const NORMAL: [u64; 16] =
     [40, 120, 201, 284, 367, 453, 541, 634, 731, 834, 945, 1_067, 1_205, 1_368, 1_579, 2_206];
@@ -109,6 +112,11 @@ impl Link {
             _ => None,
         });
         drawn(slow.unwrap_or(self.latency), draws)
+    }
+
+    /// Whether a single packet outside any connection is lost.
+    pub(crate) fn drops_packet(&self, draws: &mut Draws) -> bool {
+        self.loses(&mut Way::default(), draws, &mut Fare::default())
     }
 
     /// Sends a frame of `bytes` at `at`.

@@ -1,7 +1,7 @@
 //! Connections: dialled, accepted, cut, noticed to be dead.
 //!
 //! As in the product, a dial takes two round trips, is given up after ten seconds, and a connection
-//! that carries nothing is noticed to be dead ten to twenty seconds later. Two nodes have at most one
+//! that carries nothing is noticed to be dead after the profile's timeout. Two nodes have at most one
 //! connection: a second dial ends on the one that stands, and a second process with one key takes the
 //! place of the first where that is connected.
 
@@ -16,14 +16,14 @@ use super::chance::Purpose;
 use super::connections::Connection;
 use super::cut::Cut;
 use super::event::{Dial, Event};
-use super::link::{Added, Carriage, Way};
+use super::link::{Added, Carriage, DIAL_RETRANSMITS, Way};
 use super::node::{address, place};
 use super::queue::{MILLISECOND, SECOND, Time};
 
 /// How long a dial waits for somebody.
 const DIAL_TIMEOUT: Time = 10 * SECOND;
-/// When a dead connection is noticed: pings every ten seconds that wait ten for their answer.
-const SILENCE: (Time, Time) = (10 * SECOND, 20 * SECOND);
+/// When a dead connection is noticed: 30 s after the last answer to a ping, sent every 10 s.
+const SILENCE: (Time, Time) = (20 * SECOND, 30 * SECOND);
 /// The same on one network: pings every two seconds, silence of four and a half, looks every half.
 const SILENCE_LOCAL: (Time, Time) = (2_500 * MILLISECOND, 5 * SECOND);
 /// Bytes that either end sends until a connection stands.
@@ -34,6 +34,16 @@ impl World {
     pub fn are_apart(&self, one: usize, other: usize) -> bool {
         let idle = |node: usize| self.nodes[node].process.is_none() || self.nodes[node].paused;
         idle(one) || idle(other) || self.reach.are_parted(one, other)
+    }
+
+    /// Sets, for each node, whether it drops incoming connections.
+    pub(crate) fn put_behind_nat(&mut self, nodes: Vec<bool>) {
+        self.reach.put_behind_nat(nodes);
+    }
+
+    /// Whether a node drops incoming connections.
+    pub(crate) fn is_behind_nat(&self, node: usize) -> bool {
+        self.reach.is_behind_nat(node)
     }
 
     /// Puts a cut in place. Gives its handle.
@@ -82,46 +92,57 @@ impl World {
     ) {
         let Some(process) = self.nodes[node].process.as_ref().map(|process| process.number) else { return };
         let to = addresses.iter().find_map(place).filter(|to| *to < self.nodes.len());
-        let dial = Dial { target: target.clone(), expected, to };
-        let event = Event::Dialled { node, process, dial: Box::new(dial) };
-        let counter = self.events;
-        let mut draws = self.chance.stream(Purpose::Latency, node as u64 + (1 << 32), counter);
-        let Some(to) = to else {
-            self.queue.schedule(self.now + MILLISECOND, event);
-            return;
-        };
-        let ways = self.reach.link(node, to).zip(self.reach.link(to, node));
-        let round_trip = ways.map_or(1, |(there, back)| there.latency(&mut draws) + back.latency(&mut draws));
-        let cutting = self.reach.parting(node, to);
-        if !cutting.is_empty() || self.nodes[to].paused {
-            self.dial_in_vain(node, process, target, &cutting);
-            return;
-        }
-        self.queue.schedule(self.now + 2 * round_trip, event);
+        self.send_dial(node, process, Box::new(Dial { target, expected, to, started: self.now }));
     }
 
-    /// Nobody answers the dial, because of these faults: it is given up after a while.
-    fn dial_in_vain(&mut self, node: usize, process: u64, target: DialTarget, cutting: &[usize]) {
+    /// Sends or retransmits the first packet of a dial.
+    pub(super) fn send_dial(&mut self, node: usize, process: u64, dial: Box<Dial>) {
+        let route = dial.to.and_then(|to| Some((to, self.reach.link(node, to)?, self.reach.link(to, node)?)));
+        let Some((to, there, back)) = route else {
+            return self.queue.schedule(self.now + MILLISECOND, Event::Dialled { node, process, dial });
+        };
+        if self.reach.is_behind_nat(to) {
+            return self.time_out(node, process, *dial);
+        }
+        let mut draws =
+            self.chance.stream(Purpose::Latency, node as u64 + (1 << 32), self.events << 16 | to as u64);
+        let round_trip = there.latency(&mut draws) + back.latency(&mut draws);
+        let cutting = self.reach.parting(node, to);
+        let lost = there.drops_packet(&mut draws) || back.drops_packet(&mut draws);
+        if lost || !cutting.is_empty() || self.nodes[to].paused {
+            return self.unanswered(node, process, dial, &cutting);
+        }
+        self.queue.schedule(self.now + 2 * round_trip, Event::Dialled { node, process, dial });
+    }
+
+    /// A dial retransmits until it times out, so one that starts during a partition can succeed after the heal.
+    fn unanswered(&mut self, node: usize, process: u64, dial: Box<Dial>, cutting: &[usize]) {
         self.fired(cutting);
-        let given_up = Event::DialFailed { node, process, target: Box::new(target) };
-        self.queue.schedule(self.now + DIAL_TIMEOUT, given_up);
+        match DIAL_RETRANSMITS.iter().map(|after| dial.started + after).find(|at| *at > self.now) {
+            Some(at) => self.queue.schedule(at, Event::DialRetransmit { node, process, dial }),
+            None => self.time_out(node, process, *dial),
+        }
+    }
+
+    fn time_out(&mut self, node: usize, process: u64, dial: Dial) {
+        let failed = Event::DialFailed { node, process, target: Box::new(dial.target) };
+        self.queue.schedule(self.now.max(dial.started + DIAL_TIMEOUT), failed);
     }
 
     /// A dial has reached its end.
-    pub(super) fn dialled(&mut self, node: usize, process: u64, dial: Dial) {
-        let Dial { target, expected, to } = dial;
+    pub(super) fn dialled(&mut self, node: usize, process: u64, dial: Box<Dial>) {
         if !self.nodes[node].runs_as(process) {
             return;
         }
-        let Some(to) = to else {
-            self.deliver(node, Input::DialFailed { target }, 0);
+        let Some(to) = dial.to else {
+            self.deliver(node, Input::DialFailed { target: dial.target }, 0);
             return;
         };
         let cutting = self.reach.parting(node, to);
         if !cutting.is_empty() {
-            self.dial_in_vain(node, process, target, &cutting);
-            return;
+            return self.unanswered(node, process, dial, &cutting);
         }
+        let Dial { target, expected, .. } = *dial;
         let peer = self.nodes[to].key;
         let stands = self.standing(node, peer).is_some_and(|standing| !self.is_half_open(standing));
         if stands || peer == self.nodes[node].key {

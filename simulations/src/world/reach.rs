@@ -16,6 +16,7 @@ pub(super) struct Reach {
     cuts: Vec<(u64, Cut)>,
     overlays: Vec<Overlay>,
     handles: u64,
+    behind_nat: Vec<bool>,
 }
 
 /// What a fault does to links while it is there.
@@ -30,7 +31,16 @@ impl Reach {
     /// Of a fleet of so many nodes; `link_of` says for each pair which of the links it has.
     pub(super) fn new(fleet: usize, links: Vec<Link>, link_of: Vec<u16>) -> Self {
         let (twins, cuts, overlays) = (Vec::new(), Vec::new(), Vec::new());
-        Self { fleet, twins, links, link_of, cuts, overlays, handles: 0 }
+        Self { fleet, twins, links, link_of, cuts, overlays, handles: 0, behind_nat: Vec::new() }
+    }
+
+    /// Sets which nodes drop incoming connections.
+    pub(super) fn put_behind_nat(&mut self, nodes: Vec<bool>) {
+        self.behind_nat = nodes;
+    }
+
+    pub(super) fn is_behind_nat(&self, node: usize) -> bool {
+        self.behind_nat.get(self.place(node)) == Some(&true)
     }
 
     /// Nodes the world began with.

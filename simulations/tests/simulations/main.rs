@@ -4,6 +4,7 @@ mod charter_model;
 mod charter_model_random;
 mod command;
 mod faults;
+mod fleets;
 mod fuzz;
 mod fuzzed;
 mod guide;

@@ -24,7 +24,7 @@ fn everything_that_was_once_found_holds() {
     assert!(!files.is_empty(), "no regression is stored");
     for file in files {
         let loaded = load(&file).unwrap_or_else(|complaints| panic!("{}: {complaints:?}", file.display()));
-        let stage = Stage::new(&loaded.scenario).expect("a fleet");
+        let stage = Stage::load(&loaded).expect("a fleet");
         let record = stage.run(loaded.scenario.seed).expect("a run");
         assert_eq!(
             record.verdict,

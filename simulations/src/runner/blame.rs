@@ -1,0 +1,70 @@
+//! Establishes which fault caused a violation, by repeating the run without it.
+//!
+//! A fault that was merely active nearby is a suspect. The record names it only if the violation disappears without it.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use crate::properties;
+use crate::record::{RunRecord, Waited};
+
+/// Extra runs for one failing run. Suspects beyond these are not blamed.
+const RERUNS_MAX: usize = 3;
+
+/// Replaces the suspected faults in `record` with those that `run_without` confirms.
+pub(super) fn verify<E>(
+    record: &mut RunRecord,
+    run_without: impl Fn(u32) -> Result<RunRecord, E>,
+) -> Result<(), E> {
+    let mut causes: BTreeMap<String, u32> = BTreeMap::new();
+    for suspect in suspects(record) {
+        if record.violations.iter().all(|violation| causes.contains_key(&violation.name)) {
+            break;
+        }
+        let control = run_without(suspect)?;
+        for violation in &record.violations {
+            if control.violations.iter().all(|other| other.name != violation.name) {
+                causes.entry(violation.name.clone()).or_insert(suspect);
+            }
+        }
+    }
+    for violation in &mut record.violations {
+        violation.fault = causes.get(&violation.name).copied();
+    }
+    blame_lost_writes(record, causes.get(properties::name(2)).copied());
+    Ok(())
+}
+
+/// The faults worth a rerun: those that were near a violation first, then the most recent.
+fn suspects(record: &RunRecord) -> Vec<u32> {
+    let mut fired: Vec<_> = (0..).zip(&record.faults).filter(|(_, fault)| fault.fired > 0).collect();
+    fired.sort_by_key(|(index, fault)| {
+        let near = record.violations.iter().position(|violation| violation.fault == Some(*index));
+        (near.unwrap_or(usize::MAX), Reverse(fault.spans.last().map(|span| span.to_us)))
+    });
+    fired.truncate(RERUNS_MAX);
+    fired.into_iter().map(|(index, _)| index).collect()
+}
+
+/// Writes that never arrived violate liveness, so they share its cause.
+fn blame_lost_writes(record: &mut RunRecord, fault: Option<u32>) {
+    record
+        .missed
+        .iter_mut()
+        .filter(|missed| missed.until_us.is_none())
+        .for_each(|missed| missed.fault = fault);
+    let mut lost: BTreeMap<u32, u64> = BTreeMap::new();
+    for waited in record.waits.iter_mut().filter(|waited| waited.never > 0) {
+        *lost.entry(waited.node).or_default() += std::mem::take(&mut waited.never);
+    }
+    record.waits.retain(|waited| waited.late > 0);
+    for (node, never) in lost {
+        match record.waits.iter_mut().find(|waited| (waited.node, waited.fault) == (node, fault)) {
+            Some(waited) => waited.never = never,
+            None => record.waits.push(Waited { node, fault, never, ..Waited::default() }),
+        }
+    }
+    record
+        .waits
+        .sort_by_key(|waited| (Reverse((waited.never, waited.longest_us)), waited.node, waited.fault));
+}

@@ -1,0 +1,121 @@
+//! Scenario keys that have no field in [`Scenario`](super::Scenario), whose types are frozen by the compatibility
+//! guarantee.
+//!
+//! To add a key at any depth, declare it with `added` in the format description and give it a field at the same path
+//! here. Type checks, `extends`, the JSON Schema, saved runs and `sim shrink` then handle it.
+
+use serde::Deserialize;
+use toml::Value;
+
+use super::shape::{Field, Shape};
+use super::{Preset, Scenario};
+
+/// The added keys of a scenario. It is read from the whole file and ignores all other keys.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Extensions {
+    profile: Option<Profile>,
+    #[serde(rename = "group")]
+    groups: Vec<Group>,
+}
+
+/// Added keys of a `[[group]]`.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct Group {
+    nat: bool,
+}
+
+/// The nodes' `--profile`, which sets how soon they close a silent connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Profile {
+    Lan,
+    Wan,
+}
+
+impl Extensions {
+    /// The chosen profile, or the one that suits the network preset.
+    pub(crate) fn profile(&self, scenario: &Scenario) -> Profile {
+        self.profile.unwrap_or(if scenario.network.preset == Preset::Lan {
+            Profile::Lan
+        } else {
+            Profile::Wan
+        })
+    }
+
+    /// For each node, whether it can dial but cannot be dialled.
+    pub(crate) fn behind_nat(&self, scenario: &Scenario) -> Vec<bool> {
+        let nodes = scenario.nodes();
+        nodes.iter().map(|node| self.groups.get(node.group_index).is_some_and(|group| group.nat)).collect()
+    }
+}
+
+/// Removes the added keys from `value` and returns them as a tree of the same shape, if there are any.
+pub(super) fn split_off(value: &mut Value, shape: &Shape) -> Option<Value> {
+    match (value, shape) {
+        (Value::Array(items), Shape::List(inner)) => {
+            let added: Vec<_> = items.iter_mut().map(|item| split_off(item, inner)).collect();
+            let or_empty = |item: Option<Value>| item.unwrap_or_else(|| toml::Table::new().into());
+            added.iter().any(Option::is_some).then(|| Value::Array(added.into_iter().map(or_empty).collect()))
+        }
+        (Value::Table(table), Shape::Table(fields)) => split_fields(table, fields.iter()),
+        (Value::Table(table), Shape::Tagged { tag, common, variants }) => {
+            let name = table.get(*tag)?.as_str()?;
+            let variant = variants.iter().find(|variant| variant.name == name)?;
+            split_fields(table, common.iter().chain(variant.fields))
+        }
+        _ => None,
+    }
+}
+
+fn split_fields<'a>(table: &mut toml::Table, fields: impl Iterator<Item = &'a Field>) -> Option<Value> {
+    let added = fields.filter_map(|field| {
+        let value = if field.added {
+            table.remove(field.name)
+        } else {
+            split_off(table.get_mut(field.name)?, &field.shape)
+        };
+        Some((field.name.to_owned(), value?))
+    });
+    Some(added.collect::<toml::Table>()).filter(|added| !added.is_empty()).map(Value::Table)
+}
+
+/// Puts back what [`split_off`] removed.
+pub(super) fn merge(value: &mut Value, added: Value) {
+    match (value, added) {
+        (Value::Array(items), Value::Array(added)) => {
+            items.iter_mut().zip(added).for_each(|(item, added)| merge(item, added));
+        }
+        (Value::Table(table), Value::Table(added)) => {
+            for (key, added) in added {
+                if let Some(value) = table.get_mut(&key) {
+                    merge(value, added);
+                } else {
+                    table.insert(key, added);
+                }
+            }
+        }
+        (value, added) => *value = added,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::scenario::load_text;
+
+    #[test]
+    fn added_keys_are_inherited_saved_and_part_of_the_digest() {
+        let base = "extends = 'two-datacentres-split'\n";
+        let text = format!("{base}profile = 'lan'\n[[group]]\nname = 'west'\nnat = true\n");
+        let [plain, loaded] = [base, &text].map(|text| load_text("t", text, None).expect("it loads"));
+        let saved = load_text("t", &loaded.toml, None).expect("it loads again");
+        assert_eq!((&saved.digest, &saved.scenario), (&loaded.digest, &plain.scenario));
+        assert_ne!(saved.digest, plain.digest);
+        let extensions = saved.extensions().expect("they parse");
+        assert_eq!(extensions.behind_nat(&saved.scenario), [false, false, false, true, true, true]);
+        assert_eq!(extensions.profile(&saved.scenario), Profile::Lan);
+        assert_eq!(Extensions::default().profile(&plain.scenario), Profile::Wan);
+    }
+}
