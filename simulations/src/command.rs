@@ -7,6 +7,7 @@
 mod keep;
 mod lint;
 mod run;
+mod shrink;
 mod stored;
 
 use std::fmt::Display;
@@ -16,10 +17,35 @@ use std::path::PathBuf;
 use clap::Subcommand;
 
 pub use run::{RunArgs, Seeds};
+pub use shrink::ShrinkArgs;
 
 use crate::scenario::Complaint;
 
-/// What `sim` can do.
+/// Every command of `sim`.
+#[derive(Clone, Debug, Subcommand)]
+#[non_exhaustive]
+pub enum Command {
+    /// The commands of release 0.1.0.
+    #[command(flatten)]
+    Base(SimCommand),
+    /// Reduce a failing run to a minimal scenario file.
+    Shrink(ShrinkArgs),
+}
+
+impl Command {
+    /// Runs the command and returns its exit code.
+    ///
+    /// # Errors
+    /// If output cannot be written.
+    pub fn execute(&self, console: &mut Console<'_>) -> io::Result<u8> {
+        match self {
+            Self::Base(command) => execute(command, console),
+            Self::Shrink(args) => shrink::shrink(args, console),
+        }
+    }
+}
+
+/// The commands that run, check and report on scenarios in virtual time.
 #[derive(Clone, Debug, Subcommand)]
 pub enum SimCommand {
     /// Run scenarios in virtual time and check the results.

@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal};
 
 use clap::Args;
 use starling_api::ExitCode as Exit;
-use starling_simulations::command::{Console, OutputFormat, SimCommand, execute};
+use starling_simulations::command::{Command, Console, OutputFormat};
 use starling_simulations::report::terminal::Colour;
 
 use crate::failure::Outcome;
@@ -16,7 +16,7 @@ use crate::output::Output;
 #[derive(Debug, Args)]
 pub(crate) struct SimArgs {
     #[command(subcommand)]
-    command: SimCommand,
+    command: Command,
 }
 
 pub(crate) fn run(args: &SimArgs, out: &Output) -> Outcome {
@@ -28,7 +28,7 @@ pub(crate) fn run(args: &SimArgs, out: &Output) -> Outcome {
         progress: io::stderr().is_terminal(),
         program: "starling sim",
     };
-    Ok(match execute(&args.command, &mut console)? {
+    Ok(match args.command.execute(&mut console)? {
         0 => Exit::Done,
         2 => Exit::Usage,
         3 => Exit::NotFound,

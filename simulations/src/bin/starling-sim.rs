@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use mimalloc::MiMalloc;
-use starling_simulations::command::{Console, OutputFormat, SimCommand, execute};
+use starling_simulations::command::{Command, Console, OutputFormat};
 use starling_simulations::report::terminal::Colour;
 
 // About a quarter of a run is allocation: 50 nodes took 93 s with this one and 129 s without.
@@ -21,7 +21,7 @@ static GLOBAL: MiMalloc = MiMalloc;
 )]
 struct Arguments {
     #[command(subcommand)]
-    command: SimCommand,
+    command: Command,
     /// Output format.
     #[arg(long, global = true, value_enum, default_value_t, env = "STARLING_OUTPUT", value_name = "FORMAT")]
     output: OutputFormat,
@@ -40,7 +40,7 @@ fn main() -> ExitCode {
         progress,
         program: "starling-sim",
     };
-    match execute(&arguments.command, &mut console) {
+    match arguments.command.execute(&mut console) {
         Ok(code) => code.into(),
         // Nobody listens any more.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,

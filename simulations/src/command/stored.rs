@@ -13,7 +13,7 @@ use crate::runner::Turns;
 use crate::scenario;
 
 /// The run, or the exit code after saying why there is none.
-fn read(path: &Path, console: &mut Console<'_>) -> io::Result<Result<RunRecord, u8>> {
+pub(super) fn read(path: &Path, console: &mut Console<'_>) -> io::Result<Result<RunRecord, u8>> {
     match stored::read(path) {
         Ok(record) => Ok(Ok(record)),
         Err(error) => console.fail(if path.exists() { USAGE } else { NOT_FOUND }, error).map(Err),

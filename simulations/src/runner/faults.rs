@@ -190,7 +190,7 @@ pub fn counted(kind: &FaultKind) -> &'static str {
 }
 
 /// Faults that the random section draws.
-fn drawn(scenario: &Scenario, chance: &Chance) -> Vec<Fault> {
+pub(crate) fn drawn(scenario: &Scenario, chance: &Chance) -> Vec<Fault> {
     let Some(random) = &scenario.random else { return Vec::new() };
     let mut draws = chance.stream(Purpose::Fault, 1 << 40, 0);
     let has_blocks = scenario.nodes().iter().any(|node| node.group.disk.kind == DiskKind::Redb);

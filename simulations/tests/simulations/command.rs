@@ -178,3 +178,38 @@ fn a_scenario_can_be_begun_listed_and_extended() {
     let ran = place.expect(0, &["run", "own.toml"]).out;
     assert!(ran.contains("  own  seed 1  ") || ran.contains("HELD  own  seed 1"), "{ran}");
 }
+
+#[test]
+fn a_failing_run_shrinks_to_the_fault_and_the_nodes_that_matter() {
+    let place = Place::new("shrink");
+    let noise =
+        "[random]\nfaults = 4\nkinds = ['clock-step', 'duplicate']\n[workload]\ndocuments = 2\nrate = 4\n";
+    let text = SHORT.replace("count = 2", "count = 5") + "propagation_p99_max = '2s'\n" + noise;
+    place.write("short.toml", &text);
+    place.expect(8, &["run", "short.toml", "--seed", "3"]);
+    let shrink = ["shrink", "starling-runs/short-3.json"];
+    let file = place.expect(0, &shrink).out;
+    let small = starling_simulations::scenario::load(&place.0.join(file.trim())).expect("it loads").scenario;
+    let kinds: Vec<&str> = small.faults.iter().map(|fault| fault.kind.name()).collect();
+    assert_eq!((small.nodes().len(), kinds, small.random, small.seed), (2, vec!["partition"], None, 3));
+    assert!(place.expect(8, &["run", file.trim()]).out.contains("propagation_p99_max at most 2s, measured"));
+    assert!(place.expect(2, &shrink).err.contains("already exists"));
+
+    let limited = place
+        .expect(0, &[&shrink[..], &["--out", "few.toml", "--runs-max", "2", "--output", "json"]].concat());
+    let limited: Value = serde_json::from_str(&limited.out).expect("JSON");
+    assert_eq!((&limited["runs"], &limited["minimal"]), (&2.into(), &false.into()));
+    place.expect(8, &["run", "few.toml"]);
+}
+
+#[test]
+fn a_run_that_held_or_does_not_reproduce_is_not_shrunk() {
+    let place = Place::new("unshrunk");
+    place.write("short.toml", SHORT);
+    place.expect(0, &["run", "short.toml", "--out", "."]);
+    assert!(place.expect(2, &["shrink", "short-1.json"]).err.contains("nothing to shrink"));
+    let violated = r#""violations": [{"name": "liveness", "at_us": 1, "words": ""}]"#;
+    place.write("other.json", &place.read("short-1.json").replace(r#""violations": []"#, violated));
+    assert!(place.expect(1, &["shrink", "other.json"]).err.contains("does not reproduce liveness"));
+    assert!(!place.0.join("other.min.toml").exists());
+}

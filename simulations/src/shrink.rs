@@ -1,0 +1,181 @@
+//! Reduces a failing scenario by greedy delta debugging.
+//!
+//! A smaller file is kept if it passes lint and fails the same check with the same seed. The result is minimal in that
+//! no single edit of [`edits`] keeps the failure. Limits and timeouts are never tightened.
+
+mod edits;
+
+use std::collections::BTreeSet;
+
+use toml::Value;
+
+use self::edits::Edit;
+use crate::record::RunRecord;
+use crate::runner::{RunError, Stage, faults};
+use crate::scenario::fault::Shape;
+use crate::scenario::{FaultKind, Loaded, Scenario, Selector, load_text};
+use crate::world::chance::Chance;
+
+/// Why shrinking could not start.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ShrinkError {
+    #[error(
+        "the simulator does not reproduce {0}: the run may come from another version or from real processes"
+    )]
+    NotReproduced(String),
+    #[error("seed {0} is too large for a scenario file")]
+    Seed(u64),
+    #[error(transparent)]
+    Run(#[from] RunError),
+}
+
+/// What a smaller scenario must reproduce.
+#[derive(PartialEq, Eq)]
+struct Failure {
+    name: String,
+    /// An expectation also fails when there is nothing left to measure, which is a different failure.
+    is_vacuous: bool,
+}
+
+impl Failure {
+    fn find(record: &RunRecord, name: &str) -> Option<Self> {
+        let is_vacuous = match name {
+            "writes_accepted_min" => record.writes.asked == record.writes.unanswered,
+            "offences_min" => {
+                record.nodes.iter().all(|node| node.behaviour == "honest")
+                    && record.faults.iter().all(|fault| fault.kind != "hostile" || fault.fired == 0)
+            }
+            _ => record.expectations.iter().any(|judged| judged.name == name && judged.measured.is_none()),
+        };
+        record
+            .violations
+            .iter()
+            .any(|violation| violation.name == name)
+            .then(|| Self { name: name.to_owned(), is_vacuous })
+    }
+}
+
+/// A search, and the smallest failing scenario that it has found.
+pub(crate) struct Shrinker {
+    file: Value,
+    loaded: Loaded,
+    failure: Failure,
+    /// Digests of scenarios that were already simulated.
+    tried: BTreeSet<String>,
+    /// The edit to try next. Starting over after each success would retry the ones that just failed.
+    cursor: usize,
+    runs_max: u64,
+}
+
+impl Shrinker {
+    /// Checks that `original` violates `name` with `seed`, and starts a search of at most `runs_max` simulations.
+    pub(crate) fn new(original: &Loaded, seed: u64, name: &str, runs_max: u64) -> Result<Self, ShrinkError> {
+        let file = with_seed(original, seed).ok_or(ShrinkError::Seed(seed))?;
+        let loaded = load(&file).ok_or(ShrinkError::Seed(seed))?;
+        let record = Stage::load(&loaded)?.run_once(seed)?;
+        let failure =
+            Failure::find(&record, name).ok_or_else(|| ShrinkError::NotReproduced(name.to_owned()))?;
+        let tried = BTreeSet::from([loaded.digest.clone()]);
+        let mut shrinker = Self { file, loaded, failure, tried, cursor: 0, runs_max };
+        if let Some(pinned) = shrinker.with_faults_pinned() {
+            shrinker.keep_if(pinned, Self::still_fails);
+        }
+        Ok(shrinker)
+    }
+
+    /// Applies one edit that keeps the failure. Returns false when there is none.
+    pub(crate) fn improve(&mut self) -> bool {
+        let edits = edits::all(&self.file);
+        for index in (0..edits.len()).cycle().skip(self.cursor).take(edits.len()) {
+            let Some(file) = edits[index].apply(&self.file) else { continue };
+            let kept = match edits[index] {
+                Edit::RemoveDefault(_) => self.keep_if(file, |_, _| false),
+                _ => self.keep_if(file, Self::still_fails),
+            };
+            if kept {
+                self.cursor = index;
+                return true;
+            }
+        }
+        false
+    }
+
+    /// The smallest scenario so far, as a file.
+    pub(crate) fn text(&self) -> String {
+        toml::to_string(&self.file).unwrap_or_default()
+    }
+
+    pub(crate) fn scenario(&self) -> &Scenario {
+        &self.loaded.scenario
+    }
+
+    pub(crate) fn runs(&self) -> u64 {
+        self.tried.len() as u64
+    }
+
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.runs() >= self.runs_max
+    }
+
+    /// Keeps a valid `file` that means the same as the current one, or passes `test`.
+    fn keep_if(&mut self, file: Value, test: fn(&mut Self, &Loaded) -> bool) -> bool {
+        let Some(loaded) = load(&file) else { return false };
+        let keep = loaded.digest == self.loaded.digest || test(self, &loaded);
+        if keep {
+            (self.file, self.loaded) = (file, loaded);
+        }
+        keep
+    }
+
+    fn still_fails(&mut self, loaded: &Loaded) -> bool {
+        if self.is_exhausted() || !self.tried.insert(loaded.digest.clone()) {
+            return false;
+        }
+        let record = Stage::load(loaded).and_then(|stage| stage.run_once(loaded.scenario.seed));
+        record.is_ok_and(|record| Failure::find(&record, &self.failure.name).as_ref() == Some(&self.failure))
+    }
+
+    /// The file with its random faults and random nodes written out, so that removing one fault does not move others.
+    fn with_faults_pinned(&self) -> Option<Value> {
+        let scenario = self.scenario();
+        let nodes = scenario.nodes();
+        let select = |chosen: &Vec<usize>| Selector {
+            of: chosen.iter().map(|node| nodes[*node].name.clone()).collect(),
+            ..Selector::all()
+        };
+        let mut all =
+            [scenario.faults.clone(), faults::drawn(scenario, &Chance::new(scenario.seed))].concat();
+        for (fault, planned) in all.iter_mut().zip(faults::plan(scenario, scenario.seed)) {
+            let [once] = planned.occurrences.as_slice() else { continue };
+            match &mut fault.kind {
+                // The order of a swizzle-clog's nodes matters, and a selector has none.
+                FaultKind::Partition(partition)
+                    if partition.shape != Shape::SwizzleClog && partition.sides.is_empty() =>
+                {
+                    partition.sides = once.sides.iter().filter(|side| !side.is_empty()).map(select).collect();
+                    (partition.count, fault.on) = (None, Selector::all());
+                }
+                _ if fault.on.percent.is_some() || fault.on.random.is_some() => {
+                    fault.on = select(&once.nodes)
+                }
+                _ => {}
+            }
+        }
+        let mut file = self.file.as_table()?.clone();
+        file.remove("random");
+        file.insert("fault".into(), Value::try_from(all).ok()?);
+        Some(file.into())
+    }
+}
+
+fn with_seed(loaded: &Loaded, seed: u64) -> Option<Value> {
+    let mut file: toml::Table = toml::from_str(&loaded.toml).ok()?;
+    file.insert("seed".into(), i64::try_from(seed).ok()?.into());
+    // Its runs must not overwrite the one that it came from.
+    file.insert("name".into(), format!("{}-min", loaded.scenario.name).into());
+    Some(file.into())
+}
+
+fn load(file: &Value) -> Option<Loaded> {
+    load_text("shrink", &toml::to_string(file).ok()?, None).ok()
+}
