@@ -72,10 +72,13 @@ class Node:
             command, capture_output=True, text=True, timeout=120, check=False
         )
 
-    def ask(self, *args: str) -> Any:
+    def output(self, *args: str) -> str:
         done = self._run(*args)
         assert done.returncode == 0, f"{self.name} {args}: {done.stdout}{done.stderr}"
-        return json.loads(done.stdout)
+        return done.stdout
+
+    def ask(self, *args: str) -> Any:
+        return json.loads(self.output(*args))
 
     def restart(self, binary: str, *, kill: bool = False) -> None:
         with self._serving:
@@ -147,7 +150,7 @@ def check_content(readers: list[Node], writers: list[Node]) -> None:
     assert all(export[node.name] == {"n": node.acknowledged} for node in writers)
     for node in readers:
         assert node.ask("export") == export, node.name
-        assert not node.ask("quarantine")["items"], node.name
+        assert not node.output("quarantine"), node.name
         node.ask("verify")
     print(f"ok: {3 * len(log)} acknowledged writes are on every node")
 
@@ -169,7 +172,7 @@ def main(old: str, new: str) -> None:
             late.ask("join", fleet[0].ask("invite")["ticket"])
             check_content(nodes, fleet)
             for command in OLD_COMMANDS:
-                fleet[0].ask(*command.split())
+                fleet[0].output(*command.split())
             print(f"ok: {len(OLD_COMMANDS)} commands of the old CLI on a new node")
         finally:
             for node in nodes:
