@@ -16,10 +16,16 @@ use crate::output::Format;
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Global options")]
 pub(crate) struct Global {
-    /// Node to connect to: `unix:PATH` or `http://HOST:PORT`. Default: the API socket in the data directory,
+    /// Node to connect to: `unix:PATH`, `http://HOST:PORT` or `https://HOST:PORT`. Default: the API socket in the data directory,
     /// then in /run/starling, then in /var/lib/starling.
     #[arg(long, global = true, value_name = "ADDRESS")]
     pub(crate) node: Option<String>,
+    /// Read the API token for a remote node from this file. Default: the value of STARLING_TOKEN.
+    #[arg(long, global = true, value_name = "FILE", hide_short_help = true)]
+    pub(crate) token_file: Option<PathBuf>,
+    /// Trust the PEM certificates in this file for an https node, instead of the system's.
+    #[arg(long, global = true, value_name = "FILE", hide_short_help = true)]
+    pub(crate) ca_cert: Option<PathBuf>,
     /// Space name or ID prefix. Optional if the node has only one space.
     #[arg(long, global = true, value_name = "SPACE")]
     pub(crate) space: Option<String>,

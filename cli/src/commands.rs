@@ -41,6 +41,7 @@ pub(crate) mod sim;
 pub(crate) mod space;
 pub(crate) mod splice;
 pub(crate) mod status;
+pub(crate) mod token;
 pub(crate) mod top;
 pub(crate) mod up;
 pub(crate) mod version;

@@ -4,6 +4,7 @@
 //! and why each failed. A data directory given explicitly is the only place tried, so that a command
 //! never reaches another node than the one meant. Leaves out: the requests themselves.
 
+use std::ffi::OsString;
 use std::io;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
@@ -29,15 +30,11 @@ pub(crate) struct Session {
 impl Session {
     /// Finds the node.
     pub(crate) fn open(global: &Global) -> Result<Self, Failure> {
-        let address = match &global.node {
-            Some(text) => text.parse().map_err(|error| {
-                Failure::usage(format!("invalid node address `{text}`"))
-                    .caused_by(&error)
-                    .next("use `--node unix:/path/to/api.sock` or `--node http://127.0.0.1:4711`")
-            })?,
-            None => NodeAddress::Unix(find_socket(&candidates(global)?)?),
+        let client = match &global.node {
+            Some(text) => named_node(global, text)?,
+            None => Client::new(NodeAddress::Unix(find_socket(&candidates(global)?)?)),
         };
-        Ok(Self { client: Client::new(address.clone()), address, space: global.space.clone() })
+        Ok(Self { address: client.address().clone(), client, space: global.space.clone() })
     }
 
     /// The space the command means: the one named, or the only one the node has.
@@ -59,6 +56,40 @@ impl Session {
             }
         }
     }
+}
+
+/// A client for `--node`, with the token if the node is on TCP.
+fn named_node(global: &Global, text: &str) -> Result<Client, Failure> {
+    let client = if text.starts_with("https://") {
+        Client::https(text, global.ca_cert.as_deref())?
+    } else {
+        Client::new(text.parse().map_err(|error| {
+            Failure::usage(format!("invalid node address `{text}`"))
+                .caused_by(&error)
+                .next("use `--node unix:/path/to/api.sock` or `--node http://127.0.0.1:4711`")
+        })?)
+    };
+    if let NodeAddress::Unix(_) = client.address() {
+        return Ok(client);
+    }
+    let token = match &global.token_file {
+        Some(path) => std::fs::read_to_string(path).map_err(|error| {
+            Failure::usage(format!("cannot read the token file {}", path.display())).caused_by(&error)
+        })?,
+        None => std::env::var("STARLING_TOKEN").unwrap_or_default(),
+    };
+    Ok(if token.is_empty() { client } else { client.with_token(token.trim_start_matches('\u{feff}'))? })
+}
+
+/// The variables that a child process needs to reach the same remote node.
+pub(crate) fn remote_environment(global: &Global) -> Vec<(&'static str, OsString)> {
+    let path = |path: &Option<PathBuf>| Some(std::path::absolute(path.as_ref()?).ok()?.into_os_string());
+    let variables = [
+        ("STARLING_NODE", global.node.as_ref().map(OsString::from)),
+        ("STARLING_TOKEN_FILE", path(&global.token_file)),
+        ("STARLING_CA_CERT", path(&global.ca_cert)),
+    ];
+    variables.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
 }
 
 /// The data directory: the one given, else the user's own.
@@ -135,6 +166,8 @@ mod tests {
     fn global(data_dir: Option<&str>) -> Global {
         Global {
             node: None,
+            token_file: None,
+            ca_cert: None,
             space: None,
             output: Format::Table,
             data_dir: data_dir.map(PathBuf::from),

@@ -133,6 +133,15 @@ impl From<ClientError> for Failure {
         let exit = error.exit_code();
         match error {
             ClientError::Refused(problem) => Self::from(*problem),
+            ClientError::Unreachable(attempts)
+                if attempts.iter().any(|attempt| attempt.error.kind() == io::ErrorKind::InvalidData) =>
+            {
+                let start = Self::new(exit, "unreachable", "cannot open a secure connection to the node");
+                attempts
+                    .iter()
+                    .fold(start, |failure, attempt| failure.because(attempt.error.to_string()))
+                    .next("check that the node serves TLS for this host name, and pass its CA with --ca-cert")
+            }
             ClientError::Unreachable(attempts) => {
                 let start = Self::new(exit, "unreachable", "cannot reach the node");
                 attempts

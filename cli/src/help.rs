@@ -6,7 +6,7 @@ use clap::Command;
 
 /// Headings of the top-level help, each with its commands in display order.
 const GROUPS: &[(&str, &[&str])] = &[
-    ("Setup", &["demo", "up", "space", "invite", "join", "id", "config"]),
+    ("Setup", &["demo", "up", "space", "invite", "join", "id", "config", "token"]),
     ("Document", &["get", "ls", "put", "set", "patch", "edit", "inc", "insert", "splice", "rm", "watch"]),
     ("Bulk", &["import", "export", "batch"]),
     ("History", &["history", "blame", "diff", "revert", "conflicts", "resolve"]),
@@ -65,6 +65,8 @@ const EXAMPLES: &[&str] = &[
     "space leave shops --dry-run",
     "splice notes /body 0 0 Hello",
     "status --all",
+    "token create till --role writer --prefix sales/ --expires 30d",
+    "token revoke till",
     "up --name hub",
     r#"up --name shop-1 --profile wan --join "$TICKET""#,
     "verify --repair",

@@ -5,6 +5,7 @@
 
 mod address;
 mod error;
+mod extras;
 mod file;
 mod origin;
 mod profile;
@@ -23,6 +24,7 @@ use starling_crdt::limits::DOCUMENTS_BYTES_MAX;
 
 pub use address::{HttpAddress, HttpAddressError};
 pub use error::ConfigError;
+pub use extras::{ExtraKey, Extras};
 use file::ConfigFile;
 pub use origin::{ConfigFault, Explained, Origin, Setting};
 pub use profile::{LISTEN_DEFAULT, LISTEN_LOCAL, Profile};
@@ -184,7 +186,11 @@ impl ConfigOverrides {
             listen: list("STARLING_LISTEN")?,
             advertise: list("STARLING_ADVERTISE")?,
             join: list("STARLING_JOIN")?,
-            http: parsed("STARLING_HTTP", text("STARLING_HTTP")?)?,
+            http: text("STARLING_HTTP")?
+                .as_deref()
+                .map(HttpAddress::parse_any)
+                .transpose()
+                .map_err(|error| ConfigError::variable("STARLING_HTTP", error))?,
             api_socket: path("STARLING_API_SOCKET"),
             api_socket_group: text("STARLING_API_SOCKET_GROUP")?,
             mdns: if no_mdns { Some(false) } else { mdns },
@@ -220,7 +226,7 @@ pub struct Config {
     pub advertise: Vec<String>,
     /// Tickets, multiaddrs or `HOST[:PORT]` to join or dial, again and again, for ever. Default: none.
     pub join: Vec<String>,
-    /// Loopback address of the API on TCP, besides the socket. Default: none.
+    /// Address of the API on TCP, besides the socket. Default: none. Beyond loopback it needs TLS: see [`Extras`].
     pub http: Option<HttpAddress>,
     /// The API's socket. Default: `<data-dir>/api.sock`. At most 107 bytes, which is the kernel's limit.
     pub api_socket: PathBuf,

@@ -1,6 +1,11 @@
 //! File names and disk usage of a data directory.
 
-use std::path::Path;
+use std::{
+    fs::{self, File},
+    io::{self, Write as _},
+    os::unix::fs::OpenOptionsExt as _,
+    path::Path,
+};
 
 /// The store's file in the data directory.
 pub const STORE_FILE: &str = "store.redb";
@@ -22,6 +27,16 @@ pub(crate) fn store_bytes(directory: &Path) -> u64 {
 pub(crate) fn free_bytes(directory: &Path) -> Option<u64> {
     let found = rustix::fs::statvfs(directory.join(STORE_FILE)).ok()?;
     Some(found.f_bavail.saturating_mul(found.f_frsize))
+}
+
+/// Atomically and durably replaces a file that only its owner may read.
+pub(crate) fn replace_file(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
+    let temporary = directory.join(format!("{name}.new"));
+    let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
+    file.write_all(bytes)?;
+    file.sync_all()?;
+    fs::rename(temporary, directory.join(name))?;
+    File::open(directory)?.sync_all()
 }
 
 #[cfg(test)]

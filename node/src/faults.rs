@@ -4,7 +4,7 @@
 //! find out, such as a port that is taken.
 
 use crate::config::{ConfigFault, Explained};
-use crate::http::socket_group_exists;
+use crate::http::{Exposure, socket_group_exists};
 use crate::network::address;
 use crate::node::join_is_readable;
 use crate::telemetry;
@@ -33,6 +33,10 @@ impl Explained {
         let group = config.api_socket_group.as_deref();
         fault("api_socket_group", group.and_then(|group| socket_group_exists(group).err()));
         fault("log_level", telemetry::check(&config.log_level).err().map(|error| error.to_string()));
+        let extras = self.parse_extras(|key, message| fault(key, Some(message)));
+        if let Err((key, message)) = Exposure::of(config, &extras) {
+            fault(key, Some(message));
+        }
         faults
     }
 }

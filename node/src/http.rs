@@ -1,4 +1,4 @@
-//! The HTTP API, on a Unix socket and, where wanted, on loopback TCP. The only place that knows axum.
+//! The HTTP API, on a Unix socket and, where wanted, on TCP. The only place that knows axum.
 //!
 //! It promises that every answer that is no success is a problem document with a stable code, that
 //! nothing a client sends makes the process panic or grow without bound, and that requests in progress
@@ -7,6 +7,7 @@
 mod answer;
 mod batch;
 mod documents;
+mod exposure;
 mod guard;
 mod input;
 mod limits;
@@ -19,38 +20,40 @@ mod routes;
 mod serve;
 mod spaces;
 mod status;
+mod tokens;
 mod watch;
 mod writes;
 
-use std::net::SocketAddr;
+use std::{io, net::SocketAddr};
 
 use axum::{Extension, Router, http::Uri, middleware};
 use starling_api::{Code, Problem, route};
 use tokio::net::TcpListener;
 
+pub(crate) use exposure::Exposure;
 pub use listen::ListenError;
 
 pub use crate::service::verified;
 use crate::{
     clock::Clock,
-    config::Config,
+    config::{Config, Extras},
     handle::NodeHandle,
     metrics::Metrics,
     service::{Host, Service, ServiceError, refused},
     shutdown::Shutdown,
 };
 
-/// Whether the API has its Unix socket.
-#[derive(Clone, Copy)]
-pub(crate) enum ApiSocket {
-    Enabled,
-    Disabled,
+/// What each listener serves.
+struct Routers {
+    unix: Router,
+    tcp: Router,
 }
 
 /// The API's sockets, open but not yet served: what comes meanwhile waits.
 pub struct Http {
     unix: Option<listen::OwnSocket>,
     tcp: Option<TcpListener>,
+    exposure: Exposure,
     config: Config,
 }
 
@@ -60,19 +63,30 @@ impl Http {
     /// # Errors
     /// See [`ListenError`]: each names what is in the way.
     pub async fn bind(config: &Config) -> Result<Self, ListenError> {
-        Self::open(config, ApiSocket::Enabled).await
+        let mut http = Self::bind_tcp(config, &Extras::default()).await?;
+        http.bind_socket().await?;
+        Ok(http)
     }
 
-    pub(crate) async fn open(config: &Config, socket: ApiSocket) -> Result<Self, ListenError> {
-        let unix = match socket {
-            ApiSocket::Enabled => Some(open_socket(config).await?),
-            ApiSocket::Disabled => None,
-        };
-        let tcp = match config.http {
-            Some(address) => Some(listen::tcp(address.socket_addr()).await?),
-            None => None,
-        };
-        Ok(Self { unix, tcp, config: config.clone() })
+    /// Opens the TCP listeners. Changes nothing on disk.
+    pub(crate) async fn bind_tcp(config: &Config, extras: &Extras) -> Result<Self, ListenError> {
+        let mut http = Self { unix: None, tcp: None, exposure: Exposure::Loopback, config: config.clone() };
+        if let Some(address) = config.http.map(|http| http.socket_addr()) {
+            http.exposure = Exposure::of(config, extras)
+                .map_err(|(_, message)| ListenError::Tcp { address, source: io::Error::other(message) })?;
+            http.tcp = Some(listen::tcp(address).await?);
+        }
+        Ok(http)
+    }
+
+    pub(crate) async fn bind_socket(&mut self) -> Result<(), ListenError> {
+        let config = &self.config;
+        let group = config.api_socket_group.as_deref();
+        if let Some(group) = group.filter(|_| config.api_socket.parent() == Some(&config.data_dir)) {
+            listen::let_through(&config.data_dir, group)?;
+        }
+        self.unix = Some(listen::unix(&config.api_socket, group).await?);
+        Ok(())
     }
 
     /// The TCP address, with the port the system chose where 0 was asked for.
@@ -89,36 +103,47 @@ impl Http {
 
     /// Serves a service, and runs its warning monitor, until both are stopped.
     pub(crate) async fn run(self, service: Service, metrics: Metrics, shutdown: Shutdown) {
-        let routes = routes::routes().layer(Extension(service.clone()));
+        let unix = routes::routes().layer(Extension(service.clone()));
+        let tcp = match self.exposure {
+            Exposure::Loopback => unix.clone(),
+            Exposure::BehindProxy | Exposure::Tls(_) => {
+                routes::routes().layer(middleware::from_fn_with_state(service.clone(), tokens::authenticate))
+            }
+        };
+        let routes = Routers { unix, tcp };
         tokio::join!(service.monitor(), self.serve_routes(routes, metrics, shutdown));
     }
 
     /// Serves routes until somebody asks to stop and requests in progress have ended.
-    async fn serve_routes(self, routes: Router, metrics: Metrics, shutdown: Shutdown) {
+    async fn serve_routes(self, routes: Routers, metrics: Metrics, shutdown: Shutdown) {
         // Bounds of its own for each, so that nobody on TCP keeps the operator out of the socket.
-        let on_unix = guarded(routes.clone(), guard::Guard::new(metrics.clone()));
+        let on_unix = guarded(routes.unix, guard::Guard::new(metrics.clone()));
         let unix = async {
             if let Some(socket) = &self.unix {
                 serve::serve(&socket.listener, on_unix, shutdown.clone()).await;
             }
         };
-        let on_tcp =
-            guarded(routes, guard::Guard::new(metrics)).layer(middleware::from_fn(guard::keep_web_pages_out));
-        let tcp = async {
-            if let Some(listener) = &self.tcp {
-                serve::serve(listener, on_tcp, shutdown.clone()).await;
-            }
-        };
+        let tcp = self.serve_tcp(guarded(routes.tcp, guard::Guard::new(metrics)), shutdown.clone());
         tokio::join!(unix, tcp);
     }
-}
 
-async fn open_socket(config: &Config) -> Result<listen::OwnSocket, ListenError> {
-    let group = config.api_socket_group.as_deref();
-    if let Some(group) = group.filter(|_| config.api_socket.parent() == Some(&config.data_dir)) {
-        listen::let_through(&config.data_dir, group)?;
+    async fn serve_tcp(&self, routes: Router, shutdown: Shutdown) {
+        let Some(listener) = &self.tcp else { return };
+        match &self.exposure {
+            Exposure::Loopback => {
+                let routes = routes.layer(middleware::from_fn(guard::keep_web_pages_out));
+                serve::serve(listener, routes, shutdown).await;
+            }
+            Exposure::BehindProxy => serve::serve(listener, routes, shutdown).await,
+            Exposure::Tls(certificate) => {
+                let listener = exposure::TlsListener(listener, certificate);
+                tokio::select! {
+                    () = serve::serve(&listener, routes, shutdown) => {}
+                    () = certificate.reload_on_hangup() => {}
+                }
+            }
+        }
     }
-    listen::unix(&config.api_socket, group).await
 }
 
 /// Whether the group is known on this host.

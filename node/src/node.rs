@@ -15,10 +15,10 @@ use starling_store::{OpenError, RedbStore, StoreOptions};
 use zeroize::Zeroizing;
 
 use crate::clock::Clock;
-use crate::config::{ByteSize, Config};
+use crate::config::{ByteSize, Config, Extras};
 use crate::driver::{self, Inbox, Intake, Outlet, Screening, Shared, TimedStore};
 use crate::handle::{AskError, NodeHandle};
-use crate::http::{ApiSocket, Http, ListenError};
+use crate::http::{Http, ListenError};
 use crate::identity::{self, IdentityError};
 use crate::metrics::Metrics;
 use crate::network::{self, NetworkConfig, NetworkError, NetworkHandle};
@@ -157,13 +157,27 @@ pub(crate) fn join_is_readable(text: &str) -> Result<(), String> {
 #[must_use]
 pub struct NodeBuilder {
     config: Config,
-    api_socket: ApiSocket,
+    extras: Extras,
+    api_socket: bool,
+    raise_file_limit: bool,
 }
 
 impl NodeBuilder {
+    /// Adds the settings that [`Config`] has no fields for. With TLS, the node listens for SIGHUP.
+    pub fn extras(mut self, extras: Extras) -> Self {
+        self.extras = extras;
+        self
+    }
+
+    /// Raises the process's open file limit to its hard limit at startup.
+    pub fn raise_file_limit(mut self) -> Self {
+        self.raise_file_limit = true;
+        self
+    }
+
     /// Does not open the API's Unix socket. The program uses [`Node::service`] instead.
     pub fn without_api_socket(mut self) -> Self {
-        self.api_socket = ApiSocket::Disabled;
+        self.api_socket = false;
         self
     }
 
@@ -174,6 +188,11 @@ impl NodeBuilder {
     pub async fn start(self) -> Result<Node, StartError> {
         let config = &self.config;
         let (tickets, addresses) = seeds(&config.join)?;
+        if self.raise_file_limit {
+            open_files_as_allowed();
+        }
+        // Whatever can be wrong with the configuration fails before anything is written.
+        let mut http = Http::bind_tcp(config, &self.extras).await?;
         make_data_dir(&config.data_dir)?;
         let author = identity::load_or_make(&config.data_dir)?;
         let clock = Clock::start();
@@ -182,7 +201,9 @@ impl NodeBuilder {
         store.keep_reserve();
         let metrics = Metrics::new();
         let store = TimedStore::new(store, metrics.clone());
-        let http = Http::open(config, self.api_socket).await?;
+        if self.api_socket {
+            http.bind_socket().await?;
+        }
         let seed = author.seed();
         let options = Options {
             name: label(config.name.as_str()),
@@ -227,9 +248,9 @@ impl NodeBuilder {
 }
 
 impl Node {
-    /// Prepares a node that changes nothing process-wide: no limits, signal handlers or logger.
+    /// Prepares a node that by default changes nothing process-wide: no limits, signal handlers or logger.
     pub fn builder(config: Config) -> NodeBuilder {
-        NodeBuilder { config, api_socket: ApiSocket::Enabled }
+        NodeBuilder { config, extras: Extras::default(), api_socket: true, raise_file_limit: false }
     }
 
     /// Raises the process's open file limit and starts a node with its API socket. [`Node::run`] serves it.
@@ -237,8 +258,7 @@ impl Node {
     /// # Errors
     /// [`StartError`].
     pub async fn start(config: &Config) -> Result<Self, StartError> {
-        open_files_as_allowed();
-        Self::builder(config.clone()).start().await
+        Self::builder(config.clone()).raise_file_limit().start().await
     }
 
     /// The node's typed API, with full access.

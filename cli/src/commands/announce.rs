@@ -4,7 +4,6 @@
 //! others see. Leaves out: the log, which is the node's own and goes to stderr.
 
 use std::io;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use starling_api::Client;
@@ -21,7 +20,7 @@ pub(crate) struct Whereabouts {
     /// Its directory.
     pub(crate) data_dir: String,
     /// Where its API is on TCP.
-    pub(crate) http: Option<SocketAddr>,
+    pub(crate) http: Option<String>,
     /// Whether nodes on the same network find it by themselves.
     pub(crate) mdns: bool,
 }
@@ -49,7 +48,7 @@ fn print(status: &Status, client: &Client, whereabouts: &Whereabouts, out: &mut 
         ("  peer id", Some(status.peer_id.clone())),
         ("  data", Some(whereabouts.data_dir.clone())),
         ("  api", Some(client.address().to_string())),
-        ("  api on tcp", whereabouts.http.map(|address| format!("http://{address}"))),
+        ("  api on tcp", whereabouts.http.clone()),
         (out.wording("  listening", "  listens at"), Some(status.listen.join(" "))),
         (out.wording("  advertised", "  tells others"), Some(status.advertise.join(" "))),
         (out.wording("  discovery", "  found by"), Some(finds.to_owned())),

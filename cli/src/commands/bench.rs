@@ -93,7 +93,7 @@ async fn bench(global: &Global, args: &BenchArgs, out: &mut Output) -> Outcome {
     }
     let started = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let prefix = format!("{PREFIX}{}-{}/", started.as_millis(), std::process::id());
-    let load = Load::new(session.address.clone(), space.clone(), prefix.clone(), args.clients);
+    let load = Load::new(session.client.clone(), space.clone(), prefix.clone(), args.clients);
     let measured = tokio::select! {
         measured = measure(&session, load, args) => Some(measured),
         _ = tokio::signal::ctrl_c() => None,

@@ -304,6 +304,8 @@ mod tests {
         let nowhere = Some(PathBuf::from("/nonexistent"));
         let global = Global {
             node: None,
+            token_file: None,
+            ca_cert: None,
             space: None,
             output: Format::Table,
             data_dir: nowhere,

@@ -114,6 +114,8 @@ mod tests {
         fs::write(store_path(directory.path()), "").unwrap();
         let mut global = Global {
             node: None,
+            token_file: None,
+            ca_cert: None,
             space: None,
             output: Format::Table,
             data_dir: Some(directory.path().to_owned()),

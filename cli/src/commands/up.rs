@@ -8,10 +8,10 @@ use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use clap::Args;
+use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 use starling_api::{Client, ExitCode as Exit, NodeAddress};
 use starling_node::config::{
-    ByteSize, Config, ConfigError, ConfigOverrides, HttpAddress, LogFormat, NodeName, Profile,
+    ByteSize, ConfigError, ConfigOverrides, Explained, Extras, HttpAddress, LogFormat, NodeName, Profile,
 };
 use starling_node::identity::IdentityError;
 use starling_node::node::{Node, StartError};
@@ -57,8 +57,9 @@ pub(crate) struct Settings {
     /// Ticket of a space to join, or address of a peer to stay connected to. Repeatable.
     #[arg(long, value_name = "TICKET|MULTIADDR|HOST[:PORT]")]
     join: Vec<String>,
-    /// Serve the HTTP API at this loopback address too, such as 127.0.0.1:4711.
-    #[arg(long, value_name = "ADDR")]
+    /// Also serve the HTTP API on this address, such as 127.0.0.1:4711. Beyond loopback it needs --tls-cert or
+    /// --behind-proxy.
+    #[arg(long, value_name = "ADDR", value_parser = HttpAddress::parse_any)]
     http: Option<HttpAddress>,
     /// Disable mDNS discovery on the local network.
     #[arg(long)]
@@ -87,6 +88,38 @@ pub(crate) struct Settings {
     /// Log format: text or json.
     #[arg(long, value_name = "FORMAT")]
     log_format: Option<LogFormat>,
+    #[command(flatten)]
+    pub(crate) extras: ExtraFlags,
+}
+
+/// The values given for the flags of [`Extras::KEYS`].
+#[derive(Debug)]
+pub(crate) struct ExtraFlags(pub(crate) Vec<(&'static str, String)>);
+
+impl Args for ExtraFlags {
+    fn augment_args(command: Command) -> Command {
+        command.args(Extras::KEYS.iter().map(|key| {
+            let flag = Arg::new(key.name).long(key.name.replace('_', "-"));
+            let flag = flag.value_name(key.value_name).help(key.help.trim_end_matches('.'));
+            if key.value_name == "BOOL" { flag.num_args(0..=1).default_missing_value("true") } else { flag }
+        }))
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl FromArgMatches for ExtraFlags {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let given = |name: &'static str| Some((name, matches.get_one::<String>(name)?.clone()));
+        Ok(Self(Extras::KEYS.iter().filter_map(|key| given(key.name)).collect()))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        self.0.extend(Self::from_arg_matches(matches)?.0);
+        Ok(())
+    }
 }
 
 impl Settings {
@@ -114,28 +147,31 @@ impl Settings {
 }
 
 pub(crate) fn run(global: &Global, args: UpArgs, out: &mut Output) -> Outcome {
-    let config = config::usable(global, &args.settings)?;
+    let explained = config::usable(global, &args.settings)?;
+    let config = &explained.config;
     let failed = |error: &dyn Error| Failure::failed("the node cannot start").caused_by(error);
     let level = telemetry::install(&config.log_level, config.log_format).map_err(|error| failed(&error))?;
     let runtime = starling_node::runtime().map_err(|error| failed(&error))?;
-    let outcome = runtime.block_on(serve(&config, level, args.exit_with_parent, out));
+    let outcome = runtime.block_on(serve(&explained, level, args.exit_with_parent, out));
     // The node has ended in order by now; what may still hang, such as a disk, is not waited for.
     runtime.shutdown_background();
     outcome
 }
 
 /// Runs the node until a signal, or the end of standard input where that is to stop it.
-async fn serve(config: &Config, level: LogLevel, exit_with_parent: bool, out: &mut Output) -> Outcome {
+async fn serve(explained: &Explained, level: LogLevel, exit_with_parent: bool, out: &mut Output) -> Outcome {
     let (trigger, shutdown) = shutdown::channel();
     trigger.clone().on_signals()?;
     if exit_with_parent {
         stop_at_end_of_input(trigger.clone());
     }
-    let node = start(config).await.map_err(not_started)?.with_log_level(level);
+    let config = &explained.config;
+    let node = start(explained).await.map_err(not_started)?.with_log_level(level);
     let client = Client::new(NodeAddress::Unix(config.api_socket.clone()));
+    let scheme = if explained.extras().tls_cert.is_some() { "https" } else { "http" };
     let whereabouts = Whereabouts {
         data_dir: config.data_dir.display().to_string(),
-        http: node.http_address(),
+        http: node.http_address().map(|address| format!("{scheme}://{address}")),
         mdns: config.mdns,
     };
     let tell = async {
@@ -154,10 +190,11 @@ async fn serve(config: &Config, level: LogLevel, exit_with_parent: bool, out: &m
 
 /// Starts the node, and again for a while when its store is in use: a command that reads the store of a
 /// stopped node has it open for a moment.
-async fn start(config: &Config) -> Result<Node, StartError> {
+async fn start(explained: &Explained) -> Result<Node, StartError> {
     let give_up = Instant::now() + STORE_WAIT_MAX;
     loop {
-        match Node::start(config).await {
+        let builder = Node::builder(explained.config.clone()).extras(explained.extras());
+        match builder.raise_file_limit().start().await {
             Err(StartError::Store(OpenError::AlreadyOpen { .. })) if Instant::now() < give_up => {
                 tokio::time::sleep(STORE_LOOK_PAUSE).await;
             }

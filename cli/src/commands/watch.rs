@@ -107,6 +107,7 @@ pub(crate) async fn run(global: &Global, args: WatchArgs, out: &mut Output) -> O
         command,
         time_max: args.exec_timeout,
         node: session.address.clone(),
+        remote: crate::connect::remote_environment(global),
         // Standard output is for one kind of lines: the command's, or with JSON ours.
         stdout: if out.is_json() { || io::stderr().into() } else { Stdio::inherit },
     };

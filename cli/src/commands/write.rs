@@ -167,6 +167,8 @@ mod tests {
     async fn a_wait_that_fails_after_the_writes_is_no_refusal_of_them() {
         let global = Global {
             node: Some("unix:/nonexistent/api.sock".to_owned()),
+            token_file: None,
+            ca_cert: None,
             space: None,
             output: Format::Table,
             data_dir: None,

@@ -29,6 +29,7 @@ mod nodes;
 mod operating;
 mod past;
 mod refusals;
+mod remote;
 mod repairing;
 mod restoring;
 mod room;

@@ -10,6 +10,9 @@ mod documents;
 mod error;
 mod exchange;
 mod past;
+#[cfg(feature = "tls")]
+mod tls;
+mod tokens;
 mod watch;
 
 use std::time::Duration;
@@ -53,8 +56,10 @@ const COMPARE_TIME_MAX: Duration = Duration::from_secs(60);
 /// What a wait may take beyond the time it was asked to wait.
 const WAIT_TIME_EXTRA: Duration = Duration::from_secs(10);
 
-/// A client of one node. Cheap to make; it connects with its first request.
+/// A client of one node. Cheap to make; it connects with its first request. A clone has its own connections.
+#[derive(Clone)]
 pub struct Client {
+    authorization: Option<header::HeaderValue>,
     connections: Connections,
     request_time_max: Duration,
 }
@@ -63,7 +68,11 @@ impl Client {
     /// A client of the node at that address.
     #[must_use]
     pub const fn new(address: NodeAddress) -> Self {
-        Self { connections: Connections::new(address), request_time_max: REQUEST_TIME_MAX }
+        Self {
+            authorization: None,
+            connections: Connections::new(address),
+            request_time_max: REQUEST_TIME_MAX,
+        }
     }
 
     /// The same client with another limit on how long a request may take. A batch or a backup may take longer, but be

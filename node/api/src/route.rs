@@ -59,6 +59,10 @@ pub const VERIFY: &str = "/v1/verify";
 pub const COMPACT: &str = "/v1/compact";
 /// Pattern of the log's filter.
 pub const LOG_LEVEL: &str = "/v1/log-level";
+/// Pattern of the API tokens.
+pub const TOKENS: &str = "/v1/tokens";
+/// Pattern of one API token.
+pub const TOKEN: &str = "/v1/tokens/{token}";
 /// Whether the process lives.
 pub const HEALTH: &str = "/healthz";
 /// Whether the node serves.
@@ -97,6 +101,8 @@ pub const ALL: &[&str] = &[
     VERIFY,
     COMPACT,
     LOG_LEVEL,
+    TOKENS,
+    TOKEN,
     HEALTH,
     READY,
     METRICS,
@@ -215,6 +221,12 @@ pub fn forks(space_name: &str) -> String {
 #[must_use]
 pub fn peer_block(peer: &str) -> String {
     format!("{PEERS}/{}/block", encode_segment(peer))
+}
+
+/// Path of one API token, by name.
+#[must_use]
+pub fn token(name: &str) -> String {
+    format!("{TOKENS}/{}", encode_segment(name))
 }
 
 /// A path with a query of those members whose value is present.

@@ -7,7 +7,7 @@
 use std::process::ExitCode;
 
 use mimalloc::MiMalloc;
-use starling_node::config::{Config, ConfigError, ConfigOverrides, Explained, Origin};
+use starling_node::config::{Config, ConfigError, ConfigOverrides, Explained, Extras, Origin};
 use starling_node::node::Node;
 use starling_node::{shutdown, telemetry};
 
@@ -48,7 +48,7 @@ fn main() -> ExitCode {
     for fault in &faults {
         eprintln!("starlingd: {fault}");
     }
-    if faults.is_empty() { run(&explained.config) } else { ExitCode::from(USAGE) }
+    if faults.is_empty() { run(&explained.config, explained.extras()) } else { ExitCode::from(USAGE) }
 }
 
 fn explain() -> Result<Explained, ConfigError> {
@@ -58,7 +58,7 @@ fn explain() -> Result<Explained, ConfigError> {
     Explained::load(overrides, variable, environment)
 }
 
-fn run(config: &Config) -> ExitCode {
+fn run(config: &Config, extras: Extras) -> ExitCode {
     let level = match telemetry::install(&config.log_level, config.log_format) {
         Ok(level) => level,
         Err(error) => return fail(&error, ExitCode::from(USAGE)),
@@ -72,7 +72,7 @@ fn run(config: &Config) -> ExitCode {
         if let Err(error) = trigger.clone().on_signals() {
             return fail(&error, ExitCode::FAILURE);
         }
-        match Node::start(config).await {
+        match Node::builder(config.clone()).extras(extras).raise_file_limit().start().await {
             Ok(node) => match node.with_log_level(level).run(shutdown).await {
                 Ok(()) => ExitCode::SUCCESS,
                 Err(died) => fail(&died, ExitCode::FAILURE),

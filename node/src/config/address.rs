@@ -1,4 +1,4 @@
-//! The address of the API on TCP: loopback, or refused.
+//! The address of the API on TCP.
 
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
@@ -7,7 +7,7 @@ use std::{
 
 use serde::Deserialize;
 
-/// A loopback address for the API on TCP.
+/// An address for the API on TCP. `FromStr` accepts only loopback addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
 pub struct HttpAddress(SocketAddr);
@@ -20,13 +20,33 @@ pub enum HttpAddressError {
     NotAnAddress(String),
     /// Other hosts could reach it.
     #[error(
-        "{0} is not loopback: the API has neither tokens nor TLS, so whoever reached it could read and write \
-         everything; say 127.0.0.1:{port} and forward it with ssh", port = .0.port()
+        "{0} is not loopback, so it needs TLS; set tls_cert and tls_key, or behind_proxy if a proxy terminates TLS"
     )]
     NotLoopback(SocketAddr),
 }
 
 impl HttpAddress {
+    /// Parses an address that need not be loopback. A node serves such an address only with tokens.
+    ///
+    /// # Errors
+    /// [`HttpAddressError::NotAnAddress`].
+    pub fn parse_any(text: &str) -> Result<Self, HttpAddressError> {
+        let wrong = || HttpAddressError::NotAnAddress(text.to_owned());
+        let address = match text.strip_prefix("localhost:") {
+            Some(port) => {
+                SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port.parse().map_err(|_| wrong())?)
+            }
+            None => text.parse().map_err(|_| wrong())?,
+        };
+        Ok(Self(address))
+    }
+
+    pub(super) fn deserialize_any<'de, D: serde::Deserializer<'de>>(
+        from: D,
+    ) -> Result<Option<Self>, D::Error> {
+        Self::parse_any(&String::deserialize(from)?).map(Some).map_err(serde::de::Error::custom)
+    }
+
     /// The address itself.
     #[must_use]
     pub const fn socket_addr(self) -> SocketAddr {
@@ -38,13 +58,7 @@ impl FromStr for HttpAddress {
     type Err = HttpAddressError;
 
     fn from_str(text: &str) -> Result<Self, HttpAddressError> {
-        let wrong = || HttpAddressError::NotAnAddress(text.to_owned());
-        let address = match text.strip_prefix("localhost:") {
-            Some(port) => {
-                SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port.parse().map_err(|_| wrong())?)
-            }
-            None => text.parse().map_err(|_| wrong())?,
-        };
+        let Self(address) = Self::parse_any(text)?;
         if address.ip().is_loopback() {
             Ok(Self(address))
         } else {

@@ -8,15 +8,20 @@ use std::{
 };
 
 use serde::Deserialize;
-use toml::de::DeTable;
+use toml::de::{DeTable, DeValue};
 
-use super::{ByteSize, ConfigError, HttpAddress, LogFormat, NodeName, Profile};
+use super::{ByteSize, ConfigError, Extras, HttpAddress, LogFormat, NodeName, Profile};
 
 /// Longest configuration file that is read; a real one has a few hundred bytes.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// Every key a file may hold.
-pub(super) const KEYS: [&str; 14] = [
+pub(super) fn keys() -> impl Iterator<Item = &'static str> {
+    KEYS.into_iter().chain(Extras::KEYS.iter().map(|key| key.name))
+}
+
+/// The keys of `Config`.
+const KEYS: [&str; 14] = [
     "data_dir",
     "name",
     "listen",
@@ -45,6 +50,7 @@ pub(super) struct ConfigFile {
     pub(super) listen: Option<Vec<String>>,
     pub(super) advertise: Option<Vec<String>>,
     pub(super) join: Option<Vec<String>>,
+    #[serde(default, deserialize_with = "HttpAddress::deserialize_any")]
     pub(super) http: Option<HttpAddress>,
     pub(super) api_socket: Option<PathBuf>,
     pub(super) api_socket_group: Option<String>,
@@ -54,6 +60,9 @@ pub(super) struct ConfigFile {
     pub(super) documents_memory: Option<ByteSize>,
     pub(super) log_level: Option<String>,
     pub(super) log_format: Option<LogFormat>,
+    /// The values of extra keys, as text.
+    #[serde(skip)]
+    pub(super) extras: BTreeMap<&'static str, String>,
     /// The line of each key that is there.
     #[serde(skip)]
     pub(super) lines: BTreeMap<&'static str, usize>,
@@ -79,26 +88,37 @@ impl ConfigFile {
             let start = error.span().map_or(0, |span| span.start);
             wrong(line_of(&bytes, start), error.message())
         };
-        let table = DeTable::parse(text).map_err(malformed)?;
+        let mut table = DeTable::parse(text).map_err(malformed)?;
         let mut lines = BTreeMap::new();
         for key in table.get_ref().keys() {
             let (line, name) = (line_of(&bytes, key.span().start), key.get_ref());
-            let known = KEYS.iter().find(|known| **known == name.as_ref());
-            lines.insert(*known.ok_or_else(|| wrong(line, &unknown(name)))?, line);
+            let known = keys().find(|known| *known == name.as_ref());
+            lines.insert(known.ok_or_else(|| wrong(line, &unknown(name)))?, line);
         }
-        let file: Self = toml::from_str(text).map_err(malformed)?;
-        Ok(Self { lines, ..file })
+        let mut extras = BTreeMap::new();
+        for key in Extras::KEYS {
+            let Some(value) = table.get_mut().remove(key.name) else { continue };
+            let text = match value.into_inner() {
+                DeValue::String(text) => text.into_owned(),
+                DeValue::Integer(number) => number.to_string(),
+                DeValue::Boolean(flag) => flag.to_string(),
+                _ => return Err(wrong(lines[key.name], "expected a string, an integer or a boolean")),
+            };
+            extras.insert(key.name, text);
+        }
+        let file = Self::deserialize(toml::de::Deserializer::from(table)).map_err(malformed)?;
+        Ok(Self { extras, lines, ..file })
     }
 }
 
 /// What is said of a key that no configuration has, with the key that was probably meant.
 fn unknown(name: &str) -> String {
-    let nearest = KEYS.iter().map(|key| (edits(name, key), *key)).min();
+    let nearest = keys().map(|key| (edits(name, key), key)).min();
     match nearest {
         Some((distance, key)) if distance <= SLIP_EDITS_MAX && distance < name.chars().count() => {
             format!("unknown key `{name}`; did you mean `{key}`?")
         }
-        _ => format!("unknown key `{name}`; the keys are {}", KEYS.join(", ")),
+        _ => format!("unknown key `{name}`; the keys are {}", Vec::from_iter(keys()).join(", ")),
     }
 }
 

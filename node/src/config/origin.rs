@@ -7,8 +7,8 @@ use std::ffi::OsString;
 use std::fmt;
 use std::path::PathBuf;
 
-use super::file::KEYS;
-use super::{CONFIG_FILE, Config, ConfigError, ConfigOverrides, LogFormat, file_and_directory};
+use super::file::keys;
+use super::{CONFIG_FILE, Config, ConfigError, ConfigOverrides, Extras, LogFormat, file_and_directory};
 
 /// What a ticket is shown as: whoever has one can join.
 const HIDDEN_TICKET: &str = "starling-ticket… (hidden)";
@@ -71,6 +71,8 @@ pub struct Explained {
     /// The configuration.
     pub config: Config,
     origins: BTreeMap<&'static str, Origin>,
+    /// The values of extra keys, as given.
+    extras: BTreeMap<&'static str, String>,
 }
 
 impl ConfigOverrides {
@@ -106,7 +108,7 @@ impl Explained {
         said: impl Fn(&str) -> Origin,
         environment: impl Fn(&str) -> Option<OsString>,
     ) -> Result<Self, ConfigError> {
-        let (file, data_dir) = file_and_directory(&overrides, environment)?;
+        let (file, data_dir) = file_and_directory(&overrides, &environment)?;
         let path = overrides.config.clone().unwrap_or_else(|| data_dir.join(CONFIG_FILE));
         let origin = |key: &'static str| {
             if overrides.says(key) {
@@ -115,15 +117,43 @@ impl Explained {
             let line = file.lines.get(key);
             line.map_or(Origin::Default, |line| Origin::File { path: path.clone(), line: *line })
         };
-        let origins = KEYS.iter().map(|key| (*key, origin(key))).collect();
-        Ok(Self { config: Config::combine(overrides, file, data_dir)?, origins })
+        let origins = keys().map(|key| (key, origin(key))).collect();
+        let extras = file.extras.clone();
+        let mut explained = Self { config: Config::combine(overrides, file, data_dir)?, origins, extras };
+        for key in Extras::KEYS {
+            let Some(value) = environment(key.variable).filter(|value| !value.is_empty()) else { continue };
+            let text =
+                value.to_str().ok_or_else(|| ConfigError::variable(key.variable, "it is not UTF-8"))?;
+            explained.set_extra(key.name, text, Origin::Environment(key.variable.to_owned()));
+        }
+        Ok(explained)
+    }
+
+    /// Overrides one of [`Extras::KEYS`], as a flag does.
+    pub fn set_extra(&mut self, key: &'static str, text: &str, origin: Origin) {
+        self.extras.insert(key, text.to_owned());
+        self.origins.insert(key, origin);
+    }
+
+    /// The extra settings. Invalid values are left out, so check [`Self::faults`] first.
+    #[must_use]
+    pub fn extras(&self) -> Extras {
+        self.parse_extras(|_, _| {})
+    }
+
+    pub(crate) fn parse_extras(&self, mut invalid: impl FnMut(&'static str, String)) -> Extras {
+        let mut extras = Extras::default();
+        for (key, text) in &self.extras {
+            extras.set(key, text).unwrap_or_else(|message| invalid(key, message));
+        }
+        extras
     }
 
     /// Every value as it counts, in the order of the file's keys.
     #[must_use]
     pub fn settings(&self) -> Vec<Setting> {
         let setting = |key| Setting { key, value: self.value(key), origin: self.origin(key) };
-        KEYS.map(setting).to_vec()
+        keys().map(setting).collect()
     }
 
     pub(crate) fn origin(&self, key: &str) -> Origin {
@@ -148,7 +178,7 @@ impl Explained {
             "documents_memory" => Some(config.documents_memory.to_string()),
             "log_level" => Some(config.log_level.clone()),
             "log_format" => Some(log_format(config.log_format).to_owned()),
-            _ => None,
+            _ => self.extras.get(key).cloned(),
         }
     }
 }
@@ -200,7 +230,7 @@ mod tests {
         assert_eq!(origin("log_level"), "STARLING_LOG_LEVEL");
         assert_eq!(origin("mdns"), format!("{}:2", directory.path().join(CONFIG_FILE).display()));
         assert_eq!(origin("profile"), "default");
-        assert_eq!(explained.settings().len(), KEYS.len());
+        assert_eq!(explained.settings().len(), keys().count());
     }
 
     #[test]

@@ -76,7 +76,7 @@ fn what_is_wrong_in_a_file_is_named_with_file_and_line() {
         ("name = \"a\"\nnmae = \"b\"\n", 2, "unknown key `nmae`; did you mean `name`?"),
         ("\n\nmdns = \"yes\"\n", 3, "invalid type"),
         ("profile = \"moon\"", 1, "unknown variant `moon`"),
-        ("\nhttp = \"0.0.0.0:4711\"", 2, "is not loopback"),
+        ("\nhttp = \"nowhere\"", 2, "127.0.0.1:4711"),
         ("http = \"4711\"", 1, "invalid address"),
         ("name = \"\"", 1, "1 to 64 bytes"),
         ("name = \"a\"\nlisten = [", 2, ""),
@@ -134,7 +134,7 @@ fn the_api_on_tcp_is_loopback_or_refused_with_the_reason() {
     for bad in ["0.0.0.0:4711", "10.0.0.1:4711", "[::]:4711"] {
         let error = bad.parse::<HttpAddress>().expect_err(bad);
         assert!(matches!(error, HttpAddressError::NotLoopback(_)), "{bad}");
-        assert!(error.to_string().contains("neither tokens nor TLS"));
+        assert!(error.to_string().contains("needs TLS"));
     }
     for bad in ["", "4711", "localhost", "localhost:x", "example.org:80"] {
         assert!(matches!(bad.parse::<HttpAddress>(), Err(HttpAddressError::NotAnAddress(_))), "{bad}");

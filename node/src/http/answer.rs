@@ -51,6 +51,11 @@ impl IntoResponse for ServiceError {
         if let Some(seconds) = retry {
             headers.insert(header::RETRY_AFTER, seconds);
         }
+        if status == StatusCode::UNAUTHORIZED {
+            headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+            // A client without a token must not keep one of the listener's connections.
+            headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
         if status == StatusCode::UNSUPPORTED_MEDIA_TYPE {
             headers.insert(HeaderName::from_static("accept-patch"), ACCEPT_PATCH);
         }

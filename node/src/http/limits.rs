@@ -53,3 +53,6 @@ pub(crate) const COMMENT_PERIOD: Duration = Duration::from_secs(15);
 /// Longest list of heads that goes into a header: some 120 of them, which as many wrote at once without hearing of each
 /// other. Above it the header is left out; clients refuse answers with longer ones.
 pub(crate) const HEADS_HEADER_BYTES_MAX: usize = 8 * 1024;
+
+/// Time for a TLS handshake. After it the connection is closed.
+pub(crate) const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);

@@ -1,4 +1,4 @@
-//! The sockets of the API: a Unix socket, and loopback TCP where it is wanted.
+//! The sockets of the API: a Unix socket, and TCP where it is wanted.
 //!
 //! It promises that nobody but the owner (and the group, where one is named) can ever connect to the
 //! Unix socket, that the group gets no further in the data directory than to it, that a socket somebody listens on is never taken away, and that the file goes when the
@@ -181,7 +181,7 @@ fn number_in(groups: &str, name: &str) -> Option<u32> {
     })
 }
 
-/// Listens at a TCP address, which the configuration has found to be loopback.
+/// Listens at a TCP address.
 pub(super) async fn tcp(address: SocketAddr) -> Result<TcpListener, ListenError> {
     TcpListener::bind(address).await.map_err(|source| match source.kind() {
         io::ErrorKind::AddrInUse => ListenError::PortInUse(address),

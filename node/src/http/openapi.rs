@@ -42,8 +42,10 @@ pub(super) fn document() -> Value {
         },
         "servers": [{ "url": "/", "description": "The Unix socket, or the TCP listener if enabled." }],
         "paths": paths,
+        "security": [{}, { "token": [] }],
         "components": {
             "schemas": schemas,
+            "securitySchemes": { "token": { "type": "http", "scheme": "bearer" } },
             "responses": {
                 "Problem": {
                     "description": "The request failed; `code` gives the reason.",
@@ -92,7 +94,9 @@ impl Writer {
         let mut parameters: Vec<Value> = path_parameters(route).collect();
         parameters.extend(operation.parameters);
         let mut answers = operation.answers;
-        for (status, codes) in by_status(&operation.codes) {
+        // A missing or invalid token is `not-allowed` with a status of its own.
+        for (status, codes) in by_status(&operation.codes).into_iter().chain([(401, vec![Code::NotAllowed])])
+        {
             let words: Vec<String> = codes.iter().map(|code| format!("`{code}`: {}", code.title())).collect();
             answers.insert(
                 status.to_string(),
@@ -216,7 +220,7 @@ impl Operation {
 }
 
 /// What any request may meet. The two foreign ones on TCP only.
-const EVERYWHERE: &[Code] = &[Code::ForeignOrigin, Code::ForeignHost, Code::Internal];
+const EVERYWHERE: &[Code] = &[Code::ForeignOrigin, Code::ForeignHost, Code::NotAllowed, Code::Internal];
 
 fn by_status(codes: &[Code]) -> BTreeMap<u16, Vec<Code>> {
     let mut found: BTreeMap<u16, Vec<Code>> = BTreeMap::new();
@@ -236,7 +240,8 @@ fn path_parameters(route: &str) -> impl Iterator<Item = Value> {
             "space" => ("space", "The space's name, ID, or an ID prefix of at least four digits."),
             "*name" => ("name", "The document name. Slashes need no escaping."),
             "id" => ("id", "The peer's name, key or PeerId, or a unique prefix of the key or PeerId."),
-            other => (other, "A part of the path."),
+"token" => ("token", "The token's name."),
+other => (other, "A part of the path."),
         };
         json!({ "name": name, "in": "path", "required": true, "description": description, "schema": { "type": "string" } })
     })

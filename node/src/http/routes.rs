@@ -2,11 +2,11 @@
 
 use axum::{
     Router,
-    routing::{MethodRouter, get, post, put},
+    routing::{MethodRouter, delete, get, post, put},
 };
 use starling_api::route;
 
-use super::{batch, documents, maintenance, openapi, past, peers, spaces, status, watch, writes};
+use super::{batch, documents, maintenance, openapi, past, peers, spaces, status, tokens, watch, writes};
 
 /// Every route of the API. Handlers expect a `Service` among the request's extensions.
 pub(super) fn routes() -> Router {
@@ -43,6 +43,8 @@ fn table() -> Vec<(&'static str, MethodRouter)> {
         (route::VERIFY, post(maintenance::verify)),
         (route::COMPACT, post(maintenance::compact)),
         (route::LOG_LEVEL, get(maintenance::log_level).put(maintenance::set_log_level)),
+        (route::TOKENS, get(tokens::list).post(tokens::create)),
+        (route::TOKEN, delete(tokens::revoke)),
         (route::HEALTH, get(status::health)),
         (route::READY, get(status::ready)),
         (route::METRICS, get(status::metrics)),

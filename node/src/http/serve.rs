@@ -3,6 +3,10 @@
 use std::{io, pin::pin, sync::Arc};
 
 use axum::{Extension, Router};
+use futures::{
+    FutureExt as _,
+    future::{self, BoxFuture},
+};
 use hyper::server::conn::http1;
 use hyper_util::{
     rt::{TokioIo, TokioTimer},
@@ -18,33 +22,39 @@ use tokio::{
 
 use super::{
     guard::Crowded,
-    limits::{ACCEPT_PAUSE, CONNECTIONS_MAX, CROWDED_MAX, CROWDED_TIME_MAX, HEADER_TIME_MAX, STOP_TIME_MAX},
+    limits::{
+        ACCEPT_PAUSE, CONNECTIONS_MAX, CROWDED_MAX, CROWDED_TIME_MAX, HANDSHAKE_TIME_MAX, HEADER_TIME_MAX,
+        STOP_TIME_MAX,
+    },
 };
 use crate::shutdown::Shutdown;
+
+/// Completes an accepted connection. It runs in the connection's task, so that a slow client delays nobody else.
+pub(super) type Handshake<S> = BoxFuture<'static, io::Result<S>>;
 
 /// One kind of listener.
 pub(super) trait Listener {
     type Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static;
 
-    fn accept(&self) -> impl Future<Output = io::Result<Self::Stream>> + Send;
+    fn accept(&self) -> impl Future<Output = io::Result<Handshake<Self::Stream>>> + Send;
 }
 
 impl Listener for UnixListener {
     type Stream = tokio::net::UnixStream;
 
-    async fn accept(&self) -> io::Result<Self::Stream> {
-        Self::accept(self).await.map(|(stream, _)| stream)
+    async fn accept(&self) -> io::Result<Handshake<Self::Stream>> {
+        Self::accept(self).await.map(|(stream, _)| future::ok(stream).boxed())
     }
 }
 
 impl Listener for TcpListener {
     type Stream = tokio::net::TcpStream;
 
-    async fn accept(&self) -> io::Result<Self::Stream> {
+    async fn accept(&self) -> io::Result<Handshake<Self::Stream>> {
         let (stream, _) = Self::accept(self).await?;
         // An answer is one write; waiting to fill a packet only delays it.
         stream.set_nodelay(true)?;
-        Ok(stream)
+        Ok(future::ok(stream).boxed())
     }
 }
 
@@ -117,10 +127,21 @@ fn is_about_the_client(error: &io::Error) -> bool {
     )
 }
 
-async fn connection<S>(protocol: http1::Builder, stream: S, router: Router, mut shutdown: Shutdown)
-where
+async fn connection<S>(
+    protocol: http1::Builder,
+    handshake: Handshake<S>,
+    router: Router,
+    mut shutdown: Shutdown,
+) where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
+    let stream = match timeout(HANDSHAKE_TIME_MAX, handshake).await.unwrap_or_else(|late| Err(late.into())) {
+        Ok(stream) => stream,
+        Err(error) => {
+            tracing::debug!(event = "api_connection_ended", %error, "TLS handshake failed");
+            return;
+        }
+    };
     let mut connection =
         pin!(protocol.serve_connection(TokioIo::new(stream), TowerToHyperService::new(router)));
     let outcome = tokio::select! {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use starling_api::{Code, Problem, space::Role};
 use starling_crdt::id::{DocumentName, SpaceId};
 
-use super::{backend::Backend, error::ServiceError, host::Host, read};
+use super::{backend::Backend, error::ServiceError, host::Host, read, token_store::Credential};
 use crate::{handle::NodeHandle, shutdown::Shutdown, telemetry::LogLevel};
 
 /// What a caller may do.
@@ -73,7 +73,9 @@ fn outside_space(own: SpaceId) -> ServiceError {
 }
 
 fn denied(detail: String) -> ServiceError {
-    Problem::new(Code::NotAllowed, detail).with_hint("ask the node's operator for wider access").into()
+    Problem::new(Code::NotAllowed, detail)
+        .with_hint("ask the node's operator for a token with wider access")
+        .into()
 }
 
 /// What a request touches.
@@ -108,20 +110,54 @@ impl<'a> Part<'a> {
 pub struct Service {
     backend: Backend,
     scope: Arc<Scope>,
+    /// The token that the scope came from, if any.
+    credential: Option<Arc<Credential>>,
 }
 
 impl Service {
     pub(crate) fn new(handle: NodeHandle, host: Host) -> Self {
-        Self { backend: Backend::new(handle, host), scope: Arc::new(Scope::new(Role::Admin)) }
+        Self {
+            backend: Backend::new(handle, host),
+            scope: Arc::new(Scope::new(Role::Admin)),
+            credential: None,
+        }
     }
 
     /// The same node for a caller with limited access. Only a service with full access can make one.
     pub fn scoped(&self, scope: Scope) -> Result<Self, ServiceError> {
-        Ok(Self { backend: self.authorize(Role::Admin, Target::Node)?.clone(), scope: Arc::new(scope) })
+        self.authorize(Role::Admin, Target::Node)?;
+        Ok(Self { scope: Arc::new(scope), ..self.clone() })
+    }
+
+    /// The same node for the holder of a token, until that expires or is revoked.
+    pub fn authenticate(&self, secret: &str) -> Result<Self, ServiceError> {
+        let found = self.backend.host.tokens.find(secret)?;
+        let scope = Scope {
+            role: found.token.role,
+            space: found.space,
+            prefix: found.token.prefix.clone().unwrap_or_default(),
+        };
+        Ok(Self { backend: self.backend.clone(), scope: Arc::new(scope), credential: Some(found) })
+    }
+
+    /// Fails once the caller's token has expired or been revoked.
+    pub(super) fn check_token(&self) -> Result<(), ServiceError> {
+        self.credential.as_deref().map_or(Ok(()), Credential::check)
+    }
+
+    /// Completes when a stream to this caller must end: the node is stopping, or the token is no longer valid.
+    pub(super) async fn ended(&self) {
+        let mut stopping = self.stopping();
+        let Some(credential) = &self.credential else { return stopping.requested().await };
+        tokio::select! {
+            () = stopping.requested() => {}
+            () = credential.lapsed() => {}
+        }
     }
 
     /// Gives access to the node if the caller has `role` on `target`.
     pub(super) fn authorize(&self, role: Role, target: Target<'_>) -> Result<&Backend, ServiceError> {
+        self.check_token()?;
         self.scope.check(role, target)?;
         Ok(&self.backend)
     }

@@ -374,7 +374,7 @@ impl super::Service {
     }
 }
 
-fn random(bytes: &mut [u8]) -> Result<(), ServiceError> {
+pub(super) fn random(bytes: &mut [u8]) -> Result<(), ServiceError> {
     getrandom::fill(bytes).map_err(|error| {
         refused(Code::Internal, format!("cannot get random bytes from the operating system: {error}"))
     })

@@ -229,7 +229,12 @@ impl Batch {
             let doc = Some(write.document.as_str().to_owned());
             match submit(&self.service, write, self.patience).await {
                 Ok(pending) => self.under_way.push(Box::pin(finish(number, doc, pending))),
-                Err(refused) => self.answer((number, result(doc, Err(refused)))),
+                Err(refused) => {
+                    self.answer((number, result(doc, Err(refused))));
+                    if self.service.check_token().is_err() {
+                        self.lines = futures::stream::empty().boxed().fuse();
+                    }
+                }
             }
             if began.elapsed() >= self.patience {
                 self.take_answers();

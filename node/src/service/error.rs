@@ -34,6 +34,13 @@ pub(crate) fn refused(code: Code, detail: impl Into<String>) -> ServiceError {
     Problem::new(code, detail).into()
 }
 
+/// The caller has no valid token: `not-allowed`, with status 401.
+pub(crate) fn unauthenticated(detail: &str) -> ServiceError {
+    let hint = "create a token on the node with `starling token create`, and pass it with --token-file, \
+                STARLING_TOKEN or `Authorization: Bearer`";
+    Problem { status: 401, ..Problem::new(Code::NotAllowed, detail).with_hint(hint) }.into()
+}
+
 impl From<Problem> for ServiceError {
     fn from(problem: Problem) -> Self {
         Self(Box::new(problem))

@@ -2,6 +2,7 @@
 
 use std::{path::PathBuf, sync::OnceLock};
 
+use super::token_store::TokenStore;
 use crate::{
     clock::Clock, config::Config, data_dir, metrics::Metrics, shutdown::Shutdown, telemetry::LogLevel,
 };
@@ -13,6 +14,7 @@ pub(crate) struct Host {
     pub(super) metrics: Metrics,
     pub(super) clock: Clock,
     pub(super) stopping: Shutdown,
+    pub(super) tokens: TokenStore,
     /// Unset if the embedding program owns the logger.
     pub(super) log_level: OnceLock<LogLevel>,
 }
@@ -21,6 +23,7 @@ impl Host {
     pub(crate) fn new(config: &Config, metrics: Metrics, clock: Clock, stopping: Shutdown) -> Self {
         Self {
             advertise: config.advertise.clone(),
+            tokens: TokenStore::open(&config.data_dir),
             data_dir: config.data_dir.clone(),
             store_bytes_at_start: data_dir::store_bytes(&config.data_dir),
             metrics,
@@ -45,6 +48,7 @@ impl Host {
         std::mem::forget(trigger);
         Self {
             advertise: Vec::new(),
+            tokens: TokenStore::open(&PathBuf::new()),
             data_dir: PathBuf::new(),
             store_bytes_at_start: 0,
             metrics: Metrics::new(),

@@ -2,7 +2,7 @@
 
 use std::{io, time::Duration};
 
-use futures::{Stream, stream};
+use futures::{Stream, StreamExt as _, stream};
 use starling_api::{Code, Problem, keep::Compacted, space::Role, status::LogLevel};
 use starling_crdt::{backup::BackupWriter, id::AuthorKey, store::StoreRead, time::WallTime};
 use tokio::{
@@ -57,7 +57,8 @@ impl Service {
         let (pieces, written) = mpsc::channel(BACKUP_PIECES_MAX);
         let (key, now) = (node.key(), node.host.clock.now().wall);
         spawn_blocking(move || write(snapshot.as_ref(), key, now, &pieces, BACKUP_PIECE_TIME_MAX, room));
-        Ok(chunks(written))
+        let caller = self.clone();
+        Ok(chunks(written).map(move |chunk| caller.check_token().map_err(io::Error::other).and(chunk)))
     }
 
     /// The current log filter.

@@ -34,6 +34,7 @@ pub struct Event {
 
 /// An open watch. Made by [`Service::watch`].
 pub struct Watch {
+    caller: Service,
     node: Backend,
     began: Position,
     space: SpaceId,
@@ -76,6 +77,7 @@ impl Service {
         };
         let behind = began.commit < now.commit;
         Ok(Watch {
+            caller: self.clone(),
             node: node.clone(),
             space,
             prefix,
@@ -97,13 +99,13 @@ impl Watch {
         self.began
     }
 
-    /// Waits for the next change. Returns `None` when the node stops, leaves the space or cannot read its store.
-    /// Cancelling the call loses no event.
+    /// Waits for the next change. Returns `None` when the node stops, leaves the space or cannot read its store,
+    /// and when the caller's token is no longer valid. Cancelling the call loses no event.
     pub async fn next(&mut self) -> Option<Event> {
-        let mut stopping = self.node.host.stopping.clone();
+        let caller = self.caller.clone();
         tokio::select! {
-            event = self.next_change() => event,
-            () = stopping.requested() => None,
+            event = self.next_change() => event.filter(|_| caller.check_token().is_ok()),
+            () = caller.ended() => None,
         }
     }
 

@@ -12,7 +12,7 @@ use starling_api::{
     space::{CreateInvite, JoinState, Role},
 };
 use starling_node::{
-    config::{Config, ConfigOverrides},
+    config::{Config, ConfigOverrides, Extras},
     node::{Node, NodeDied},
     shutdown::{self, ShutdownTrigger},
 };
@@ -26,6 +26,7 @@ use tokio::{
 mod bounds;
 mod endings;
 mod surface;
+mod tokens;
 mod writes;
 
 /// Far above what any of these needs; passing it is a failure, not a pace.
@@ -46,6 +47,10 @@ async fn start_in(directory: tempfile::TempDir) -> Running {
 }
 
 async fn start_told(directory: tempfile::TempDir, told: ConfigOverrides) -> Running {
+    start_with(directory, told, Extras::default()).await
+}
+
+async fn start_with(directory: tempfile::TempDir, told: ConfigOverrides, extras: Extras) -> Running {
     let overrides = ConfigOverrides {
         data_dir: Some(directory.path().to_owned()),
         name: "n1".parse().ok(),
@@ -54,7 +59,7 @@ async fn start_told(directory: tempfile::TempDir, told: ConfigOverrides) -> Runn
         ..told
     };
     let config = Config::load(overrides, |_| None).expect("a configuration");
-    let node = Node::start(&config).await.expect("a node");
+    let node = Node::builder(config.clone()).extras(extras).raise_file_limit().start().await.expect("a node");
     let http = node.http_address();
     let (trigger, shutdown) = shutdown::channel();
     let serving = tokio::spawn(node.run(shutdown));

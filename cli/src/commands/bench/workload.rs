@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use starling_api::Client;
 use starling_api::client::WriteOptions;
 use starling_api::document::{BatchLine, WatchQuery};
-use starling_api::{Client, NodeAddress};
 use tokio::sync::Barrier;
 
 use super::{DOCUMENTS, Measured, Workload};
@@ -23,7 +23,7 @@ const WATCH_TIME_MORE: Duration = Duration::from_secs(1);
 
 /// Where the load goes.
 pub(super) struct Load {
-    pub(super) address: NodeAddress,
+    pub(super) client: Client,
     pub(super) space: String,
     pub(super) prefix: String,
     /// When each watched write was sent.
@@ -33,10 +33,10 @@ pub(super) struct Load {
 }
 
 impl Load {
-    pub(super) fn new(address: NodeAddress, space: String, prefix: String, clients: u64) -> Self {
+    pub(super) fn new(client: Client, space: String, prefix: String, clients: u64) -> Self {
         let clients = usize::try_from(clients).unwrap_or(usize::MAX);
         Self {
-            address,
+            client,
             space,
             prefix,
             sent: Mutex::default(),
@@ -55,7 +55,7 @@ impl Load {
 
     /// One client until the time is over.
     pub(super) async fn client(self: Arc<Self>, workload: Workload, number: u64, until: Instant) -> Measured {
-        let client = Client::new(self.address.clone());
+        let client = self.client.clone();
         match workload {
             Workload::Watch => self.watch(&client, until).await,
             Workload::Batch => self.batches(&client, number, until).await,
@@ -157,7 +157,7 @@ impl Load {
 
     /// Writes what is watched, each time another document, evenly over the time.
     pub(super) async fn writer(self: Arc<Self>, until: Instant) -> Measured {
-        let client = Client::new(self.address.clone());
+        let client = self.client.clone();
         self.watching.wait().await;
         let mut failed = Measured::default();
         let mut pace = tokio::time::interval(WATCHED_PAUSE);

@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use starling_api::ExitCode as Exit;
-use starling_node::config::{Config, ConfigError, Explained, Origin, Setting};
+use starling_node::config::{ConfigError, Explained, Origin, Setting};
 
 use crate::args::Global;
 use crate::commands::up::Settings;
@@ -72,11 +72,11 @@ fn check(global: &Global, settings: &Settings, out: &mut Output) -> Outcome {
 }
 
 /// What a node starts with; where something of it cannot work, every such place is named.
-pub(crate) fn usable(global: &Global, settings: &Settings) -> Result<Config, Failure> {
+pub(crate) fn usable(global: &Global, settings: &Settings) -> Result<Explained, Failure> {
     let explained = explain(global, settings)?;
     let faults = explained.faults();
     if faults.is_empty() {
-        return Ok(explained.config);
+        return Ok(explained);
     }
     Err(faults.iter().fold(bad_config(), |failure, fault| failure.because(fault.to_string())))
 }
@@ -86,7 +86,11 @@ fn explain(global: &Global, settings: &Settings) -> Result<Explained, Failure> {
     let explained = settings
         .overrides(global)
         .and_then(|overrides| Explained::load(overrides, said, |name| std::env::var_os(name)));
-    explained.map_err(|error: ConfigError| bad_config().caused_by(&error))
+    let mut explained = explained.map_err(|error: ConfigError| bad_config().caused_by(&error))?;
+    for (key, text) in &settings.extras.0 {
+        explained.set_extra(key, text, origin(global, key));
+    }
+    Ok(explained)
 }
 
 fn bad_config() -> Failure {

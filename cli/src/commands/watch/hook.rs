@@ -33,6 +33,8 @@ pub(super) struct Hook {
     pub(super) time_max: Duration,
     /// The node the changes come from, so that the command can ask it.
     pub(super) node: NodeAddress,
+    /// How to reach that node if it is remote.
+    pub(super) remote: Vec<(&'static str, OsString)>,
     /// Where its standard output goes.
     pub(super) stdout: fn() -> Stdio,
 }
@@ -99,6 +101,7 @@ impl Hook {
                 None => command.env_remove(name),
             };
         }
+        command.envs(self.remote.iter().cloned());
         // A group of its own: a signal reaches what the command started, too, and Ctrl-C only us.
         command.process_group(0).kill_on_drop(true).stdin(Stdio::piped()).stdout((self.stdout)());
         command.spawn()

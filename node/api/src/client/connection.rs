@@ -80,11 +80,29 @@ impl Body for RequestBody {
 pub(super) struct Connections {
     address: NodeAddress,
     idle: Mutex<Vec<Connection>>,
+    #[cfg(feature = "tls")]
+    pub(super) tls: Option<std::sync::Arc<super::tls::Tls>>,
+}
+
+impl Clone for Connections {
+    fn clone(&self) -> Self {
+        Self {
+            address: self.address.clone(),
+            idle: Mutex::default(),
+            #[cfg(feature = "tls")]
+            tls: self.tls.clone(),
+        }
+    }
 }
 
 impl Connections {
     pub(super) const fn new(address: NodeAddress) -> Self {
-        Self { address, idle: Mutex::new(Vec::new()) }
+        Self {
+            address,
+            idle: Mutex::new(Vec::new()),
+            #[cfg(feature = "tls")]
+            tls: None,
+        }
     }
 
     pub(super) const fn address(&self) -> &NodeAddress {
@@ -117,7 +135,7 @@ impl Connections {
     }
 
     pub(super) async fn open(&self) -> Result<Connection, ClientError> {
-        let opened = tokio::time::timeout(CONNECT_TIME_MAX, open(&self.address)).await;
+        let opened = tokio::time::timeout(CONNECT_TIME_MAX, open(self)).await;
         opened
             .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
             .map_err(|error| ClientError::Unreachable(vec![Attempt { address: self.address.clone(), error }]))
@@ -140,12 +158,16 @@ impl Connections {
     }
 }
 
-async fn open(address: &NodeAddress) -> io::Result<Connection> {
-    match address {
+async fn open(to: &Connections) -> io::Result<Connection> {
+    match &to.address {
         NodeAddress::Unix(path) => shake_hands(UnixStream::connect(path).await?).await,
         NodeAddress::Http { host, port } => {
             let stream = TcpStream::connect((host.as_str(), *port)).await?;
             stream.set_nodelay(true)?;
+            #[cfg(feature = "tls")]
+            if let Some(tls) = &to.tls {
+                return shake_hands(tls.connect(host, stream).await?).await;
+            }
             shake_hands(stream).await
         }
     }

@@ -53,7 +53,11 @@ impl Client {
             NodeAddress::Http { host, port } if host.contains(':') => format!("[{host}]:{port}"),
             NodeAddress::Http { host, port } => format!("{host}:{port}"),
         };
-        Request::builder()
+        let mut request = Request::builder();
+        if let Some(authorization) = &self.authorization {
+            request = request.header(header::AUTHORIZATION, authorization);
+        }
+        request
             .method(method)
             .uri(path)
             .header(header::HOST, host)

@@ -19,6 +19,7 @@ use starling_api::{
     route,
     space::{CreateInvite, CreateSpace, Invite, Join, Joined, LeaveQuery, Space, SpaceLeft, SpaceList},
     status::{Health, LogLevel, Status},
+    token::{CreateToken, Token, TokenList},
 };
 
 use super::{Media, Operation, Writer, any};
@@ -79,6 +80,7 @@ pub(super) fn write(to: &mut Writer) {
     writes(to);
     streams(to);
     peers(to);
+    tokens(to);
 }
 
 fn node(to: &mut Writer) {
@@ -134,6 +136,23 @@ fn keeping(to: &mut Writer) {
         .answers(200, "The current filter.", level)
         .refuses(&[BODY, &[Code::Busy]]);
     to.operation(route::LOG_LEVEL, "put", operation);
+}
+
+fn tokens(to: &mut Writer) {
+    let (body, token, list) = (to.schema::<CreateToken>(), to.schema::<Token>(), to.schema::<TokenList>());
+    let operation = Operation::new("list_tokens", "List API tokens.")
+        .answers(200, "The tokens, without secrets.", list)
+        .refuses(&[INBOX]);
+    to.operation(route::TOKENS, "get", operation);
+    let operation = Operation::new("create_token", "Create an API token.")
+        .body(body)
+        .answers(201, "The token, with its secret.", token.clone())
+        .refuses(&[SPACE, BODY, INBOX, &[Code::PreconditionFailed, Code::LimitReached]]);
+    to.operation(route::TOKENS, "post", operation);
+    let operation = Operation::new("revoke_token", "Revoke an API token.")
+        .answers(200, "The revoked token.", token)
+        .refuses(&[INBOX, &[Code::BadRequest, Code::WithoutEffect]]);
+    to.operation(route::TOKEN, "delete", operation);
 }
 
 fn spaces(to: &mut Writer) {

@@ -1,0 +1,136 @@
+//! `starling token`
+
+use clap::{Args, Subcommand, ValueEnum};
+use starling_api::ExitCode as Exit;
+use starling_api::space::Role;
+use starling_api::token::{CreateToken, Token};
+
+use crate::args::{Global, duration};
+use crate::connect::Session;
+use crate::failure::{Failure, Outcome};
+use crate::output::{Output, hint};
+
+/// Manage bearer tokens for the remote API.
+///
+/// A token is valid only on the node that created it. The API socket and a plain loopback listener do not check
+/// tokens.
+#[derive(Debug, Args)]
+pub(crate) struct TokenArgs {
+    #[command(subcommand)]
+    command: TokenCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum TokenCommand {
+    /// Create a token for one space and print it. It cannot be shown again.
+    Create(CreateArgs),
+    /// List tokens with their scope and expiry time.
+    List,
+    /// Revoke a token and end its open watches.
+    Revoke {
+        /// The token's name.
+        name: String,
+    },
+}
+
+#[derive(Debug, Args)]
+struct CreateArgs {
+    /// A unique name, such as the application's.
+    name: String,
+    /// What the token allows.
+    #[arg(long, value_enum, default_value_t = TokenRole::Reader)]
+    role: TokenRole,
+    /// Limit it to documents whose names start with this.
+    #[arg(long, value_name = "PREFIX")]
+    prefix: Option<String>,
+    /// Cover all spaces, and node-wide commands such as `status` and `backup`.
+    #[arg(long)]
+    whole_node: bool,
+    /// Its lifetime, such as 12h or 30d, or `never`.
+    #[arg(long, value_name = "TIME|never", default_value = "90d", value_parser = lifetime)]
+    expires: Lifetime,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum TokenRole {
+    /// Read and watch.
+    Reader,
+    /// Also write.
+    Writer,
+    /// Also manage the space or, with --whole-node, the node and its tokens.
+    Admin,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Lifetime {
+    seconds: Option<u64>,
+}
+
+fn lifetime(text: &str) -> Result<Lifetime, String> {
+    if text == "never" {
+        return Ok(Lifetime { seconds: None });
+    }
+    match duration(text).map_err(|error| error.to_string())?.as_secs() {
+        0 => Err("the minimum is 1s; use `never` for no expiry".to_owned()),
+        seconds => Ok(Lifetime { seconds: Some(seconds) }),
+    }
+}
+
+pub(crate) async fn run(global: &Global, args: TokenArgs, out: &mut Output) -> Outcome {
+    let session = Session::open(global)?;
+    match args.command {
+        TokenCommand::Create(args) if args.whole_node && global.given.contains("space") => {
+            return Err(Failure::usage("--whole-node cannot be combined with --space"));
+        }
+        TokenCommand::Create(args) => {
+            let token = create(&session, args).await?;
+            if out.is_json() {
+                out.json(&token)?;
+            } else {
+                out.line(token.secret.as_deref().unwrap_or_default())?;
+                let expires = token.expires.as_deref().unwrap_or("never");
+                hint(&format!("save the token now, it cannot be shown again; expires: {expires}"));
+            }
+        }
+        TokenCommand::List => {
+            let list = session.client.tokens().await?;
+            if out.is_json() {
+                out.json(&list)?;
+            } else {
+                out.rows(&["name", "role", "space", "prefix", "expires"], list.items.into_iter().map(row))?;
+            }
+        }
+        TokenCommand::Revoke { name } => {
+            let token = session.client.revoke_token(&name).await?;
+            if out.is_json() {
+                out.json(&token)?;
+            } else {
+                hint(&format!("revoked {name}"));
+            }
+        }
+    }
+    Ok(Exit::Done)
+}
+
+async fn create(session: &Session, args: CreateArgs) -> Result<Token, Failure> {
+    let role = match args.role {
+        TokenRole::Reader => Role::Reader,
+        TokenRole::Writer => Role::Writer,
+        TokenRole::Admin => Role::Admin,
+    };
+    let mut asked = CreateToken::new(args.name, role);
+    asked.space = if args.whole_node { None } else { Some(session.space().await?) };
+    asked.prefix = args.prefix;
+    asked.expires_in_s = args.expires.seconds;
+    Ok(session.client.create_token(&asked).await?)
+}
+
+fn row(token: Token) -> Vec<String> {
+    vec![
+        token.name,
+        token.role.to_string(),
+        token.space.map_or("all".to_owned(), |id| format!("{id:.8}")),
+        token.prefix.unwrap_or_default(),
+        token.expires.unwrap_or_else(|| "never".to_owned()),
+    ]
+}

@@ -1,0 +1,84 @@
+//! The command line against a node that serves TLS.
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process};
+
+use crate::support::{Node, Ran, run_with_input, starling, until};
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+fn write_certificate(directory: &Path, name: &str) {
+    let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
+    fs::write(directory.join(format!("{name}.crt")), made.cert.pem()).expect("a file");
+    fs::write(directory.join(format!("{name}.key")), made.key_pair.serialize_pem()).expect("a file");
+}
+
+fn run_in(directory: &Path, line: &str) -> Ran {
+    let mut command = starling(line.split(' '));
+    command.current_dir(directory);
+    run_with_input(command, "")
+}
+
+#[test]
+fn a_token_works_over_tls_and_sighup_reloads_the_certificate() {
+    let home = tempfile::tempdir().expect("a directory");
+    let path = |name: &str| home.path().join(name).display().to_string();
+    write_certificate(home.path(), "api");
+    write_certificate(home.path(), "next");
+    let data = home.path().join("data");
+    let first = Node::start(&data, &["--log-level", "starling_node=trace"]);
+    first.run(&["space", "create", "shop"]).expect(0);
+    let token = first.run(&["token", "create", "till", "--role", "writer"]).expect(0);
+    fs::write(path("token"), &token.stdout).expect("a file");
+    first.kill();
+
+    let tls = ["--tls-cert", &path("api.crt"), "--tls-key", &path("api.key")];
+    let flags = [tls, ["--http", "127.0.0.1:0", "--log-level", "starling_node=trace"]].concat();
+    let mut node = Node::start(&data, &flags);
+    until("it prints its URL", TIMEOUT, || node.log().contains("https://"));
+    let log = node.log();
+    let url = log.split_whitespace().find(|word| word.starts_with("https://")).expect("a URL");
+    let remote = |line: &str| run_in(home.path(), &format!("--node {url} --ca-cert {line}"));
+    remote("api.crt --token-file token put a {}").expect(0);
+    assert!(remote("api.crt get a").expect(4).stderr.contains("requires a bearer token"));
+    assert!(remote("next.crt --token-file token get a").expect(7).stderr.contains("--ca-cert"));
+
+    let pid = Pid::from_child(node.process());
+    for (file, event, trusted) in [("key", "tls_reload_failed", "api"), ("crt", "tls_reloaded", "next")] {
+        fs::copy(path(&format!("next.{file}")), path(&format!("api.{file}"))).expect("a copy");
+        kill_process(pid, Signal::HUP).expect("a signal");
+        until(event, TIMEOUT, || node.log().contains(event));
+        remote(&format!("{trusted}.crt --token-file token get a")).expect(0);
+    }
+
+    node.run(&["token", "revoke", token.line()]).expect(2);
+    let stored = fs::read_to_string(data.join("tokens.json")).expect("a file");
+    let listed = node.run(&["--output", "json", "token", "list"]).expect(0).stdout;
+    assert!([stored, listed, node.log()].iter().all(|text| !text.contains(token.line())));
+}
+
+#[test]
+fn a_bad_setting_stops_the_start_and_writes_nothing() {
+    let home = tempfile::tempdir().expect("a directory");
+    write_certificate(home.path(), "a");
+    write_certificate(home.path(), "b");
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let taken = taken.local_addr().expect("an address");
+    for (flags, exit, message) in [
+        ("--tls-cert a.crt", 2, "tls_key must also be set"),
+        ("--tls-cert none.crt --tls-key a.key", 2, "cannot read none.crt"),
+        ("--tls-cert a.key --tls-key a.key", 2, "a.key contains no valid certificate"),
+        ("--tls-cert a.crt --tls-key a.crt", 2, "a.crt contains no valid unencrypted private key"),
+        ("--tls-cert a.crt --tls-key b.key", 2, "b.key does not match"),
+        ("--behind-proxy", 2, "http must also be set"),
+        (&format!("--http {taken}"), 1, "already in use"),
+    ] {
+        let ran = run_in(home.path(), &format!("up --no-mdns --profile local --data-dir data {flags}"))
+            .expect(exit);
+        assert!(ran.stderr.contains(message), "{flags}: {}", ran.stderr);
+        assert!(!home.path().join("data").exists(), "{flags}");
+    }
+}

@@ -1,0 +1,80 @@
+//! Bearer tokens for the remote API. A token is valid only on the node that created it.
+
+use serde::{Deserialize, Serialize};
+
+use crate::space::Role;
+
+/// A request for a new token.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct CreateToken {
+    /// A unique name: up to 64 ASCII letters, digits, `.`, `_` and `-`, starting with a letter or digit.
+    pub name: String,
+    /// What its holder may do.
+    pub role: Role,
+    /// Limits it to one space, by name or ID. Default: the whole node.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub space: Option<String>,
+    /// Limits it to documents whose names start with this.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub prefix: Option<String>,
+    /// Its lifetime in seconds. Default: it never expires.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub expires_in_s: Option<u64>,
+}
+
+impl CreateToken {
+    /// A token for the whole node that never expires.
+    #[must_use]
+    pub fn new(name: impl Into<String>, role: Role) -> Self {
+        Self { name: name.into(), role, space: None, prefix: None, expires_in_s: None }
+    }
+}
+
+/// A token. Its `Debug` form omits the secret.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct Token {
+    /// Its unique name.
+    pub name: String,
+    /// What its holder may do.
+    pub role: Role,
+    /// The ID of the space it is limited to.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub space: Option<String>,
+    /// The document prefix it is limited to.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub prefix: Option<String>,
+    /// When it expires, in RFC 3339.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub expires: Option<String>,
+    /// The value for `Authorization: Bearer`. Returned only when the token is created.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub secret: Option<String>,
+}
+
+impl Token {
+    /// A token with no optional fields.
+    #[must_use]
+    pub fn new(name: String, role: Role) -> Self {
+        Self { name, role, space: None, prefix: None, expires: None, secret: None }
+    }
+}
+
+impl std::fmt::Debug for Token {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Token").field("name", &self.name).field("role", &self.role).finish_non_exhaustive()
+    }
+}
+
+/// The tokens of a node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct TokenList {
+    /// Sorted by name. Expired tokens stay listed until they are revoked.
+    pub items: Vec<Token>,
+}

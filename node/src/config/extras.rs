@@ -1,0 +1,97 @@
+//! Configuration keys added after 0.1.0, for which the exhaustive [`Config`](super::Config) has no fields.
+//!
+//! One row of the table defines a key's flag, environment variable, file key, help text and line in `config show`.
+//! Its type only needs `FromStr`.
+
+use std::path::PathBuf;
+
+/// Describes one key of [`Extras`].
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct ExtraKey {
+    /// The key in the file. The flag has `-` for `_`.
+    pub name: &'static str,
+    /// The environment variable.
+    pub variable: &'static str,
+    /// The placeholder in help. A `BOOL` flag may omit its value.
+    pub value_name: &'static str,
+    /// The help text.
+    pub help: &'static str,
+}
+
+macro_rules! extras {
+    ($( $(#[doc = $help:literal])+ $name:ident: $type:ty = $variable:literal, $value_name:literal; )+) => {
+        /// Optional settings beside [`Config`](super::Config). Pass them to `NodeBuilder::extras`.
+        #[derive(Clone, Debug, Default)]
+        #[non_exhaustive]
+        pub struct Extras {
+            $( $(#[doc = $help])+ pub $name: Option<$type>, )+
+        }
+
+        impl Extras {
+            /// Every key.
+            pub const KEYS: &[ExtraKey] = &[$( ExtraKey {
+                name: stringify!($name),
+                variable: $variable,
+                value_name: $value_name,
+                help: concat!($($help),+).trim_ascii(),
+            }, )+];
+
+            pub(super) fn set(&mut self, key: &str, text: &str) -> Result<(), String> {
+                let invalid = |error: &dyn std::fmt::Display| format!("invalid value {text:?}: {error}");
+                match key {
+                    $( stringify!($name) => self.$name = Some(text.parse::<$type>().map_err(|error| invalid(&error))?), )+
+                    _ => return Err("unknown key".to_owned()),
+                }
+                Ok(())
+            }
+        }
+    };
+}
+
+extras! {
+    /// Serve --http with TLS, using this PEM certificate chain. SIGHUP reloads it. Requests then need a token.
+    tls_cert: PathBuf = "STARLING_TLS_CERT", "FILE";
+    /// The PEM private key for --tls-cert.
+    tls_key: PathBuf = "STARLING_TLS_KEY", "FILE";
+    /// A proxy terminates TLS: serve --http unencrypted on any address. Requests then need a token.
+    behind_proxy: bool = "STARLING_BEHIND_PROXY", "BOOL";
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{CONFIG_FILE, ConfigOverrides, Explained, Origin};
+
+    fn load(file: &str, variable: &str) -> Explained {
+        let directory = tempfile::tempdir().expect("a directory");
+        std::fs::write(directory.path().join(CONFIG_FILE), file).expect("a file");
+        let overrides =
+            ConfigOverrides { data_dir: Some(directory.path().to_owned()), ..ConfigOverrides::default() };
+        let environment = |name: &str| (name == "STARLING_BEHIND_PROXY").then(|| variable.into());
+        Explained::load(overrides, |_| Origin::Default, environment).expect("a configuration")
+    }
+
+    #[test]
+    fn a_flag_overrides_the_environment_which_overrides_the_file() {
+        assert_eq!(load("", "").extras().behind_proxy, None);
+        assert_eq!(load("behind_proxy = true", "").extras().behind_proxy, Some(true));
+        let mut explained = load("behind_proxy = true", "false");
+        assert_eq!(explained.extras().behind_proxy, Some(false));
+        explained.set_extra("behind_proxy", "true", Origin::Flag("--behind-proxy".to_owned()));
+        assert_eq!(explained.extras().behind_proxy, Some(true));
+    }
+
+    #[test]
+    fn an_invalid_value_is_reported_with_its_line() {
+        let faults = load("\nbehind_proxy = 7", "").faults();
+        assert!(faults[0].to_string().contains("starling.toml:2: behind_proxy: invalid value"), "{faults:?}");
+    }
+
+    #[test]
+    fn variables_are_named_after_their_keys() {
+        for key in Extras::KEYS {
+            assert_eq!(key.variable, format!("STARLING_{}", key.name.to_uppercase()));
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! Creating, listing and revoking API tokens.
+
+use std::time::Duration;
+
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+use jiff::Timestamp;
+use starling_api::{
+    Code,
+    space::Role,
+    token::{CreateToken, Token, TokenList},
+};
+use starling_crdt::charter::Prefix;
+
+use super::{Service, ServiceError, access::Target, backend::random, refused};
+
+const NAME_BYTES_MAX: usize = 64;
+
+impl Service {
+    /// Creates a token. Only this result contains its secret.
+    pub async fn create_token(&self, asked: CreateToken) -> Result<Token, ServiceError> {
+        let node = self.authorize(Role::Admin, Target::Node)?;
+        let mut token = Token::new(valid_name(asked.name)?, asked.role);
+        if let Some(space) = &asked.space {
+            token.space = Some(self.space(space).await?.id);
+        }
+        if let Some(prefix) = &asked.prefix {
+            Prefix::new(prefix).map_err(|error| refused(Code::BadRequest, error.to_string()))?;
+        }
+        token.prefix = asked.prefix;
+        token.expires = asked.expires_in_s.map(expiry).transpose()?;
+        let mut bytes = [0; 32];
+        random(&mut bytes)?;
+        let secret = format!("starling-token-{}", URL_SAFE_NO_PAD.encode(bytes));
+        let owner = node.clone();
+        node.aside(move |_| {
+            owner.host.tokens.insert(token.clone(), &secret)?;
+            tracing::info!(event = "token_created", name = token.name, role = %token.role, "API token created");
+            token.secret = Some(secret);
+            Ok(token)
+        })
+        .await?
+    }
+
+    /// The node's tokens, without their secrets.
+    pub fn tokens(&self) -> Result<TokenList, ServiceError> {
+        let mut list = TokenList::default();
+        list.items = self.authorize(Role::Admin, Target::Node)?.host.tokens.list()?;
+        Ok(list)
+    }
+
+    /// Revokes a token. Its open watches, batches and backups end.
+    pub async fn revoke_token(&self, name: &str) -> Result<Token, ServiceError> {
+        let node = self.authorize(Role::Admin, Target::Node)?;
+        let (owner, name) = (node.clone(), name.to_owned());
+        let token = node.aside(move |_| owner.host.tokens.revoke(&name)).await??;
+        tracing::info!(event = "token_revoked", name = token.name, "API token revoked");
+        Ok(token)
+    }
+}
+
+fn valid_name(name: String) -> Result<String, ServiceError> {
+    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
+    if is_plain && name.len() <= NAME_BYTES_MAX && name.starts_with(char::is_alphanumeric) {
+        return Ok(name);
+    }
+    let rule = "ASCII letters, digits, `.`, `_` and `-`, starting with a letter or digit";
+    Err(refused(Code::BadRequest, format!("a token name has up to {NAME_BYTES_MAX} {rule}")))
+}
+
+fn expiry(seconds: u64) -> Result<String, ServiceError> {
+    let time = Timestamp::now().checked_add(Duration::from_secs(seconds));
+    time.map(|time| format!("{time:.3}"))
+        .map_err(|_| refused(Code::BadRequest, "the token's lifetime is too long"))
+}

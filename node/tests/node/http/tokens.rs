@@ -1,0 +1,161 @@
+//! What a token lets its holder do.
+
+use starling_api::{past::ConflictsQuery, route, token::CreateToken};
+use tokio::{
+    io::{AsyncBufReadExt as _, BufReader},
+    net::TcpStream,
+};
+
+use super::*;
+
+/// A node that requires tokens, with the spaces `shop` and `other` and three documents in `shop`.
+async fn start_remote() -> Running {
+    let mut extras = Extras::default();
+    extras.behind_proxy = Some(true);
+    let told = ConfigOverrides { http: "127.0.0.1:0".parse().ok(), ..ConfigOverrides::default() };
+    let node = start_with(tempfile::tempdir().expect("a directory"), told, extras).await;
+    for space in ["shop", "other"] {
+        node.client.create_space(space).await.expect("a space");
+    }
+    for name in ["secret", "tmp/a", "vault"] {
+        node.put(name, json!({})).await;
+    }
+    node
+}
+
+async fn token(node: &Running, name: &str, role: Role, limit: impl FnOnce(&mut CreateToken)) -> String {
+    let mut asked = CreateToken::new(name, role);
+    limit(&mut asked);
+    node.client.create_token(&asked).await.expect("a token").secret.expect("a secret")
+}
+
+fn client(node: &Running, secret: &str) -> Client {
+    let address = format!("http://{}", node.http.expect("TCP")).parse().expect("an address");
+    Client::new(address).with_token(secret).expect("a token")
+}
+
+/// Sends a well-formed request for an operation, so that only authorization can reject it early.
+async fn status_of(node: &Running, (id, method, pattern): (&str, &str, &str), secret: Option<&str>) -> u16 {
+    let (query, body) = match id {
+        "diff" => ("?from=2020-01-01T00:00:00Z", json!({})),
+        "remove_peer" => ("?address=x", json!({})),
+        "add_peer" => ("", json!({"address": ""})),
+        "compare" => ("", json!({"nodes": ["x"]})),
+        "create_space" => ("", json!({"name": "x"})),
+        "create_token" => ("", json!({"name": "x", "role": "admin"})),
+        "invite" => ("", json!({"role": "admin"})),
+        "join" => ("", json!({"ticket": "x"})),
+        "operate" => ("", json!({"op": "set", "pointer": "/a", "value": 1})),
+        "set_log_level" => ("", json!({"filter": "info"})),
+        "wait" => ("", json!({"nodes": "all", "timeout_ms": 1})),
+        _ => ("", json!({})),
+    };
+    let path = pattern.replace("{space}", "shop").replace("{name}", "secret").replace(['{', '}'], "");
+    let authorization = secret.map_or(String::new(), |secret| format!("Authorization: Bearer {secret}\r\n"));
+    let (method, length) = (method.to_uppercase(), body.to_string().len());
+    let request = format!(
+        "{method} {path}{query} HTTP/1.1\r\nHost: hub\r\n{authorization}\
+         Content-Type: application/merge-patch+json\r\nContent-Length: {length}\r\n\r\n{body}"
+    );
+    let mut stream = BufReader::new(TcpStream::connect(node.http.expect("TCP")).await.expect("a connection"));
+    stream.write_all(request.as_bytes()).await.expect("sent");
+    let mut line = String::new();
+    timeout(DEADLINE, stream.read_line(&mut line)).await.expect("in time").expect("a line");
+    line[9..12].parse().expect("a status")
+}
+
+/// Operations that any valid token may call. One that is in none of these lists must need an unlimited admin.
+const OPEN: &str = "health ready openapi list_spaces";
+/// Operations that reveal no document, or only those under the token's prefix.
+const FILTERED: &str = "show_space list_members list_documents list_space_conflicts watch";
+const READS: &str = "status metrics log_level list_peers read_document list_conflicts document_history \
+                     space_history blame diff list_quarantine list_forks wait compare";
+const WRITES: &str = "put_document patch_document delete_document operate batch";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_route_refuses_missing_wrong_expired_and_too_narrow_tokens() {
+    let node = start_remote().await;
+    let expired = token(&node, "expired", Role::Admin, |token| token.expires_in_s = Some(0)).await;
+    let elsewhere = token(&node, "space", Role::Admin, |token| token.space = Some("other".into())).await;
+    let prefixed = token(&node, "prefix", Role::Admin, |token| token.prefix = Some("tmp/".into())).await;
+    let limited = [
+        ("other space", elsewhere, vec![OPEN]),
+        ("other prefix", prefixed, vec![OPEN, FILTERED, "batch"]),
+        ("reader", token(&node, "reader", Role::Reader, |_| {}).await, vec![OPEN, FILTERED, READS]),
+        ("writer", token(&node, "writer", Role::Writer, |_| {}).await, vec![OPEN, FILTERED, READS, WRITES]),
+    ];
+    let answer = raw(&node, &get(route::OPENAPI)).await;
+    let described: Value =
+        serde_json::from_str(answer.split_once("\r\n\r\n").expect("a body").1).expect("JSON");
+    for pattern in route::ALL.iter().map(|pattern| pattern.replace("{*", "{")) {
+        for (method, operation) in described["paths"][&pattern].as_object().expect("operations") {
+            let id = operation["operationId"].as_str().expect("an ID");
+            let operation = (id, method.as_str(), pattern.as_str());
+            for secret in [None, Some("starling-token-wrong"), Some(&expired)] {
+                assert_eq!(status_of(&node, operation, secret).await, 401, "{id}");
+            }
+            for (who, secret, allowed) in &limited {
+                let status = status_of(&node, operation, Some(secret)).await;
+                if allowed.iter().flat_map(|list| list.split_whitespace()).any(|known| known == id) {
+                    assert!(![401, 403].contains(&status), "{id} as {who}: {status}");
+                } else {
+                    assert_eq!(status, 403, "{id} as {who}; a new operation needs an entry in this file");
+                }
+            }
+        }
+    }
+    node.stop().await;
+}
+
+fn put_line(name: &str) -> BatchLine {
+    BatchLine::Put { doc: name.to_owned(), value: json!({"n": 1}), base: None }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn listings_watches_and_batch_lines_stay_within_the_scope_until_revocation() {
+    let node = start_remote().await;
+    let limit =
+        |token: &mut CreateToken| (token.space, token.prefix) = (Some("shop".into()), Some("tmp/".into()));
+    let till = client(&node, &token(&node, "till", Role::Writer, limit).await);
+    assert_eq!(till.spaces().await.expect("spaces").items.len(), 1);
+    assert_eq!(code(till.space("other").await), code(till.space("absent").await));
+    for (prefix, after) in [(None, None), (Some("t"), None), (None, Some("a"))] {
+        let query = ListQuery {
+            prefix: prefix.map(Into::into),
+            after: after.map(Into::into),
+            ..ListQuery::default()
+        };
+        let page = till.documents("shop", &query).await.expect("a page");
+        assert_eq!(Vec::from_iter(page.items.iter().map(|item| &item.name)), ["tmp/a"]);
+    }
+    let outside = ConflictsQuery { prefix: Some("s".into()), after: None };
+    assert_eq!(code(till.space_conflicts("shop", &outside).await).1, 403);
+
+    let mut watch = till.watch("shop", WatchQuery::default()).await.expect("a watch");
+    node.put("vault", json!({"n": 2})).await;
+    let (lines, mut results) = till.batch("shop").await.expect("a batch");
+    let mut write = async |name| {
+        lines.send(&put_line(name)).await.expect("sent");
+        results.next().await.expect("readable").expect("a result").outcome.err().map(|problem| problem.status)
+    };
+    assert_eq!((write("secret").await, write("tmp/b").await), (Some(403), None));
+    assert_eq!(watch.next().await.expect("an event").name, "tmp/b");
+    assert_eq!(node.client.document("shop", "secret").await.expect("found").value, json!({}));
+
+    node.client.revoke_token("till").await.expect("revoked");
+    assert_eq!(write("tmp/c").await, Some(401));
+    node.put("tmp/d", json!({})).await;
+    assert_eq!(code(timeout(DEADLINE, watch.next()).await.expect("it ends")).1, 401);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_idle_watch_ends_when_its_token_expires() {
+    let node = start_remote().await;
+    let brief =
+        client(&node, &token(&node, "brief", Role::Reader, |token| token.expires_in_s = Some(2)).await);
+    let watching = async { brief.watch("shop", WatchQuery::default()).await?.next().await };
+    let ended = timeout(DEADLINE, watching).await.expect("it ends");
+    assert_eq!(code(ended), (Code::NotAllowed, 401, ExitCode::NotAllowed));
+    node.stop().await;
+}
