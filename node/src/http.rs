@@ -47,6 +47,7 @@ use crate::{
 struct Routers {
     unix: Router,
     tcp: Router,
+    monitoring: Router,
 }
 
 /// The API's sockets, open but not yet served: what comes meanwhile waits.
@@ -54,6 +55,7 @@ pub struct Http {
     unix: Option<listen::OwnSocket>,
     tcp: Option<TcpListener>,
     exposure: Exposure,
+    monitoring: Option<TcpListener>,
     config: Config,
 }
 
@@ -70,11 +72,24 @@ impl Http {
 
     /// Opens the TCP listeners. Changes nothing on disk.
     pub(crate) async fn bind_tcp(config: &Config, extras: &Extras) -> Result<Self, ListenError> {
-        let mut http = Self { unix: None, tcp: None, exposure: Exposure::Loopback, config: config.clone() };
+        let mut http = Self {
+            unix: None,
+            tcp: None,
+            monitoring: None,
+            exposure: Exposure::Loopback,
+            config: config.clone(),
+        };
         if let Some(address) = config.http.map(|http| http.socket_addr()) {
             http.exposure = Exposure::of(config, extras)
                 .map_err(|(_, message)| ListenError::Tcp { address, source: io::Error::other(message) })?;
             http.tcp = Some(listen::tcp(address).await?);
+        }
+        if let Some(address) = extras.metrics_listen {
+            let failed = |source| ListenError::Tcp { address, source };
+            let listener = TcpListener::bind(address).await.map_err(failed)?;
+            let address = listener.local_addr().map_err(failed)?;
+            tracing::info!(event = "metrics_listening", %address, "serving metrics and health checks");
+            http.monitoring = Some(listener);
         }
         Ok(http)
     }
@@ -110,7 +125,8 @@ impl Http {
                 routes::routes().layer(middleware::from_fn_with_state(service.clone(), tokens::authenticate))
             }
         };
-        let routes = Routers { unix, tcp };
+        let routes =
+            Routers { unix, tcp, monitoring: routes::monitoring().layer(Extension(service.clone())) };
         tokio::join!(service.monitor(), self.serve_routes(routes, metrics, shutdown));
     }
 
@@ -123,8 +139,14 @@ impl Http {
                 serve::serve(&socket.listener, on_unix, shutdown.clone()).await;
             }
         };
-        let tcp = self.serve_tcp(guarded(routes.tcp, guard::Guard::new(metrics)), shutdown.clone());
-        tokio::join!(unix, tcp);
+        let tcp = self.serve_tcp(guarded(routes.tcp, guard::Guard::new(metrics.clone())), shutdown.clone());
+        let monitoring = async {
+            if let Some(listener) = &self.monitoring {
+                let routes = guarded(routes.monitoring, guard::Guard::new(metrics));
+                serve::serve(listener, routes, shutdown.clone()).await;
+            }
+        };
+        tokio::join!(unix, tcp, monitoring);
     }
 
     async fn serve_tcp(&self, routes: Router, shutdown: Shutdown) {

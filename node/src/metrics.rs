@@ -4,6 +4,7 @@
 //! What each figure means stands in [`table`].
 
 mod collected;
+mod fleet;
 mod lately;
 mod shortage;
 pub mod table;
@@ -114,6 +115,10 @@ struct Figures {
     dropped: Counter,
     built_again: Counter,
     shortage: Shortage,
+    members: Family<[(&'static str, &'static str); 1], Gauge>,
+    replication_lag: Gauge,
+    member_lag: Gauge,
+    responsive: Gauge,
     busy: Lately<String>,
     doubled: Lately<(AuthorKey, String)>,
     turned_away: Lately<AuthorKey>,
@@ -184,6 +189,10 @@ impl Metrics {
             dropped: registered!("documents_dropped", Counter::default()),
             built_again: registered!("documents_built_again", Counter::default()),
             shortage: Shortage::default(),
+            members: registered!("members", Family::default()),
+            replication_lag: registered!("replication_lag_changes", Gauge::default()),
+            member_lag: registered!("member_lag_changes", Gauge::default()),
+            responsive: registered!("responsive", Gauge::default()),
             busy: Lately::default(),
             doubled: Lately::default(),
             turned_away: Lately::default(),

@@ -24,6 +24,7 @@ mod group;
 mod hooks;
 mod inspecting;
 mod keep;
+mod monitoring;
 mod names;
 mod nodes;
 mod operating;

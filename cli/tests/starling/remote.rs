@@ -74,6 +74,8 @@ fn a_bad_setting_stops_the_start_and_writes_nothing() {
         ("--tls-cert a.crt --tls-key a.crt", 2, "a.crt contains no valid unencrypted private key"),
         ("--tls-cert a.crt --tls-key b.key", 2, "b.key does not match"),
         ("--behind-proxy", 2, "http must also be set"),
+        ("--metrics-listen 4712", 2, "--metrics-listen"),
+        (&format!("--metrics-listen {taken}"), 1, "already in use"),
         (&format!("--http {taken}"), 1, "already in use"),
     ] {
         let ran = run_in(home.path(), &format!("up --no-mdns --profile local --data-dir data {flags}"))

@@ -3,7 +3,7 @@
 //! One row of the table defines a key's flag, environment variable, file key, help text and line in `config show`.
 //! Its type only needs `FromStr`.
 
-use std::path::PathBuf;
+use std::{net::SocketAddr, path::PathBuf};
 
 /// Describes one key of [`Extras`].
 #[derive(Clone, Copy, Debug)]
@@ -56,6 +56,8 @@ extras! {
     tls_key: PathBuf = "STARLING_TLS_KEY", "FILE";
     /// A proxy terminates TLS: serve --http unencrypted on any address. Requests then need a token.
     behind_proxy: bool = "STARLING_BEHIND_PROXY", "BOOL";
+    /// Serve only /metrics, /healthz and /readyz on this address, without TLS or tokens, such as 0.0.0.0:4712.
+    metrics_listen: SocketAddr = "STARLING_METRICS_LISTEN", "ADDR";
 }
 
 #[cfg(test)]

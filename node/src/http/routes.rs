@@ -13,6 +13,14 @@ pub(super) fn routes() -> Router {
     table().into_iter().fold(Router::new(), |router, (path, methods)| router.route(path, methods))
 }
 
+/// The routes of the monitoring listener, which anybody may call. They reveal no names or data.
+pub(super) fn monitoring() -> Router {
+    Router::new()
+        .route(route::HEALTH, get(status::health))
+        .route(route::READY, get(status::ready))
+        .route(route::METRICS, get(status::metrics))
+}
+
 /// The routes, as a list that a test can compare with what is described.
 fn table() -> Vec<(&'static str, MethodRouter)> {
     vec![

@@ -121,6 +121,18 @@ figures! {
     "starling_mdns_enabled" Gauge "boolean" []
         "1 if mDNS discovery is on, otherwise 0",
         "-";
+    "starling_members" Gauge "members" ["state"]
+        "Other members by state (alive, suspect, away, left, unknown), summed over spaces",
+        "`away` is above 0: `starling members` names them";
+    "starling_replication_lag_changes" Gauge "changes" []
+        "Most changes by which this node trails the last heartbeat of a live member",
+        "it stays above 0: run `starling compare`";
+    "starling_member_lag_changes" Gauge "changes" []
+        "Most changes by which the last heartbeat of a live member trails this node",
+        "it keeps growing: `starling members` shows who is behind";
+    "starling_responsive" Gauge "boolean" []
+        "1 if the replica answered this scrape within 2 s; otherwise other gauges are stale",
+        "0: the node is overloaded or its disk is stalled";
     "starling_network_events" Counter "events" ["event"]
         "Network events: gossip published, forwarded or dropped, requests accepted or dropped, refused \
          connections, failed accepts, directory lookups, slow peers",

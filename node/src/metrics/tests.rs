@@ -98,6 +98,7 @@ fn every_figure_stands_in_the_table_and_the_other_way_round() {
     metrics.gossip_message(Traffic::In);
     metrics.http_request("/v1/status", 200);
     metrics.warning("no-peers", 0);
+    metrics.members(&[]);
     // The network registers its own (`network/counters.rs`), and libp2p its own.
     let own = table::FIGURES.iter().filter(|figure| figure.name.starts_with("starling_"));
     let own = own.filter(|figure| figure.name != "starling_network_events");

@@ -57,7 +57,11 @@ impl Service {
         node.host.metrics.store_room(node.host.store_bytes(), node.host.free_bytes());
         node.host.metrics.inbox_depth(node.inbox_depth());
         // A node too busy to look keeps what it saw last.
-        if let Ok(picture) = monitor::within(LOOK_TIME_MAX, monitor::picture(node)).await {
+        let picture = monitor::within(LOOK_TIME_MAX, monitor::picture(node)).await;
+        node.host.metrics.responsive(picture.is_ok());
+        if let Ok(picture) = picture {
+            let members = picture.spaces.iter().flat_map(|space| &space.members);
+            node.host.metrics.members(&Vec::from_iter(members.filter(|member| !member.this_node)));
             monitor::count(node, &picture.warnings());
         }
         Ok(node.host.metrics.render())
@@ -98,6 +102,7 @@ mod tests {
         // Nobody else has to wait for an answer.
         inbox.close();
         let text = node.metrics().await.expect("full access");
+        assert!(text.contains("starling_responsive 0\n"), "{text}");
         assert!(text.contains("starling_inbox_depth 3\n"), "{text}");
     }
 }

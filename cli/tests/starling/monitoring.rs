@@ -1,0 +1,61 @@
+//! The monitoring listener of real nodes.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::path::Path;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use crate::support::{Node, until};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Starts a node with a monitoring listener.
+pub fn monitored(directory: &Path, more: &[&str]) -> Node {
+    Node::start(directory, &[&["--metrics-listen", "127.0.0.1:0", "--log-format", "json"], more].concat())
+}
+
+/// The status and the whole response to a GET on the monitoring listener.
+pub fn probe(node: &Node, path: &str) -> (u16, String) {
+    let log = node.log();
+    let line = log.lines().rfind(|line| line.contains("metrics_listening")).expect("it is logged");
+    let event: Value = serde_json::from_str(line).expect("JSON");
+    let mut stream = TcpStream::connect(event["address"].as_str().expect("an address")).expect("it listens");
+    write!(stream, "GET {path} HTTP/1.1\r\nHost: hub\r\nConnection: close\r\n\r\n").expect("sent");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).expect("a response");
+    (response[9..12].parse().expect("a status"), response)
+}
+
+#[test]
+fn the_listener_serves_only_metrics_and_health_and_shows_lag_and_member_states() {
+    let home = tempfile::tempdir().expect("a directory");
+    let hub = monitored(&home.path().join("hub"), &[]);
+    hub.run(&["space", "create", "shop"]).expect(0);
+    for path in starling_api::route::ALL {
+        let served = ["/metrics", "/healthz", "/readyz"].contains(path);
+        assert_eq!(
+            probe(&hub, &path.replace(['{', '*', '}'], "")).0,
+            if served { 200 } else { 404 },
+            "{path}"
+        );
+    }
+    let shows = |node: &Node, line: &str| {
+        until(line, TIMEOUT, || probe(node, "/metrics").1.contains(&format!("\nstarling_{line}\n")));
+    };
+    // The leaf's quota is used up by the first write, so it cannot take the next two.
+    let ticket = hub.run(&["invite"]).expect(0);
+    let leaf = monitored(&home.path().join("leaf"), &["--space-quota", "1KiB", "--join", ticket.line()]);
+    shows(&hub, "members{state=\"alive\"} 1");
+    let large = serde_json::json!({"numbers": Vec::from_iter((0..1_000).map(|n| n * n))}).to_string();
+    until("the leaf writes", TIMEOUT, || leaf.run(&["put", "large", &large]).code == Some(0));
+    hub.run(&["put", "a", "{}"]).expect(0);
+    hub.run(&["put", "b", "{}"]).expect(0);
+    shows(&leaf, "replication_lag_changes 2");
+    shows(&hub, "member_lag_changes 2");
+    shows(&hub, "replication_lag_changes 0");
+    shows(&hub, "responsive 1");
+    leaf.kill();
+    shows(&hub, "members{state=\"alive\"} 0");
+}

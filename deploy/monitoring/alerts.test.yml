@@ -1,0 +1,163 @@
+# Run with: promtool test rules deploy/monitoring/alerts.test.yml
+# Every fault starts at minute 15 and ends at minute 30.
+rule_files: [alerts.yml]
+tests:
+  - name: Down
+    interval: 1m
+    input_series:
+      - series: 'starling_responsive{job="starling",instance="a"}'
+        values: 1+0x14 0+0x14 1+0x5
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 17m
+        exp_samples:
+          - {labels: '{alertname="StarlingDown"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 31m
+        exp_samples: []
+  - name: ReplicationLag
+    interval: 1m
+    input_series:
+      - series: 'starling_replication_lag_changes{job="starling",instance="a"}'
+        values: 0+0x14 5+0x14 0+0x5
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 25m
+        exp_samples:
+          - {labels: '{alertname="StarlingReplicationLag"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 31m
+        exp_samples: []
+  - name: WritesFailing
+    interval: 1m
+    input_series:
+      - series: 'starling_warnings{job="starling",instance="a",code="no-room"}'
+        values: 0+0x14 1+0x14 0+0x5
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 16m
+        exp_samples:
+          - {labels: '{alertname="StarlingWritesFailing"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 31m
+        exp_samples: []
+  - name: StorageLow
+    interval: 1m
+    input_series:
+      - series: 'starling_warnings{job="starling",instance="a",code="low-room"}'
+        values: 0+0x14 1+0x14 0+0x5
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="StarlingStorageLow"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 31m
+        exp_samples: []
+  - name: Integrity
+    interval: 1m
+    input_series:
+      - series: 'starling_warnings{job="starling",instance="a",code="fork"}'
+        values: 0+0x14 1+0x14 0+0x5
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 16m
+        exp_samples:
+          - {labels: '{alertname="StarlingIntegrity"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 31m
+        exp_samples: []
+  - name: NotJoined
+    interval: 1m
+    input_series:
+      - series: 'starling_warnings{job="starling",instance="a",code="not-joined"}'
+        values: 0+0x14 1+0x14 0+0x5
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 25m
+        exp_samples:
+          - {labels: '{alertname="StarlingNotJoined"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 31m
+        exp_samples: []
+  - name: a failed scrape
+    interval: 1m
+    input_series:
+      - series: 'up{job="starling",instance="a"}'
+        values: 1+0x14 0+0x14 1+0x5
+      - series: 'up{job="other"}'
+        values: 0+0x14 0+0x14 0+0x5
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 17m
+        exp_samples:
+          - {labels: '{alertname="StarlingDown"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 31m
+        exp_samples: []
+  - name: one of three nodes is cut off
+    interval: 1m
+    input_series:
+      - series: 'starling_members{job="starling",instance="a",state="alive"}'
+        values: 2+0x14 0+0x14 2+0x5
+      - series: 'starling_members{job="starling",instance="a",state="away"}'
+        values: 0+0x14 2+0x14 0+0x5
+      - series: 'starling_members{job="starling",instance="b",state="alive"}'
+        values: 2+0x14 1+0x14 2+0x5
+      - series: 'starling_members{job="starling",instance="b",state="away"}'
+        values: 0+0x14 1+0x14 0+0x5
+      - series: 'starling_members{job="starling",instance="c",state="alive"}'
+        values: 2+0x14 1+0x14 2+0x5
+      - series: 'starling_members{job="starling",instance="c",state="away"}'
+        values: 0+0x14 1+0x14 0+0x5
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 17m
+        exp_samples:
+          - {labels: '{alertname="StarlingIsolated"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 25m
+        exp_samples:
+          - {labels: '{alertname="StarlingIsolated"}', value: 1}
+          - {labels: '{alertname="StarlingMembersAway"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 31m
+        exp_samples: []
+  - name: a single node is not isolated
+    interval: 1m
+    input_series:
+      - series: 'starling_members{job="starling",instance="a",state="alive"}'
+        values: 0+0x14 0+0x14 0+0x5
+      - series: 'starling_members{job="starling",instance="a",state="away"}'
+        values: 0+0x14 0+0x14 0+0x5
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 31m
+        exp_samples: []

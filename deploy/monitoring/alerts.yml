@@ -1,0 +1,64 @@
+# Prometheus alerts for a scrape job named "starling". Runbooks are in docs/monitoring.md.
+groups:
+  - name: starling
+    rules:
+      - alert: StarlingDown
+        expr: up{job="starling"} == 0 or starling_responsive == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} is down or not responding"
+          runbook: docs/monitoring.md#starlingdown
+      - alert: StarlingIsolated
+        expr: >-
+          starling_members{state="alive"} == 0
+          and ignoring (state) sum without (state) (starling_members{state!="left"}) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach any other member"
+          runbook: docs/monitoring.md#starlingisolated
+      - alert: StarlingMembersAway
+        expr: >-
+          max by (job) (starling_members{state="away"}
+          and ignoring (state) starling_members{state="alive"} > 0) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Members of the fleet are unreachable"
+          runbook: docs/monitoring.md#starlingmembersaway
+      - alert: StarlingReplicationLag
+        expr: starling_replication_lag_changes > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is not catching up"
+          runbook: docs/monitoring.md#starlingreplicationlag
+      - alert: StarlingWritesFailing
+        expr: starling_warnings{code=~"no-room|space-full|store-fault"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot store writes"
+          runbook: docs/monitoring.md#starlingwritesfailing
+      - alert: StarlingStorageLow
+        expr: starling_warnings{code=~"low-room|space-filling"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is running out of storage"
+          runbook: docs/monitoring.md#starlingstoragelow
+      - alert: StarlingIntegrity
+        expr: starling_warnings{code=~"fork|diverged|same-identity"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} found a cloned key or inconsistent history"
+          runbook: docs/monitoring.md#starlingintegrity
+      - alert: StarlingNotJoined
+        expr: starling_warnings{code=~"not-joined"} > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has not joined its space"
+          runbook: docs/monitoring.md#starlingnotjoined
