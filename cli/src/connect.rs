@@ -10,10 +10,12 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
 use starling_api::address::{SOCKET_FILE, User, default_addresses, default_data_dir};
+use starling_api::space::JoinState;
 use starling_api::{Client, ExitCode as Exit, NodeAddress};
 
 use crate::args::Global;
 use crate::failure::Failure;
+use crate::output::note;
 
 /// What opens a node's socket to whom it is closed.
 pub(crate) const SOCKET_OPENED_BY: &str = "use sudo, or join the group set in the node's api_socket_group";
@@ -44,7 +46,13 @@ impl Session {
         }
         let mut spaces = self.client.spaces().await?.items;
         match spaces.len() {
-            1 => Ok(spaces.remove(0).id),
+            1 => {
+                // An empty listing or export would otherwise look like an empty space.
+                if spaces[0].state == JoinState::Joining {
+                    note("not joined yet: this node does not have the space's documents");
+                }
+                Ok(spaces.remove(0).id)
+            }
             0 => Err(Failure::new(Exit::NotFound, "unknown-space", "this node is not in any space")
                 .next("run `starling space create NAME` or `starling join TICKET`")),
             _ => {

@@ -241,6 +241,7 @@ impl NodeBuilder {
         let node = Node { handle, network, inbox: OpenInbox(inbox), replica, http, service, stop_service };
         node.await_addresses(config.listen.len()).await;
         for ticket in tickets {
+            node.service.expect_first_sync(ticket.genesis.space_id()).map_err(AskError::Refused)?;
             node.handle.request(LocalRequest::Join { ticket: Box::new(ticket) }).await?;
         }
         Ok(node)

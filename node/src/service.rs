@@ -21,6 +21,7 @@ mod monitor;
 mod past;
 mod peers;
 pub mod read;
+mod readiness;
 pub(crate) mod report;
 mod spaces;
 mod token_store;

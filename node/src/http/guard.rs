@@ -69,6 +69,10 @@ pub(super) async fn watch_over(State(guard): State<Guard>, request: Request, nex
     guard.metrics.http_request(route, status);
     let micros = u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX);
     match response.extensions().get::<Problem>() {
+        // A failed probe is an answer, and no sign of overload.
+        Some(problem) if route == route::READY => {
+            tracing::debug!(event = "request_answered", %method, route, status, micros, detail = problem.detail, "not ready");
+        }
         Some(problem) if status >= 500 => {
             if let Code::Busy | Code::TooManyWatchers = problem.code {
                 guard.metrics.busy(&problem.detail);

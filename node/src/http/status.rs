@@ -1,6 +1,7 @@
 //! Routes for status, health probes and metrics.
 
 use axum::{
+    extract::RawQuery,
     http::header,
     response::{IntoResponse as _, Response},
 };
@@ -20,8 +21,14 @@ pub(super) async fn health() -> Answer<Health> {
     ok(Health { status: "ok".to_owned() })
 }
 
-pub(super) async fn ready(service: Service) -> Answered<Health> {
-    service.ready().await?;
+pub(super) async fn ready(service: Service, RawQuery(query): RawQuery) -> Answered<Health> {
+    // Other parameters are ignored, since some probes add their own.
+    let asks = |pair: &str| pair.split('=').next() == Some("joined") && pair != "joined=false";
+    if query.is_some_and(|query| query.split('&').any(asks)) {
+        service.joined().await?;
+    } else {
+        service.ready().await?;
+    }
     Ok(health().await)
 }
 

@@ -7,7 +7,10 @@
 use std::sync::Arc;
 
 use starling_api::{Code, Problem, space::Role};
-use starling_crdt::id::{DocumentName, SpaceId};
+use starling_crdt::{
+    id::{DocumentName, SpaceId},
+    replica::Refusal,
+};
 
 use super::{backend::Backend, error::ServiceError, host::Host, read, token_store::Credential};
 use crate::{handle::NodeHandle, shutdown::Shutdown, telemetry::LogLevel};
@@ -205,6 +208,11 @@ impl Service {
         let Some(own) = self.scope.space else { return read::find_space(&spaces, text) };
         spaces.retain(|id, _| *id == own);
         read::find_space(&spaces, text).map_err(|_| outside_space(own))
+    }
+
+    /// Call before joining a space at startup.
+    pub(crate) fn expect_first_sync(&self, space: SpaceId) -> Result<(), Refusal> {
+        self.backend.expect_first_sync(space).map_err(Refusal::Store)
     }
 
     /// Signals that the node is stopping.

@@ -25,7 +25,7 @@ use starling_crdt::{
     seal::EpochKey,
     store::{StoreError, StoreRead},
     verify::{AsideDigest, Damage, Mended},
-    view::Reader,
+    view::{ReadFault, Reader},
 };
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, oneshot},
@@ -191,7 +191,9 @@ impl Backend {
     }
 
     pub(super) async fn write(&self, write: Write) -> Result<Written, ServiceError> {
-        match self.ask(LocalRequest::Write(Box::new(write))).await? {
+        let space = write.space;
+        let reply = self.ask(LocalRequest::Write(Box::new(write))).await;
+        match reply.map_err(|error| self.host.readiness.explain(space, error))? {
             Reply::Written(written) => Ok(written),
             other => Err(unexpected(&other)),
         }
@@ -222,8 +224,18 @@ impl Backend {
         }
     }
 
+    /// Call before joining. Blocks.
+    pub(super) fn expect_first_sync(&self, space: SpaceId) -> Result<(), StoreError> {
+        match self.reader().space(space) {
+            Err(ReadFault::UnknownSpace(_)) => self.host.readiness.begin(space),
+            _ => Ok(()),
+        }
+    }
+
     /// Joins, and says whether this node is a member already.
     pub(super) async fn join(&self, ticket: Ticket) -> Result<(SpaceId, bool), ServiceError> {
+        let (node, space) = (self.clone(), ticket.genesis.space_id());
+        self.aside(move |_| node.expect_first_sync(space)).await??;
         match self.ask(LocalRequest::Join { ticket: Box::new(ticket) }).await? {
             Reply::Joining { space, joined } => Ok((space, joined)),
             other => Err(unexpected(&other)),

@@ -16,7 +16,7 @@ use std::{
 };
 
 use futures::{
-    FutureExt as _, Stream, StreamExt as _,
+    FutureExt as _, Stream, StreamExt as _, TryFutureExt as _,
     future::BoxFuture,
     stream::{BoxStream, Fuse, FuturesUnordered},
 };
@@ -33,7 +33,6 @@ use self::turns::Turns;
 use super::{
     Service, ServiceError,
     access::{Part, Target},
-    backend::Pending,
     limits::SUBMIT_TIME_MAX,
     refused, report,
 };
@@ -228,7 +227,9 @@ impl Batch {
             }
             let doc = Some(write.document.as_str().to_owned());
             match submit(&self.service, write, self.patience).await {
-                Ok(pending) => self.under_way.push(Box::pin(finish(number, doc, pending))),
+                Ok(pending) => {
+                    self.under_way.push(pending.map(move |outcome| (number, result(doc, outcome))).boxed())
+                }
                 Err(refused) => {
                     self.answer((number, result(doc, Err(refused))));
                     if self.service.check_token().is_err() {
@@ -279,13 +280,17 @@ async fn others_first() {
     .await;
 }
 
-async fn submit(service: &Service, write: Write, timeout: Duration) -> Result<Pending, ServiceError> {
-    let target = Target::Space(write.space, Part::Named(write.document.as_str()));
-    service.authorize(Role::Writer, target)?.submit(write, timeout).await
-}
-
-async fn finish(number: u64, doc: Option<String>, pending: Pending) -> Answer {
-    (number, result(doc, pending.written().await))
+/// Queues a write, and returns its outcome to wait for.
+async fn submit(
+    service: &Service,
+    write: Write,
+    timeout: Duration,
+) -> Result<impl Future<Output = Result<Written, ServiceError>> + use<>, ServiceError> {
+    let space = write.space;
+    let node =
+        service.authorize(Role::Writer, Target::Space(space, Part::Named(write.document.as_str())))?.clone();
+    let pending = node.submit(write, timeout).await?;
+    Ok(pending.written().map_err(move |error| node.host.readiness.explain(space, error)))
 }
 
 fn result(doc: Option<String>, outcome: Result<Written, ServiceError>) -> BatchResult {

@@ -25,14 +25,16 @@ impl Service {
     pub async fn get(&self, space: &str, name: &str, selection: Selection) -> Result<Found, ServiceError> {
         let (node, space, name) = self.authorize_document(Role::Reader, space, name)?;
         let place = (space, Some(name.clone()));
-        node.inspect(place, BTreeMap::new(), move |inspector| Ok(read::get(inspector, &name, &selection)))
-            .await?
+        node.inspect(place, BTreeMap::new(), move |inspector| {
+            read::get(inspector, &name, &selection).map_err(|error| error.0)
+        })
+        .await
     }
 
     /// The current heads of a document, without loading it.
     pub fn heads(&self, space: &str, name: &str) -> Result<Vec<ChangeHash>, ServiceError> {
         let (node, space, name) = self.authorize_document(Role::Reader, space, name)?;
-        read::heads(node.reader(), space, &name)
+        read::heads(node.reader(), space, &name).map_err(|error| node.host.readiness.explain(space, error))
     }
 
     /// A document with its history, in automerge's file format.

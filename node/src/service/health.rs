@@ -9,7 +9,7 @@ use super::{
     Service, ServiceError,
     access::Target,
     limits::{LOOK_TIME_MAX, STATUS_TIME_MAX},
-    monitor, report,
+    monitor, readiness, report,
 };
 use crate::driver::reachable;
 
@@ -51,6 +51,12 @@ impl Service {
         monitor::within(STATUS_TIME_MAX, node.status()).await.map(drop)
     }
 
+    /// Succeeds if the node is [ready](Self::ready), and has joined its spaces and synced them once.
+    pub async fn joined(&self) -> Result<(), ServiceError> {
+        let node = self.authorize(Role::Reader, Target::Any)?;
+        node.host.readiness.check(&monitor::within(STATUS_TIME_MAX, node.status()).await?.spaces)
+    }
+
     /// All metrics, in the OpenMetrics text format.
     pub async fn metrics(&self) -> Result<String, ServiceError> {
         let node = self.authorize(Role::Reader, Target::Node)?;
@@ -67,10 +73,13 @@ impl Service {
         Ok(node.host.metrics.render())
     }
 
-    /// Logs warnings as they start and end, until the node stops.
+    /// Logs warnings as they start and end and tracks readiness, until the node stops.
     pub(crate) async fn monitor(&self) {
         if let Ok(node) = self.authorize(Role::Reader, Target::Node) {
-            monitor::watch(node, self.stopping()).await;
+            tokio::select! {
+                () = monitor::watch(node, self.stopping()) => {}
+                () = readiness::track(node) => {}
+            }
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, sync::OnceLock};
 
-use super::token_store::TokenStore;
+use super::{readiness::Readiness, token_store::TokenStore};
 use crate::{
     clock::Clock, config::Config, data_dir, metrics::Metrics, shutdown::Shutdown, telemetry::LogLevel,
 };
@@ -15,6 +15,7 @@ pub(crate) struct Host {
     pub(super) clock: Clock,
     pub(super) stopping: Shutdown,
     pub(super) tokens: TokenStore,
+    pub(super) readiness: Readiness,
     /// Unset if the embedding program owns the logger.
     pub(super) log_level: OnceLock<LogLevel>,
 }
@@ -24,6 +25,7 @@ impl Host {
         Self {
             advertise: config.advertise.clone(),
             tokens: TokenStore::open(&config.data_dir),
+            readiness: Readiness::open(&config.data_dir),
             data_dir: config.data_dir.clone(),
             store_bytes_at_start: data_dir::store_bytes(&config.data_dir),
             metrics,
@@ -49,6 +51,7 @@ impl Host {
         Self {
             advertise: Vec::new(),
             tokens: TokenStore::open(&PathBuf::new()),
+            readiness: Readiness::open(&PathBuf::new()),
             data_dir: PathBuf::new(),
             store_bytes_at_start: 0,
             metrics: Metrics::new(),

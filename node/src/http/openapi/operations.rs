@@ -93,7 +93,10 @@ fn node(to: &mut Writer) {
     let operation =
         Operation::new("health", "Liveness probe.").answers(200, "The check passed.", health.clone());
     to.operation(route::HEALTH, "get", operation);
-    let operation = Operation::new("ready", "Readiness probe.")
+    let operation = Operation::new("ready", "Readiness probe.").parameters(vec![json!({
+            "name": "joined", "in": "query", "required": false, "schema": { "type": "boolean" },
+            "description": "Also require that the node has joined its spaces and synced once. Needs no value.",
+        })])
         .answers(200, "The check passed.", health)
         .refuses(&[INBOX]);
     to.operation(route::READY, "get", operation);

@@ -76,7 +76,7 @@ impl Backend {
         for (document, poison) in unbuilt {
             self.quarantine(space, document, poison);
         }
-        seen.map_err(ServiceError)
+        seen.map_err(|problem| self.host.readiness.explain(space, ServiceError(problem)))
     }
 
     fn quarantine(&self, space: SpaceId, document: DocumentName, poison: Vec<Poison>) {

@@ -1,0 +1,127 @@
+//! Tracks whether this node has joined its spaces and synced each of them once.
+//!
+//! An empty file, `joining-SPACE`, exists in the data directory from just before a join until the first sync. So a
+//! restart neither skips that sync nor asks for another, and spaces joined by older releases count as synced.
+
+use std::{
+    collections::BTreeSet,
+    fs, io,
+    path::{Path, PathBuf},
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
+
+use starling_api::{Code, Problem};
+use starling_crdt::{
+    id::SpaceId,
+    replica::{MemberReport, SpaceReport},
+    store::StoreError,
+};
+use tokio::sync::watch;
+
+use super::{backend::Backend, error::ServiceError};
+use crate::data_dir;
+
+const MARKER_PREFIX: &str = "joining-";
+
+/// How often a space is checked until its first sync.
+const CHECK_PERIOD: Duration = Duration::from_millis(250);
+
+const HINT: &str = "wait and try again; `starling status` shows what the node is waiting for";
+
+pub(super) struct Readiness {
+    directory: PathBuf,
+    unsynced: watch::Sender<BTreeSet<SpaceId>>,
+    /// Joining a further space does not take a serving node out of its load balancer.
+    was_ready: AtomicBool,
+}
+
+impl Readiness {
+    pub(super) fn open(directory: &Path) -> Self {
+        let files = fs::read_dir(directory).into_iter().flatten().flatten();
+        let spaces = files.filter_map(|file| {
+            file.file_name().to_str()?.strip_prefix(MARKER_PREFIX)?.parse::<SpaceId>().ok()
+        });
+        Self {
+            directory: directory.to_owned(),
+            unsynced: watch::Sender::new(spaces.collect()),
+            was_ready: AtomicBool::new(false),
+        }
+    }
+
+    /// Blocks until it is durable that the space needs a first sync.
+    pub(super) fn begin(&self, space: SpaceId) -> Result<(), StoreError> {
+        data_dir::replace_file(&self.directory, &marker(space), &[]).map_err(|error| match error.kind() {
+            io::ErrorKind::StorageFull => StoreError::Full,
+            _ => StoreError::Io(format!("cannot write to {}: {error}", self.directory.display())),
+        })?;
+        self.unsynced.send_if_modified(|spaces| spaces.insert(space));
+        Ok(())
+    }
+
+    pub(super) fn finish(&self, space: SpaceId) {
+        // A marker that stays behind only makes the next start wait for one more sync.
+        fs::remove_file(self.directory.join(marker(space))).ok();
+        self.unsynced.send_if_modified(|spaces| spaces.remove(&space));
+    }
+
+    fn is_unsynced(&self, space: SpaceId) -> bool {
+        self.unsynced.borrow().contains(&space)
+    }
+
+    /// The error names no space, because the monitoring listener shows it to anybody.
+    pub(super) fn check(&self, spaces: &[SpaceReport]) -> Result<(), ServiceError> {
+        if self.was_ready.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let reason = if spaces.is_empty() {
+            "this node has no space"
+        } else if spaces.iter().any(|space| space.membership.is_none()) {
+            "no member has approved the join"
+        } else if spaces.iter().any(|space| self.is_unsynced(space.id)) {
+            "the first sync has not finished"
+        } else {
+            self.was_ready.store(true, Ordering::Relaxed);
+            return Ok(());
+        };
+        Err(Problem::new(Code::Busy, format!("not joined yet: {reason}")).with_hint(HINT).into())
+    }
+
+    /// Points out an unfinished join where it is the likely cause of an error. The code stays the same.
+    pub(super) fn explain(&self, space: SpaceId, mut error: ServiceError) -> ServiceError {
+        let plausible = matches!(error.code(), Code::UnknownDocument | Code::UnknownHeads | Code::NotAllowed);
+        if plausible && self.is_unsynced(space) {
+            error.0.detail = format!("not joined yet: {}", error.0.detail);
+            error.0.hint = Some(HINT.to_owned());
+        }
+        error
+    }
+}
+
+fn marker(space: SpaceId) -> String {
+    format!("{MARKER_PREFIX}{space}")
+}
+
+/// Marks spaces as synced once they are. Never returns.
+pub(super) async fn track(node: &Backend) {
+    let readiness = &node.host.readiness;
+    let mut unsynced = readiness.unsynced.subscribe();
+    while let Ok(spaces) = unsynced.wait_for(|spaces| !spaces.is_empty()).await.map(|spaces| spaces.clone()) {
+        for space in spaces {
+            if node.members(space).await.is_ok_and(|members| has_caught_up(&members)) {
+                readiness.finish(space);
+            }
+        }
+        tokio::time::sleep(CHECK_PERIOD).await;
+    }
+}
+
+/// Whether this node is a member and has as much as its neighbours last reported. Waiting for equal contents would
+/// never end in a space with constant writes.
+fn has_caught_up(members: &[MemberReport]) -> bool {
+    let neighbours = members.iter().filter(|member| member.connected);
+    let heard: Vec<_> = neighbours.filter_map(|member| member.last_word.as_ref()).collect();
+    members.iter().any(|member| member.this_node)
+        && !heard.is_empty()
+        && heard.iter().all(|word| word.in_sync || word.own_changes >= word.changes)
+}
