@@ -12,11 +12,12 @@ use starling_api::{
     status::Warning,
     warning::{
         self, BEHIND, BUSY, CLOCK, DIVERGED, DOCUMENTS_MEMORY, FORK, LARGE_DOCUMENT, LOW_ROOM, MEMBERS_AWAY,
-        NO_PEERS, NO_ROOM, NOT_JOINED, QUARANTINE, SAME_IDENTITY, SLOW_PEER, SLOW_WATCH, SPACE_FILLING,
-        SPACE_FULL, STORE_FAULT, TURNED_AWAY, VERSIONS,
+        NO_PEERS, NO_ROOM, NOT_JOINED, OLD_VERSION, QUARANTINE, SAME_IDENTITY, SLOW_PEER, SLOW_WATCH,
+        SPACE_FILLING, SPACE_FULL, STORE_FAULT, TURNED_AWAY, VERSIONS,
     },
 };
 use starling_crdt::{
+    feature::Feature,
     id::{AuthorKey, DocumentName},
     limits::DOCUMENT_OBJECTS_ADVISED,
     presence::State,
@@ -107,6 +108,7 @@ impl Picture {
             warnings.extend(behind(space));
             warnings.extend(away(space));
             warnings.extend(clocks(space));
+            warnings.extend(old_versions(space));
             warnings.extend(self.versions(space));
             warnings.extend(large(space));
         }
@@ -186,6 +188,16 @@ impl Picture {
             )),
         )
     }
+}
+
+/// Members that are away count too: they hold features back just the same.
+fn old_versions(space: &SpacePicture) -> Option<Warning> {
+    let old = space.members.iter().filter(|member| !member.this_node).filter_map(|member| {
+        let version = &member.last_word.as_ref()?.version;
+        (!Feature::ALL.is_supported_by(version)).then(|| format!("{} ({version})", name(member)))
+    });
+    let (names, needed) = (listed(old)?, Feature::ALL.since());
+    Some(OLD_VERSION.warn(format!("members of {:?} need an upgrade to {needed}: {names}", space.report.name)))
 }
 
 fn low_room(room: u64) -> Option<Warning> {

@@ -146,6 +146,10 @@ warnings! {
         "A member's clock differs significantly from this node's.",
         "Data is safe, but timestamps are misleading and invites expire early or late.",
         "starling members";
+    OLD_VERSION "old-version"
+        "Some members run a version that is too old for this release's features.",
+        "They still replicate, but features that every member must support stay off. Upgrade them.",
+        "starling members";
     VERSIONS "versions"
         "Some members run a different version from this node.",
         "Different versions replicate using the features they share. Upgrade the older nodes.",

@@ -23,7 +23,7 @@ fn member(number: u8, name: &str) -> MemberReport {
         last_word: Some(LastWord {
             age: Duration::from_secs(11),
             name: name.to_owned(),
-            version: "1".to_owned(),
+            version: "1.0.0".to_owned(),
             addresses: Vec::new(),
             documents: 5,
             changes: 7,
@@ -82,7 +82,7 @@ fn picture(spaces: Vec<SpacePicture>) -> Picture {
         slow_peer: None,
         slow_watch: None,
         built: Built { bytes: 3 << 20, ..Built::default() },
-        version: "1",
+        version: "1.0.0",
     }
 }
 
@@ -286,7 +286,7 @@ fn members_that_are_away_for_long_are_named_a_few_of_them() {
 fn clocks_and_versions_that_differ_are_named() {
     let mut ship = member(2, "ship");
     ship.clock_offset_ms = Some(-90_000);
-    ship.last_word.as_mut().expect("a word").version = "0.9".to_owned();
+    ship.last_word.as_mut().expect("a word").version = "0.9.0".to_owned();
     let found = told(&picture(vec![space(vec![ship, member(3, "dock")])]));
     assert_eq!(
         found[0],
@@ -295,5 +295,14 @@ fn clocks_and_versions_that_differ_are_named() {
             "the clock of ship was 1 min 30 s behind this node's when last seen 11 s ago".to_owned()
         )
     );
-    assert_eq!(found[1].1, "this node runs 1, in \"shop\" others run: ship 0.9");
+    assert_eq!(found[1].1, "this node runs 1.0.0, in \"shop\" others run: ship 0.9.0");
+}
+
+#[test]
+fn a_member_on_too_old_a_version_is_named_even_while_it_is_stopped() {
+    let mut ship = member(2, "ship");
+    ship.state = Some(State::Left);
+    ship.last_word.as_mut().expect("a heartbeat").version = "0.1.0".to_owned();
+    let [warning] = picture(vec![space(vec![ship, member(3, "dock")])]).warnings().try_into().expect("one");
+    assert!(warning.code == "old-version" && warning.message.ends_with(": ship (0.1.0)"), "{warning:?}");
 }
