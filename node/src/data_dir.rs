@@ -3,7 +3,7 @@
 use std::{
     fs::{self, File},
     io::{self, Write as _},
-    os::unix::fs::OpenOptionsExt as _,
+    os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _},
     path::Path,
 };
 
@@ -15,7 +15,7 @@ const BLOCK_BYTES: u64 = 512;
 /// What a file takes of the disk: less than its length where it has holes, as a store's has.
 #[must_use]
 pub fn bytes_on_disk(file: &std::fs::Metadata) -> u64 {
-    std::os::unix::fs::MetadataExt::blocks(file).saturating_mul(BLOCK_BYTES)
+    file.blocks().saturating_mul(BLOCK_BYTES)
 }
 
 /// Disk usage of the store in `directory`; 0 if it has none.
@@ -37,6 +37,27 @@ pub(crate) fn replace_file(directory: &Path, name: &str, bytes: &[u8]) -> io::Re
     file.sync_all()?;
     fs::rename(temporary, directory.join(name))?;
     File::open(directory)?.sync_all()
+}
+
+/// Removes the group access that Kubernetes' `fsGroup` adds to every file whenever it mounts a volume.
+///
+/// It is recognized by the setgid bit that it puts on the directory. A key that is exposed in any other way, or cannot
+/// be protected here, is still refused when it is loaded.
+pub(crate) fn undo_fs_group(directory: &Path) {
+    const SETGID: u32 = 0o2000;
+    let Some(volume) = fs::metadata(directory).ok().filter(|found| found.mode() & SETGID != 0) else {
+        return;
+    };
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+        let widened =
+            |file: fs::Metadata| file.is_file() && file.gid() == volume.gid() && file.mode() & 0o777 == 0o660;
+        let path = entry.path();
+        if entry.metadata().is_ok_and(widened)
+            && fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).is_ok()
+        {
+            tracing::info!(event = "file_mode_restored", path = %path.display(), "removed group access");
+        }
+    }
 }
 
 #[cfg(test)]

@@ -19,4 +19,4 @@ pub mod shutdown;
 pub mod telemetry;
 mod warnings;
 
-pub use runtime::runtime;
+pub use runtime::{notify_started, runtime};

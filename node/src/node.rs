@@ -194,6 +194,7 @@ impl NodeBuilder {
         // Whatever can be wrong with the configuration fails before anything is written.
         let mut http = Http::bind_tcp(config, &self.extras).await?;
         make_data_dir(&config.data_dir)?;
+        crate::data_dir::undo_fs_group(&config.data_dir);
         let author = identity::load_or_make(&config.data_dir)?;
         let clock = Clock::start();
         let store =

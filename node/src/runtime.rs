@@ -38,3 +38,10 @@ pub(crate) fn open_files_as_allowed() {
     // Some systems allow less than they say; then the limit stays as it is.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
 }
+
+/// Tells systemd that the node has started (`Type=notify`). Does nothing unless `NOTIFY_SOCKET` is set.
+pub fn notify_started() {
+    if let Err(error) = sd_notify::notify(false, &[sd_notify::NotifyState::Ready]) {
+        tracing::warn!(event = "notify_failed", %error, "cannot notify the service manager");
+    }
+}

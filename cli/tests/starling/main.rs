@@ -37,6 +37,7 @@ mod room;
 mod routes;
 mod schemas;
 mod stopped;
+mod supervised;
 mod terminal;
 mod top;
 mod usage;

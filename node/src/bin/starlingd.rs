@@ -72,7 +72,8 @@ fn run(config: &Config, extras: Extras) -> ExitCode {
         if let Err(error) = trigger.clone().on_signals() {
             return fail(&error, ExitCode::FAILURE);
         }
-        match Node::builder(config.clone()).extras(extras).raise_file_limit().start().await {
+        let started = Node::builder(config.clone()).extras(extras).raise_file_limit().start().await;
+        match started.inspect(|_| starling_node::notify_started()) {
             Ok(node) => match node.with_log_level(level).run(shutdown).await {
                 Ok(()) => ExitCode::SUCCESS,
                 Err(died) => fail(&died, ExitCode::FAILURE),
