@@ -166,7 +166,7 @@ fn large_documents_are_named_the_largest_first() {
     crowded.spaces[0].large = [("b", 5_001), ("a b'c", 7_000), ("c", 6_000), ("d", 5_500)]
         .map(|(text, objects)| (name(text), objects))
         .into();
-    let said = "documents of \"shop\" with more than 5000 maps, lists and texts: \"a b'c\" (7000), \"c\" (6000), \"d\" (5500) and 1 more";
+    let said = "documents in \"shop\" with more than 5000 maps, lists and texts: \"a b'c\" (7000), \"c\" (6000), \"d\" (5500) and 1 more";
     assert_eq!(told(&crowded), [("large-document".to_owned(), said.to_owned())]);
     assert_eq!(
         crowded.warnings()[0].command,
