@@ -43,6 +43,7 @@ pub mod route;
 mod schema;
 pub mod space;
 pub mod status;
+pub mod text;
 pub mod token;
 pub mod warning;
 

@@ -118,7 +118,7 @@ fn read_file(path: &Path, label: &str) -> Result<String, Complaint> {
     if bytes.len() as u64 > FILE_BYTES_MAX {
         return Err(cannot(&format!("it is larger than {FILE_BYTES_MAX} bytes")));
     }
-    String::from_utf8(bytes).map_err(|error| cannot(&error))
+    starling_api::text::decode(bytes).map_err(|error| cannot(&format!("line {}: {error}", error.line)))
 }
 
 /// The file over everything it extends.
