@@ -1,5 +1,7 @@
 //! Tickets: one line of text that lets a node find a space and join it.
 
+mod pasted;
+
 use std::fmt;
 
 use base64::Engine;
@@ -93,12 +95,15 @@ impl Ticket {
         Zeroizing::new(format!("{PREFIX}{VERSION}:{}", encoded.as_str()))
     }
 
-    /// Reads that line. White space around it, and inside where a terminal broke it, is ignored.
+    /// Reads that line. Line breaks, quote marks and surrounding text, as mail clients add them, are ignored.
     ///
     /// # Errors
     /// [`TicketError`] with what is wrong.
     pub fn parse(text: &str) -> Result<Self, TicketError> {
-        let text = text.trim();
+        pasted::find(text, Self::parse_exact)
+    }
+
+    fn parse_exact(text: &str) -> Result<Self, TicketError> {
         let rest = text.strip_prefix(PREFIX).ok_or(TicketError::NotATicket)?;
         if text.len() > TICKET_TEXT_BYTES_MAX {
             return Err(TicketError::TooLong);
@@ -109,9 +114,7 @@ impl Ticket {
             Ok(newer) => return Err(TicketError::Newer(newer)),
             Err(_) => return Err(TicketError::NotATicket),
         }
-        let encoded: Zeroizing<String> =
-            Zeroizing::new(encoded.chars().filter(|c| !c.is_ascii_whitespace()).collect());
-        let bytes = URL_SAFE_NO_PAD.decode(encoded.as_str()).map_err(|_| TicketError::Mistyped)?;
+        let bytes = URL_SAFE_NO_PAD.decode(encoded).map_err(|_| TicketError::Mistyped)?;
         let bytes = Zeroizing::new(bytes);
         let content = bytes.len().checked_sub(CHECKSUM_BYTES).ok_or(TicketError::Mistyped)?;
         let (content, sum) = bytes.split_at(content);
