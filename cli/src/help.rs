@@ -42,6 +42,8 @@ const EXAMPLES: &[&str] = &[
     "id --data-dir /var/lib/starling",
     "import ./config --prefix config/",
     "import products.ndjson --key-field sku --dry-run",
+    "import shops.csv --key-field id --prefix shops/",
+    "import etcd.json --format etcd",
     "inc stats /visits 1",
     r#"insert config/web /hosts/- '"web-3"'"#,
     "invite --role writer --uses 1 --expires 24h",

@@ -1,21 +1,23 @@
 //! `starling batch`
 
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{self, Read};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use serde_json::json;
+use serde_json::{Value, json};
+use starling_api::ExitCode as Exit;
 use starling_api::client::{BatchLines, BatchName, BatchResults};
 use starling_api::document::{BatchLine, BatchResult};
-use starling_api::{ExitCode as Exit, Problem};
 use tokio::sync::mpsc;
 
 use crate::args::{ConfirmArgs, Global};
-use crate::commands::{counted, input, write};
+use crate::commands::import::{LargePut, said};
+use crate::commands::{counted, write};
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
-use crate::import::strict_json;
+use crate::import::steps::{BODY_BYTES_MAX, large_put};
+use crate::import::{EXPORT_VALUES_MAX, Lines, Size, rules, strict_json};
 use crate::output::{Output, Printed, note};
 
 /// Lines read ahead of the node.
@@ -28,24 +30,24 @@ const LINES_UNANSWERED_MAX: usize = 16_384;
 /// opens another.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// Write many documents by lines of NDJSON, each line a write of its own.
+/// Apply many writes from NDJSON, one per line.
 ///
-/// A line is {"op": OP, "doc": NAME, …}: put (value, base), set (pointer, value), remove (pointer), insert
-/// (pointer, value), splice (pointer, at, delete, insert), increment (pointer, by), patch (patch: RFC 6902),
-/// merge (patch: RFC 7396), delete. Nothing is atomic across lines: a line that is wrong or refused is
-/// reported with its number and the rest goes on. What `starling export --format ndjson` prints can be fed
-/// in here.
+/// Each line is {"op": OP, "doc": NAME, …}. The operations and their fields are: put (value, base), set (pointer,
+/// value), remove (pointer), insert (pointer, value), splice (pointer, at, delete, insert), increment (pointer, by),
+/// patch (patch: RFC 6902), merge (patch: RFC 7396) and delete.
+///
+/// A batch is not a transaction. A bad line is reported with its number, and the rest are applied. A put that is too
+/// large for one write is made in several. The output of `starling export --format ndjson` is a valid batch.
 #[derive(Debug, Args)]
 pub(crate) struct BatchArgs {
-    /// The file, or `-` for standard input, which is also the default.
+    /// The file, or `-` for standard input (the default).
     #[arg(value_name = "FILE|-")]
     file: Option<PathBuf>,
-    /// Only read the lines, and print the documents they are about.
+    /// Check the lines and print their document names, without writing. Needs no node.
     #[arg(long)]
     dry_run: bool,
-    /// A name of your own for these lines: sent again within 24 hours, those that were written change
-    /// nothing, and the others are written. A line that was wrong may be mended before; none may be added or
-    /// taken out before another.
+    /// Make the batch safe to retry for 24 hours: lines already applied under this ID are skipped. Before a retry
+    /// you may fix or append lines, but not insert or remove any.
     #[arg(long, value_name = "ID", conflicts_with = "dry_run")]
     request_id: Option<String>,
     #[command(flatten)]
@@ -57,7 +59,7 @@ pub(crate) async fn run(global: &Global, args: BatchArgs, out: &mut Output) -> O
     let mut tally = Tally::default();
     if args.dry_run {
         while let Some(line) = lines.recv().await {
-            match line.read {
+            match line.read.and_then(|read| rules::check(&read.line, read.size).map(|()| read.line)) {
                 Ok(read) if out.is_json() => out.json_line(&json!({ "doc": read.doc() }))?,
                 Ok(read) => out.line(read.doc())?,
                 Err(why) => tally.wrong(&line.origin, &why, out),
@@ -69,7 +71,15 @@ pub(crate) async fn run(global: &Global, args: BatchArgs, out: &mut Output) -> O
     let space = session.space().await?;
     let to = Target { session: &session, space: &space, id: args.request_id };
     while let Some(line) = next_good(&mut lines, &mut tally, out).await {
-        to.send(line, &mut lines, &mut tally, out).await?;
+        let mut next = Some(line);
+        while let Some(line) = next.take() {
+            match line.read.large_put() {
+                Some((doc, value)) => {
+                    tally.result(&line.origin, &to.large(doc, line.number).write(value).await?, out)
+                }
+                None => next = to.send(line, &mut lines, &mut tally, out).await?,
+            }
+        }
     }
     let printed = std::mem::take(&mut tally.printed);
     tally.end()?;
@@ -79,11 +89,22 @@ pub(crate) async fn run(global: &Global, args: BatchArgs, out: &mut Output) -> O
 }
 
 /// One line of the input, read or wrong.
-struct Line<T = Result<BatchLine, String>> {
+struct Line<T = Result<Parsed, String>> {
     origin: String,
     /// Among the lines that are not empty, from 1 on.
     number: u64,
     read: T,
+}
+
+struct Parsed {
+    line: BatchLine,
+    size: Size,
+}
+
+impl Parsed {
+    fn large_put(&self) -> Option<(&str, &Value)> {
+        large_put(&self.line, self.size)
+    }
 }
 
 /// Reads lines on a thread of its own, since standard input blocks.
@@ -100,20 +121,13 @@ fn lines(file: Option<PathBuf>) -> Result<mpsc::Receiver<Line>, Failure> {
     };
     let (sender, receiver) = mpsc::channel(LINES_READ_MAX);
     std::thread::spawn(move || {
-        let (mut source, mut number, mut is_broken) = (BufReader::new(source), 0, false);
-        for place in 1_u64.. {
-            let read = match read_line(&mut source) {
-                Ok(None) => return,
-                Ok(Some(text)) if text.trim_ascii().is_empty() => continue,
-                Ok(Some(text)) => parse(&text),
-                Err(unread) => {
-                    is_broken = matches!(unread, Unread::Broken(_));
-                    Err(unread.to_string())
-                }
-            };
-            number += 1;
-            let line = Line { origin: format!("{name}:{place}"), number, read };
-            if sender.blocking_send(line).is_err() || is_broken {
+        for ((place, text), number) in Lines::new(source).zip(1..) {
+            let read = text.and_then(|text| parse(&text));
+            // A large line waits for an empty queue, so that the queue never holds two.
+            if read.as_ref().is_ok_and(|read| read.size.is_large()) {
+                drop(futures::executor::block_on(sender.reserve_many(LINES_READ_MAX)));
+            }
+            if sender.blocking_send(Line { origin: format!("{name}:{place}"), number, read }).is_err() {
                 return;
             }
         }
@@ -121,44 +135,33 @@ fn lines(file: Option<PathBuf>) -> Result<mpsc::Receiver<Line>, Failure> {
     Ok(receiver)
 }
 
-/// Why there is no line.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-enum Unread {
-    /// The next one can be read.
-    #[error("longer than the {} bytes a line may have", input::BODY_BYTES_MAX)]
-    TooLong,
-    /// The input itself fails, and would at every further try.
-    #[error("{0}")]
-    Broken(String),
+fn parse(text: &str) -> Result<Parsed, String> {
+    let size = Size::measure(text, EXPORT_VALUES_MAX)?;
+    if size.bytes > BODY_BYTES_MAX && !is_plain_put(text) {
+        return Err(format!(
+            "too large: only a valid put without a base may be longer than {BODY_BYTES_MAX} bytes"
+        ));
+    }
+    let value = strict_json(text).map_err(|error| format!("invalid JSON: {error}"))?;
+    let line = serde_json::from_value(value).map_err(|error| format!("invalid operation: {error}"))?;
+    Ok(Parsed { line, size })
 }
 
-/// One line within the bound of length; what is longer is read to its end and thrown away.
-fn read_line(source: &mut impl BufRead) -> Result<Option<Vec<u8>>, Unread> {
-    let broken = |error: io::Error| Unread::Broken(error.to_string());
-    let mut line = Vec::new();
-    let most = input::BODY_BYTES_MAX;
-    let read = source.take(most + 1).read_until(b'\n', &mut line).map_err(broken)?;
-    if read == 0 {
-        return Ok(None);
+/// Whether the line is a put without a base. Its value is not built.
+fn is_plain_put(text: &str) -> bool {
+    #[derive(serde::Deserialize)]
+    struct Envelope {
+        op: String,
+        base: Option<serde::de::IgnoredAny>,
     }
-    if line.len() as u64 > most && line.last() != Some(&b'\n') {
-        source.skip_until(b'\n').map_err(broken)?;
-        return Err(Unread::TooLong);
-    }
-    Ok(Some(line))
-}
-
-fn parse(line: &[u8]) -> Result<BatchLine, String> {
-    let text = std::str::from_utf8(line).map_err(|error| error.to_string())?;
-    let value = strict_json(text).map_err(|error| error.to_string())?;
-    serde_json::from_value(value).map_err(|error| error.to_string())
+    serde_json::from_str::<Envelope>(text).is_ok_and(|line| line.op == "put" && line.base.is_none())
 }
 
 async fn next_good(
     lines: &mut mpsc::Receiver<Line>,
     tally: &mut Tally,
     out: &mut Output,
-) -> Option<Line<BatchLine>> {
+) -> Option<Line<Parsed>> {
     while let Some(Line { origin, number, read }) = lines.recv().await {
         match read {
             Ok(read) => return Some(Line { origin, number, read }),
@@ -185,19 +188,26 @@ impl Target<'_> {
         })
     }
 
-    /// Sends lines in one request until there are none for a while, and takes their results.
+    fn large<'a>(&'a self, doc: &'a str, number: u64) -> LargePut<'a> {
+        // The id that the node gives this line in a batch.
+        let request_id = self.id.as_ref().map(|id| format!("{id}:{number}"));
+        LargePut { client: &self.session.client, space: self.space, doc, request_id }
+    }
+
+    /// Sends lines in one request until there are none for a while, and takes their results. A large put also ends
+    /// the request, and is returned unsent.
     async fn send(
         &self,
-        first: Line<BatchLine>,
+        first: Line<Parsed>,
         lines: &mut mpsc::Receiver<Line>,
         tally: &mut Tally,
         out: &mut Output,
-    ) -> Result<(), Failure> {
+    ) -> Result<Option<Line<Parsed>>, Failure> {
         let (sender, mut results) = self.start(first.number).await?;
         let (sent, mut unanswered) = mpsc::channel(LINES_UNANSWERED_MAX);
-        let mut wrong = Vec::new();
+        let (mut wrong, mut large) = (Vec::new(), None);
         let send = async {
-            let mut next = Some((first.origin, first.read));
+            let mut next = Some((first.origin, first.read.line));
             while let Some((origin, line)) = next.take() {
                 let line = (sent.send(origin).await.is_ok(), sender.send(&line).await.is_ok());
                 if line != (true, true) {
@@ -205,8 +215,12 @@ impl Target<'_> {
                 }
                 while let Ok(Some(line)) = tokio::time::timeout(IDLE_TIME_MAX, lines.recv()).await {
                     match line.read {
+                        Ok(read) if read.large_put().is_some() => {
+                            large = Some(Line { origin: line.origin, number: line.number, read });
+                            break;
+                        }
                         Ok(read) => {
-                            next = Some((line.origin, read));
+                            next = Some((line.origin, read.line));
                             break;
                         }
                         Err(why) => wrong.push((line.origin, why)),
@@ -235,16 +249,16 @@ impl Target<'_> {
         }
         outcome?;
         match unanswered.recv().await {
-            None => Ok(()),
+            None => Ok(large),
             Some(origin) => Err(self.broke_off(&origin)),
         }
     }
 
     fn broke_off(&self, origin: &str) -> Failure {
-        let failure = Failure::failed(format!("the node gave no answer from {origin} on"))
-            .because("whether those lines were written is not known");
+        let failure = Failure::failed(format!("the node stopped answering at {origin}"))
+            .because("that line and later ones may or may not have been applied");
         match self.id {
-            Some(_) => failure.next("send all of them again under the same --request-id"),
+            Some(_) => failure.next("run the whole batch again with the same --request-id"),
             None => failure,
         }
     }
@@ -295,7 +309,7 @@ impl Tally {
         self.exit.get_or_insert(exit);
         match self.refused.cmp(&(COMPLAINTS_MAX as u64 + 1)) {
             std::cmp::Ordering::Less => note(complaint),
-            std::cmp::Ordering::Equal => note("further complaints are only counted"),
+            std::cmp::Ordering::Equal => note("further errors are counted but not shown"),
             std::cmp::Ordering::Greater => {}
         }
     }
@@ -308,15 +322,8 @@ impl Tally {
                 "partly-refused",
                 format!("{} refused, {} written", counted(self.refused, "line"), self.written),
             )
-            .because("the lines refused are named above")),
+            .because("see the errors above")),
         }
-    }
-}
-
-fn said(problem: &Problem) -> String {
-    match &problem.hint {
-        Some(hint) => format!("{problem} ({hint})"),
-        None => problem.to_string(),
     }
 }
 
@@ -325,22 +332,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_are_bounded_and_the_one_after_a_long_one_is_read() {
-        let long = "x".repeat(usize::try_from(input::BODY_BYTES_MAX).expect("it fits") + 1);
-        let text = format!("a\n{long}\nb");
-        let mut source = text.as_bytes();
-        assert_eq!(read_line(&mut source), Ok(Some(b"a\n".to_vec())));
-        assert_eq!(read_line(&mut source), Err(Unread::TooLong));
-        assert_eq!(read_line(&mut source), Ok(Some(b"b".to_vec())));
-        assert_eq!(read_line(&mut source), Ok(None));
-    }
-
-    #[test]
     fn a_line_must_say_what_it_does() {
-        assert_eq!(parse(br#"{"op":"delete","doc":"a"}"#), Ok(BatchLine::Delete { doc: "a".into() }));
+        assert_eq!(
+            parse(r#"{"op":"delete","doc":"a"}"#).map(|read| read.line),
+            Ok(BatchLine::Delete { doc: "a".into() })
+        );
         for wrong in ["{}", "[]", r#"{"op":"burn","doc":"a"}"#, r#"{"op":"delete","doc":"a","doc":"b"}"#, "x"]
         {
-            assert!(parse(wrong.as_bytes()).is_err(), "{wrong}");
+            assert!(parse(wrong).is_err(), "{wrong}");
         }
     }
 }

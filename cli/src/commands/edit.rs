@@ -84,11 +84,13 @@ async fn edit(
     before: &str,
 ) -> Result<Option<Written>, Failure> {
     open_editor(file).await?;
-    let text = fs::read_to_string(file)
+    let text = fs::read(file)
+        .and_then(|bytes| starling_api::text::decode(bytes).map_err(std::io::Error::other))
         .map_err(|error| Failure::failed("cannot read the edited file").caused_by(&error))?;
     if text == before {
         return Ok(None);
     }
+    let text = crate::import::standard_json(text);
     crate::import::strict_json(&text)
         .map_err(|why| Failure::usage(format!("invalid JSON in the edited file: {why}")))?;
     tokio::select! {

@@ -5,11 +5,12 @@ mod files;
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
+use futures::future::join_all;
 use serde_json::{Value, json};
-use starling_api::Code;
 use starling_api::ExitCode as Exit;
 use starling_api::client::ClientError;
 use starling_api::document::BatchLine;
+use starling_api::{Client, Code};
 
 use crate::args::Global;
 use crate::commands::offline;
@@ -19,21 +20,24 @@ use crate::failure::{Failure, Outcome};
 use crate::output::{Output, Printed, progress};
 use files::Directory;
 
-/// Write documents out: all of them, or those below a prefix.
+/// Documents requested at once: half of what a node builds at once, so that other clients are still served.
+const CONCURRENT_READS: usize = 4;
+
+/// Export documents to standard output or a directory.
 ///
-/// To standard output: `json` is one object with a member for each document (what `starling import --split`
-/// reads), `ndjson` one line for each (what `starling batch` reads). With --dir: one file for each document,
-/// named like it, with what no file name may hold written as %XX. An automerge file holds the document with
-/// its history but without its signatures; every automerge program opens it. Documents written meanwhile
-/// may be missing: it is no snapshot.
+/// `starling import` loads every format back with the same names and values; add --split for JSON from standard
+/// output. Export also works on a stopped node.
+///
+/// An export is not a snapshot: writes made while it runs may be missing. To keep members and signed history as
+/// well, use `starling backup`.
 #[derive(Debug, Args)]
 pub(crate) struct ExportArgs {
     /// Only documents whose name starts with this.
     pub(crate) prefix: Option<String>,
-    /// What is written of each document.
+    /// The output format.
     #[arg(long, value_enum, default_value_t, value_name = "FORMAT")]
     format: ExportFormat,
-    /// Write one file for each document below this directory, which is made if need be.
+    /// Write one file per document into this directory. Special characters in names are written as %XX.
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
 }
@@ -41,12 +45,12 @@ pub(crate) struct ExportArgs {
 /// The shape of an export.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 enum ExportFormat {
-    /// Values as JSON.
+    /// One object with a key per document, or one file per document with --dir.
     #[default]
     Json,
-    /// One line of JSON for each document, as `starling batch` reads it. Not with --dir.
+    /// One `starling batch` line per document. Not with --dir.
     Ndjson,
-    /// Automerge files. Needs --dir.
+    /// Automerge files with history, without signatures. Needs --dir.
     Automerge,
 }
 
@@ -62,30 +66,33 @@ pub(crate) async fn run(global: &Global, args: ExportArgs, out: &mut Output) -> 
     let space = session.space().await?;
     let mut pages = Pages::new(&session.client, &space, args.prefix.as_deref(), false, None);
     let mut sink = Sink::open(&args, out)?;
+    let wanted = sink.wanted();
     let bar = progress(None, "exported");
     while let Some(items) = pages.next().await? {
-        for item in items {
-            let content = match sink.wanted() {
-                Wanted::Value => {
-                    session.client.document(&space, &item.name).await.map(|found| Content::Value(found.value))
+        for group in items.chunks(CONCURRENT_READS) {
+            // A group ends before it is printed, so a slow reader of the output cannot make a request time out.
+            let contents =
+                join_all(group.iter().map(|item| read(&session.client, &space, &item.name, wanted))).await;
+            for (item, content) in group.iter().zip(contents) {
+                match content {
+                    Ok(content) => sink.document(&item.name, content)?,
+                    // It was deleted since it was listed.
+                    Err(error) if is_gone(&error) => {}
+                    Err(error) => return Err(error.into()),
                 }
-                Wanted::Automerge => session
-                    .client
-                    .automerge_file(&space, &item.name)
-                    .await
-                    .map(|bytes| Content::Automerge(bytes.into())),
-            };
-            match content {
-                Ok(content) => sink.document(&item.name, content)?,
-                // It was deleted since it was listed.
-                Err(error) if is_gone(&error) => {}
-                Err(error) => return Err(error.into()),
+                bar.inc(1);
             }
-            bar.inc(1);
         }
     }
     bar.finish_and_clear();
     sink.end()
+}
+
+async fn read(client: &Client, space: &str, name: &str, wanted: Wanted) -> Result<Content, ClientError> {
+    Ok(match wanted {
+        Wanted::Value => Content::Value(client.document(space, name).await?.value),
+        Wanted::Automerge => Content::Automerge(client.automerge_file(space, name).await?.into()),
+    })
 }
 
 fn is_gone(error: &ClientError) -> bool {
@@ -95,11 +102,12 @@ fn is_gone(error: &ClientError) -> bool {
 impl ExportArgs {
     fn check(&self) -> Result<(), Failure> {
         match (self.format, &self.dir) {
-            (ExportFormat::Ndjson, Some(_)) => Err(Failure::usage("ndjson is one stream, not a directory")
-                .next("leave out --dir, and use `> FILE`")),
+            (ExportFormat::Ndjson, Some(_)) => {
+                Err(Failure::usage("--format ndjson cannot be written to a directory")
+                    .next("remove --dir and redirect the output with `> FILE`"))
+            }
             (ExportFormat::Automerge, None) => {
-                Err(Failure::usage("automerge files are written into a directory")
-                    .next("name it with --dir DIR"))
+                Err(Failure::usage("--format automerge needs a directory").next("add --dir DIR"))
             }
             _ => Ok(()),
         }
@@ -187,5 +195,5 @@ fn line(name: &str, value: Value) -> Result<String, Failure> {
 }
 
 fn not_json(error: serde_json::Error) -> Failure {
-    Failure::failed("a document has no JSON form").caused_by(&error)
+    Failure::failed("cannot convert a document to JSON").caused_by(&error)
 }

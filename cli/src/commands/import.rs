@@ -1,5 +1,8 @@
 //! `starling import`
 
+mod large;
+
+use std::collections::HashMap;
 use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -15,8 +18,9 @@ use crate::args::{ConfirmArgs, Global};
 use crate::commands::{counted, write};
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
-use crate::import::{Fault, Names, Naming, Reader, Record, sources};
+use crate::import::{Fault, FileFormat, Item, Naming, Origin, Reader, Record, Sources, rules};
 use crate::output::{Output, Printed, note, progress};
+pub(crate) use large::LargePut;
 
 /// Records sent in one batch request, and their size: what one import holds in memory.
 const BATCH_RECORDS_MAX: usize = 500;
@@ -30,31 +34,41 @@ const BUSY_PAUSE: Duration = Duration::from_millis(250);
 const COMPLAINTS_MAX: usize = 50;
 
 /// What to do after an import that is not whole.
-const AGAIN: &str = "import again: what is there already is not written twice";
+const AGAIN: &str = "run the import again; unchanged documents are not rewritten";
 
-/// Write many documents from JSON, NDJSON, YAML or TOML files, or directories of them.
+/// Skipped files that are named; the rest are counted.
+const SKIPPED_NAMED_MAX: usize = 5;
+
+/// Import documents from files, directories, or a dump of etcd or Consul.
 ///
-/// One document per file, named by its path below the directory given, without the extension; or per
-/// record with --key-field; or per member of the file's object with --split. What cannot be read or is
-/// refused is reported with its file and line and does not stop the rest; so is a record whose name one of
-/// another file had before it; of one file the last record of a name counts. Where the node has no room left
-/// the import stops. Importing again is safe: what is there already is not written again.
+/// Each file becomes one document, named by its path without the extension. Use --key-field or --split for a file
+/// that holds many. Text may be UTF-8 or UTF-16.
+///
+/// A bad record is reported, and the rest are imported. If a name repeats within a file, the last record is used,
+/// with a warning. If it repeats in a later file, that record is refused. Importing the same files again writes
+/// nothing.
+///
+/// In YAML, `yes`, `no`, `on`, `off` and `0644` are read as strings, with a warning. With --format kubernetes they
+/// are booleans and an octal number. CSV cells are always strings.
 #[derive(Debug, Args)]
 pub(crate) struct ImportArgs {
-    /// Files, directories, or `-` for NDJSON on standard input.
+    /// Files, directories, or `-` for standard input.
     #[arg(required = true, value_name = "PATH")]
     paths: Vec<PathBuf>,
-    /// What every name starts with, such as `config/`.
+    /// Put this in front of every name, such as `config/`.
     #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]
     prefix: String,
-    /// One document per record (an NDJSON line, an item of a JSON list, a YAML document), named by this
-    /// member of it, or by the value at this JSON pointer.
+    /// Import each record (line, list item, YAML document or CSV row) as a document, named by this field,
+    /// column or JSON pointer.
     #[arg(long, value_name = "FIELD")]
     key_field: Option<String>,
-    /// One document per member of the file's object, named by the member.
+    /// Import each top-level key as a document. This reads the output of `starling export`.
     #[arg(long, conflicts_with = "key_field")]
     split: bool,
-    /// Only read the files and print the names that would be written.
+    /// The input format. By default the file extension decides, and standard input is NDJSON (JSON with --split).
+    #[arg(long, value_enum, value_name = "FORMAT")]
+    format: Option<FileFormat>,
+    /// Check the input and print the document names, without writing. Needs no node.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -63,37 +77,27 @@ pub(crate) struct ImportArgs {
 
 pub(crate) async fn run(global: &Global, args: ImportArgs, out: &mut Output) -> Outcome {
     let started = Instant::now();
-    let (sources, passed_over) = sources(&args.paths);
-    if passed_over > 0 {
-        let files = counted(passed_over as u64, "file");
-        note(&format!("passed over {files}: links, or no JSON, NDJSON, YAML or TOML"));
-    }
     let naming = match args.key_field {
         Some(field) => Naming::KeyField(field),
         None if args.split => Naming::Split,
         None => Naming::PerFile,
     };
+    check_naming(args.format, &naming)?;
+    let sources = Sources::find(&args.paths, args.format, &naming);
+    report_skipped(&sources.skipped);
+    let unmarked = sources.unmarked_export().filter(|_| naming == Naming::PerFile);
     let reader = Reader { naming, prefix: args.prefix };
-    // One source may be endless, and has nobody's names to take.
-    let mut names = (sources.len() > 1).then(Names::default);
-    let records = sources.into_iter().flat_map(|source| match source {
-        Ok(source) => reader.read(&source),
-        Err(fault) => Box::new(std::iter::once(Err(fault))),
-    });
-    let records = records.map(|record| match &mut names {
-        Some(names) => names.give(record?),
-        None => record,
-    });
+    let items = unmarked.map(Item::Warning).into_iter().chain(reader.read(&sources.found));
     let mut tally = Tally::default();
     if args.dry_run {
-        for record in records {
-            tally.dry(record, out)?;
+        for item in items {
+            tally.dry(item, out)?;
         }
     } else {
         let session = Session::open(global)?;
         let space = session.space().await?;
         Sender { session: &session, space: &space, bar: progress(None, "imported") }
-            .send(records, &mut tally, out)
+            .send(items, &mut tally, out)
             .await?;
         let printed = std::mem::take(&mut tally.printed);
         tally.end(args.dry_run, started.elapsed(), out)?;
@@ -102,6 +106,34 @@ pub(crate) async fn run(global: &Global, args: ImportArgs, out: &mut Output) -> 
         return Ok(Exit::Done);
     }
     tally.end(args.dry_run, started.elapsed(), out)
+}
+
+/// Refuses naming options that the format would ignore.
+fn check_naming(format: Option<FileFormat>, naming: &Naming) -> Result<(), Failure> {
+    use FileFormat::{Consul, Etcd, Kubernetes};
+    let option = match (format, naming) {
+        (Some(Consul | Etcd | Kubernetes), Naming::Split) => "--split",
+        (Some(Consul | Etcd), Naming::KeyField(field)) if field != "key" => "--key-field",
+        _ => return Ok(()),
+    };
+    Err(Failure::usage("this format names its documents itself").next(format!("remove {option}")))
+}
+
+fn report_skipped(paths: &[PathBuf]) {
+    for path in paths.iter().take(SKIPPED_NAMED_MAX) {
+        let why = if path.is_symlink() { "a symbolic link" } else { "another format; see --format" };
+        note(&format!("skipped {}: {why}", path.display()));
+    }
+    if paths.len() > SKIPPED_NAMED_MAX {
+        note(&format!("skipped {} files in all", paths.len()));
+    }
+}
+
+fn interrupted(error: ClientError) -> Failure {
+    match error {
+        ClientError::Lost { .. } | ClientError::TimedOut { .. } => Failure::from(error).next(AGAIN),
+        _ => error.into(),
+    }
 }
 
 /// Sends records in batches of bounded size.
@@ -114,18 +146,25 @@ struct Sender<'a> {
 impl Sender<'_> {
     async fn send(
         &self,
-        records: impl Iterator<Item = Result<Record, Fault>>,
+        items: impl Iterator<Item = Item>,
         tally: &mut Tally,
         out: &mut Output,
     ) -> Result<(), Failure> {
         let (mut batch, mut bytes) = (Vec::new(), 0);
-        for record in records {
-            match record {
-                Ok(record) => {
-                    bytes += record.bytes;
+        for item in items {
+            match item {
+                Item::Record(record) if record.size.is_large() => {
+                    self.send_batch(std::mem::take(&mut batch), tally, out).await?;
+                    bytes = 0;
+                    self.send_large(&record, tally, out).await?;
+                }
+                Item::Record(record) => {
+                    bytes += record.size.bytes;
                     batch.push(record);
                 }
-                Err(fault) => tally.fault(&fault, out),
+                Item::Superseded(record) => tally.superseded(record, out),
+                Item::Warning(warning) => tally.warn(&warning),
+                Item::Refused(fault) => tally.fault(&fault, out),
             }
             if batch.len() >= BATCH_RECORDS_MAX || bytes >= BATCH_BYTES_MAX {
                 self.send_batch(std::mem::take(&mut batch), tally, out).await?;
@@ -135,6 +174,15 @@ impl Sender<'_> {
         self.send_batch(batch, tally, out).await?;
         self.bar.finish_and_clear();
         Ok(())
+    }
+
+    async fn send_large(&self, record: &Record, tally: &mut Tally, out: &mut Output) -> Result<(), Failure> {
+        let put =
+            LargePut { client: &self.session.client, space: self.space, doc: &record.name, request_id: None };
+        let result = put.write(&record.body).await.map_err(interrupted)?;
+        self.bar.inc(1);
+        tally.result(record, &result, out);
+        result.outcome.err().filter(is_no_room).map_or(Ok(()), |problem| Err(tally.stopped(&problem)))
     }
 
     /// Sends one batch, and what the node was too busy for again.
@@ -155,10 +203,7 @@ impl Sender<'_> {
             });
             let mut results = Vec::with_capacity(batch.len());
             let sent = self.session.client.batch_all(self.space, lines, |result| results.push(result)).await;
-            sent.map_err(|error| match error {
-                ClientError::Lost { .. } | ClientError::TimedOut { .. } => Failure::from(error).next(AGAIN),
-                _ => error.into(),
-            })?;
+            sent.map_err(interrupted)?;
             if results.len() != batch.len() {
                 return Err(Failure::failed(format!(
                     "the node answered {} of {} records",
@@ -200,26 +245,51 @@ struct Tally {
     written: u64,
     refused: u64,
     complaints: usize,
+    warnings: usize,
+    /// JSON output has a line for every record. Superseded ones wait here for the result of their name.
+    superseded: HashMap<String, Vec<Origin>>,
     exit: Option<Exit>,
     printed: Printed,
 }
 
 impl Tally {
-    fn dry(&mut self, record: Result<Record, Fault>, out: &mut Output) -> io::Result<()> {
-        match record {
-            Ok(record) => {
-                self.written += 1;
-                if out.is_json() {
-                    out.json_line(&json!({ "doc": record.name, "from": record.origin.to_string() }))
-                } else {
-                    out.line(&record.name)
+    fn dry(&mut self, item: Item, out: &mut Output) -> io::Result<()> {
+        let mut list = |name: &str, origin: &Origin| match out.is_json() {
+            true => out.json_line(&json!({ "doc": name, "from": origin.to_string() })),
+            false => out.line(name),
+        };
+        match item {
+            Item::Record(Record { name, body, size, origin }) => {
+                match rules::check(&BatchLine::Put { doc: name.clone(), value: body, base: None }, size) {
+                    Ok(()) => list(&name, &origin)?,
+                    Err(why) => self.fault(&Fault { origin, why: format!("{name}: {why}") }, out),
                 }
             }
-            Err(fault) => {
-                self.fault(&fault, out);
-                Ok(())
+            Item::Superseded(record) => {
+                list(&record.name, &record.origin)?;
+                self.superseded(record, out);
             }
+            Item::Warning(warning) => self.warn(&warning),
+            Item::Refused(fault) => self.fault(&fault, out),
         }
+        Ok(())
+    }
+
+    fn superseded(&mut self, Record { name, origin, .. }: Record, out: &Output) {
+        let why = format!("skipped a record named {name:?}, because a later one has the same name");
+        self.warn(&Fault { origin: origin.clone(), why });
+        if out.is_json() {
+            self.superseded.entry(name).or_default().push(origin);
+        }
+    }
+
+    fn warn(&mut self, warning: &Fault) {
+        match self.warnings {
+            ..COMPLAINTS_MAX => note(&format!("warning: {warning}")),
+            COMPLAINTS_MAX => note("further warnings are not shown"),
+            _ => {}
+        }
+        self.warnings += 1;
     }
 
     fn fault(&mut self, fault: &Fault, out: &mut Output) {
@@ -228,16 +298,18 @@ impl Tally {
     }
 
     fn result(&mut self, record: &Record, result: &BatchResult, out: &mut Output) {
-        let from = record.origin.to_string();
+        let Record { name, origin, .. } = record;
         match &result.outcome {
-            Ok(heads) => {
-                self.written += 1;
-                self.tell(out, || json!({ "ok": true, "doc": record.name, "from": from, "heads": heads }));
-            }
-            Err(problem) => {
-                self.refuse(problem.exit_code(), &format!("{from}: {}: {}", record.name, said(problem)));
-                self.tell(out, || json!({ "ok": false, "doc": record.name, "from": from, "error": problem }));
-            }
+            Ok(_) => self.written += 1,
+            Err(problem) => self.refuse(problem.exit_code(), &format!("{origin}: {name}: {}", said(problem))),
+        }
+        for from in self.superseded.remove(name).iter().flatten().chain([origin]) {
+            self.tell(out, || match &result.outcome {
+                Ok(heads) => json!({ "ok": true, "doc": name, "from": from.to_string(), "heads": heads }),
+                Err(problem) => {
+                    json!({ "ok": false, "doc": name, "from": from.to_string(), "error": problem })
+                }
+            });
         }
     }
 
@@ -254,7 +326,7 @@ impl Tally {
         self.complaints += 1;
         match self.complaints {
             ..=COMPLAINTS_MAX => note(complaint),
-            count if count == COMPLAINTS_MAX + 1 => note("further complaints are only counted"),
+            count if count == COMPLAINTS_MAX + 1 => note("further errors are counted but not shown"),
             _ => {}
         }
     }
@@ -284,8 +356,8 @@ impl Tally {
                 "partly-refused",
                 format!("{} not imported", counted(self.refused, "record")),
             )
-            .because("see the lines above")
-            .next(format!("mend them and {AGAIN}"))),
+            .because("see the errors above")
+            .next(format!("fix them and {AGAIN}"))),
         }
     }
 }
@@ -294,7 +366,7 @@ fn is_no_room(problem: &Problem) -> bool {
     problem.status == Code::StorageFull.status()
 }
 
-fn said(problem: &Problem) -> String {
+pub(super) fn said(problem: &Problem) -> String {
     match &problem.hint {
         Some(hint) => format!("{problem} ({hint})"),
         None => problem.to_string(),

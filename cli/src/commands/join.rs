@@ -22,12 +22,14 @@ const LOOK_PAUSE: Duration = Duration::from_millis(100);
 
 /// Join a space with a ticket.
 ///
-/// Ends with exit code 4 when a member refused the ticket, and with 0 when no member could be asked within a
-/// few seconds: the node goes on asking.
+/// You can paste the ticket from an email: line breaks, quote marks and surrounding text are ignored.
+///
+/// The exit code is 4 if a member refuses the ticket. If no member answers within 5 seconds, the exit code is 0 and
+/// the node keeps trying in the background.
 #[derive(Debug, Args)]
 pub(crate) struct JoinArgs {
-    /// The ticket as `starling invite` printed it, or `-` to read it from standard input, which keeps
-    /// it out of the shell's history.
+    /// The ticket from `starling invite`, or `-` to read it from standard input and keep it out of the shell
+    /// history.
     #[arg(value_name = "TICKET|-", allow_hyphen_values = true)]
     ticket: String,
 }
@@ -39,8 +41,9 @@ pub(crate) async fn run(global: &Global, args: JoinArgs, out: &mut Output) -> Ou
     };
     let ticket = ticket.trim().to_owned();
     if ticket.is_empty() {
-        return Err(Failure::usage("there is no ticket")
-            .next("make one with `starling invite` on a host of the space"));
+        return Err(
+            Failure::usage("the ticket is empty").next("run `starling invite` on an admin node of the space")
+        );
     }
     let session = Session::open(global)?;
     let mut joined = session.client.join(&ticket).await?;
@@ -48,7 +51,7 @@ pub(crate) async fn run(global: &Global, args: JoinArgs, out: &mut Output) -> Ou
     if let Some(reason) = refused {
         return Err(Failure::new(Exit::NotAllowed, "join-refused", "a member refused the ticket")
             .because(reason)
-            .next("ask an admin for a new one (`starling invite`); this node goes on asking other members"));
+            .next("ask an admin for a new one (`starling invite`); this node keeps trying other members"));
     }
     if out.is_json() {
         out.json(&joined)?;
@@ -56,9 +59,9 @@ pub(crate) async fn run(global: &Global, args: JoinArgs, out: &mut Output) -> Ou
     }
     out.line(&joined.space)?;
     match joined.state {
-        JoinState::Joined => hint("joined; its documents arrive now: `starling ls`"),
+        JoinState::Joined => hint("joined; documents are syncing. next: `starling ls`"),
         JoinState::Joining => {
-            hint("no member has witnessed the join yet; the node keeps trying: `starling space list`")
+            hint("no member has confirmed the join yet; the node keeps trying. next: `starling space list`")
         }
     }
     Ok(Exit::Done)

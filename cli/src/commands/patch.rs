@@ -9,11 +9,11 @@ use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
 use crate::output::Output;
 
-/// Change parts of a document by a patch, all of it or nothing.
+/// Change parts of a document atomically.
 ///
-/// A merge patch is an object that looks like the document: members replace or join, `null` removes. A
-/// JSON patch is a list of operations: add, remove, replace, move, copy, test; additions to a list are
-/// insertions, so what others insert meanwhile stays. A patch whose test fails ends with exit code 5.
+/// A merge patch is an object: its fields are added or replaced, and `null` removes a field. A JSON Patch is a list
+/// of operations: add, remove, replace, move, copy and test. Concurrent insertions into a list are kept. If a test
+/// fails, nothing is written and the exit code is 5.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  starling patch config/web '{\"limits\": {\"cpu\": 2}, \"old\": null}'\n  \
@@ -25,7 +25,7 @@ pub(crate) struct PatchArgs {
     /// The patch itself, `@FILE`, or `-` for standard input.
     #[arg(value_name = "PATCH|@FILE|-", allow_hyphen_values = true)]
     patch: String,
-    /// `merge` (RFC 7396) or `json` (RFC 6902); without it a list is a JSON patch, an object a merge patch.
+    /// `merge` (RFC 7396) or `json` (RFC 6902). By default, an object is a merge patch and a list is a JSON Patch.
     #[arg(long, value_enum, value_name = "TYPE")]
     r#type: Option<PatchType>,
     #[command(flatten)]
@@ -57,7 +57,7 @@ fn kind_of(patch: &str) -> Result<PatchKind, Failure> {
     match patch.trim_start().as_bytes().first() {
         Some(b'[') => Ok(PatchKind::Json),
         Some(b'{') => Ok(PatchKind::Merge),
-        _ => Err(Failure::usage("a patch is a JSON list of operations, or a JSON object to merge")
+        _ => Err(Failure::usage("a patch must be a JSON list of operations, or a JSON object to merge")
             .next("see the examples in `starling patch --help`")),
     }
 }

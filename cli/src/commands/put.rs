@@ -10,21 +10,21 @@ use crate::connect::Session;
 use crate::failure::Outcome;
 use crate::output::Output;
 
-/// Write a whole document.
+/// Create or replace a document.
 ///
-/// What is written is the difference between the base and the JSON given, so that another's concurrent
-/// work elsewhere in the document is kept. In a pipe the new heads are printed; with --base they are those of
-/// the merged document: read it again before you use them as the next base, or the next put takes back what
-/// others wrote.
+/// Only the fields that differ are written, so concurrent changes to other fields are kept. A file may contain
+/// comments and trailing commas. In a pipe, the command prints the document's new heads (its version).
+///
+/// With --base, the new heads may include changes by others. Read the document again before you use them as the next
+/// base, or the next put will undo those changes.
 #[derive(Debug, Args)]
 pub(crate) struct PutArgs {
     /// The document's name, such as config/web/prod.
     doc: String,
-    /// The JSON itself, `@FILE`, or `-` for standard input, which is also the default.
+    /// The JSON itself, `@FILE`, or `-` for standard input (the default).
     #[arg(value_name = "JSON|@FILE|-", allow_hyphen_values = true)]
     json: Option<String>,
-    /// The heads the JSON was derived from (as `get --heads` printed them); without it, what this node
-    /// has now.
+    /// The version you edited, from `get --heads`. Defaults to the current version on this node.
     #[arg(long, value_name = "HEADS")]
     base: Option<Heads>,
     #[command(flatten)]

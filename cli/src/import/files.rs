@@ -1,126 +1,254 @@
-//! Which files an import reads, in which format, and what they are called.
+//! Which files an import reads, in which format, and what their documents are called.
 //!
-//! Promises: directories are walked in the order of names, hidden entries and symbolic links inside
-//! them are passed over, and so are files of other formats, which are counted; a file named on the
-//! command line is read or refused. Leaves out: reading.
+//! A file named on the command line is read or refused. Directories are walked in name order, skipping hidden
+//! entries, other formats, and symbolic links other than those of a Kubernetes volume.
 
+use std::fs::{self, File};
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use super::{Fault, Origin};
+use clap::ValueEnum;
+use percent_encoding::percent_decode_str;
+use starling_api::text;
+use starling_crdt::limits::DOCUMENT_NAME_BYTES_MAX;
 
-/// Deepest directory that is walked: deeper trees are more likely a mistake than data.
-const DIRECTORY_DEPTH_MAX: usize = 64;
+use super::{Fault, Naming, Origin, TEXT_BYTES_MAX};
 
-/// The format of a file, told by its extension.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// An empty directory of this name marks the root of an export. It is not a file, so that every file in an export is
+/// a document.
+pub(crate) const EXPORT_MARKER: &str = ".starling-export";
+
+/// Deepest directory that is walked. No document name has more segments.
+const DIRECTORY_DEPTH_MAX: usize = DOCUMENT_NAME_BYTES_MAX / 2;
+
+/// The format of a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum FileFormat {
-    /// `.json`
+    /// JSON; comments and trailing commas are allowed.
     Json,
-    /// `.ndjson`, `.jsonl`, and standard input
+    /// One JSON record per line.
     Ndjson,
-    /// `.yaml`, `.yml`
+    /// YAML 1.2 with merge keys.
     Yaml,
-    /// `.toml`
+    /// TOML.
     Toml,
+    /// A table with a header row. Needs --key-field.
+    Csv,
+    /// The current value of an automerge file.
+    Automerge,
+    /// The output of `consul kv export`.
+    Consul,
+    /// The output of `etcdctl get -w json`.
+    Etcd,
+    /// Manifests, named NAMESPACE/KIND/NAME.
+    Kubernetes,
+    /// A directory from `starling export --dir`. Usually detected.
+    Export,
+}
+
+impl FileFormat {
+    fn of(path: &Path) -> Option<Self> {
+        match path.extension()?.to_str()?.to_ascii_lowercase().as_str() {
+            "json" => Some(Self::Json),
+            "ndjson" | "jsonl" => Some(Self::Ndjson),
+            "yaml" | "yml" => Some(Self::Yaml),
+            "toml" => Some(Self::Toml),
+            "csv" | "tsv" => Some(Self::Csv),
+            "automerge" => Some(Self::Automerge),
+            _ => None,
+        }
+    }
+}
+
+/// Where a file was found.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Place {
+    /// On the command line.
+    Argument,
+    /// In an ordinary directory.
+    Directory,
+    /// In a directory written by `starling export`.
+    Export,
 }
 
 /// One file to read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Source {
     /// Its path; `-` is standard input.
-    pub(crate) path: PathBuf,
-    /// Its format.
-    pub(crate) format: FileFormat,
+    pub(super) path: PathBuf,
+    pub(super) format: FileFormat,
+    pub(super) place: Place,
     /// What its document is called: the path below the directory that was named, or the file's own
     /// name, without the extension, segments joined by `/`.
-    pub(crate) stem: String,
+    pub(super) stem: String,
 }
 
-/// Every file below these paths, and how many were passed over for their extension, or as links.
-pub(crate) fn sources(paths: &[PathBuf]) -> (Vec<Result<Source, Fault>>, usize) {
-    let mut found = Vec::new();
-    let mut passed_over = 0;
-    for path in paths {
-        if path == Path::new("-") {
-            found.push(Ok(Source { path: path.clone(), format: FileFormat::Ndjson, stem: String::new() }));
-        } else if path.is_dir() {
-            walk(path, path, 0, &mut found, &mut passed_over);
-        } else {
-            found.push(named_file(path));
+impl Source {
+    /// `relative` is the part of the path that names the document.
+    fn new(path: &Path, relative: &Path, format: FileFormat, place: Place) -> Result<Self, Fault> {
+        let name = relative.to_str().ok_or_else(|| Origin::of(path).fault("the file name is not UTF-8"))?;
+        let stem = &name[..name.len() - relative.extension().map_or(0, |extension| extension.len() + 1)];
+        let stem = if place == Place::Export { unescape(stem) } else { stem.to_owned() };
+        Ok(Self { path: path.to_owned(), format, place, stem })
+    }
+
+    /// The length of a regular file; none for a stream.
+    fn length(&self) -> Option<u64> {
+        let metadata = self.path.metadata().ok()?;
+        (metadata.is_file() && !is_standard_input(&self.path)).then_some(metadata.len())
+    }
+
+    /// Whether it can be read twice.
+    pub(super) fn is_file(&self) -> bool {
+        self.length().is_some()
+    }
+
+    pub(super) fn is_too_large(&self) -> bool {
+        self.length().is_some_and(|length| length > TEXT_BYTES_MAX as u64)
+    }
+
+    pub(super) fn open(&self) -> Result<Box<dyn Read>, Fault> {
+        if is_standard_input(&self.path) {
+            return Ok(Box::new(io::stdin()));
+        }
+        Ok(Box::new(File::open(&self.path).map_err(|error| Origin::of(&self.path).fault(error))?))
+    }
+
+    pub(super) fn bytes(&self) -> Result<Vec<u8>, Fault> {
+        let origin = Origin::of(&self.path);
+        if !self.is_too_large() {
+            // Growing the buffer would take several times the limit.
+            let mut bytes =
+                Vec::with_capacity(self.length().map_or(TEXT_BYTES_MAX, |length| length as usize) + 1);
+            let read = self.open()?.take(TEXT_BYTES_MAX as u64 + 1).read_to_end(&mut bytes);
+            if read.map_err(|error| origin.fault(error))? <= TEXT_BYTES_MAX {
+                return Ok(bytes);
+            }
+        }
+        let limit = TEXT_BYTES_MAX >> 20;
+        Err(origin
+            .fault(format!("too large: more than {limit} MiB; split the file, or convert it to NDJSON")))
+    }
+
+    pub(super) fn text(&self) -> Result<String, Fault> {
+        text::decode(self.bytes()?).map_err(|error| Origin::of(&self.path).at(error.line).fault(error))
+    }
+}
+
+/// The files below the paths of a command line.
+#[derive(Debug, Default)]
+pub(crate) struct Sources {
+    /// What is to be read, in order.
+    pub(crate) found: Vec<Result<Source, Fault>>,
+    /// Links, and files of other formats.
+    pub(crate) skipped: Vec<PathBuf>,
+    /// The format that overrides file extensions.
+    format: Option<FileFormat>,
+}
+
+impl Sources {
+    pub(crate) fn find(paths: &[PathBuf], format: Option<FileFormat>, naming: &Naming) -> Self {
+        let mut sources =
+            Self { format: format.filter(|format| *format != FileFormat::Export), ..Self::default() };
+        for path in paths {
+            let in_export = format == Some(FileFormat::Export)
+                || path.canonicalize().is_ok_and(|path| path.ancestors().any(is_export));
+            if is_standard_input(path) {
+                let usual = if *naming == Naming::Split { FileFormat::Json } else { FileFormat::Ndjson };
+                let format = sources.format.unwrap_or(usual);
+                sources.found.push(Source::new(path, Path::new(""), format, Place::Argument));
+            } else if path.is_dir() {
+                sources.walk(path, Path::new(""), if in_export { Place::Export } else { Place::Directory });
+            } else {
+                sources.found.push(sources.format_of_argument(path).and_then(|format| {
+                    let is_exported = in_export && matches!(format, FileFormat::Json | FileFormat::Automerge);
+                    let place = if is_exported { Place::Export } else { Place::Argument };
+                    Source::new(path, path.file_name().unwrap_or_default().as_ref(), format, place)
+                }));
+            }
+        }
+        sources
+    }
+
+    /// A warning if a directory looks like an export that has lost its marker.
+    pub(crate) fn unmarked_export(&self) -> Option<Fault> {
+        let mut sources = self.found.iter().flatten();
+        let source = sources
+            .find(|source| source.place == Place::Directory && unescape(&source.stem) != source.stem)?;
+        let why =
+            "the % escapes stay in the name; if `starling export` wrote this directory, use --format export";
+        Some(Origin::of(&source.path).fault(why))
+    }
+
+    fn format_of_argument(&self, path: &Path) -> Result<FileFormat, Fault> {
+        path.metadata().map_err(|error| Origin::of(path).fault(error))?;
+        let jsonc =
+            path.extension().is_some_and(|extension| extension == "jsonc").then_some(FileFormat::Json);
+        let why = "unknown file extension; use --format for JSON, NDJSON, YAML, TOML, CSV or automerge, \
+                   and save a workbook as CSV";
+        self.format.or(FileFormat::of(path)).or(jsonc).ok_or_else(|| Origin::of(path).fault(why))
+    }
+
+    /// The format of a file in a directory; none if it is skipped.
+    fn format_of_entry(&self, path: &Path, place: Place) -> Option<FileFormat> {
+        use FileFormat::{Automerge, Consul, Csv, Etcd, Json, Kubernetes, Yaml};
+        match (self.format, FileFormat::of(path)?) {
+            // A directory may have been exported to in both formats.
+            (None, Automerge) if place == Place::Export && !path.with_extension("json").exists() => {
+                Some(Automerge)
+            }
+            (None, Automerge | Csv) => None,
+            (Some(Consul | Etcd | Kubernetes), Json) | (Some(Kubernetes), Yaml) => self.format,
+            (wanted, found) => wanted.is_none_or(|wanted| wanted == found).then_some(found),
         }
     }
-    (found, passed_over)
-}
 
-fn named_file(path: &Path) -> Result<Source, Fault> {
-    let fault = |why: String| Fault { origin: Origin { file: path.to_owned(), line: None }, why };
-    if let Err(error) = path.metadata() {
-        return Err(fault(error.to_string()));
-    }
-    let Some(format) = format_of(path) else {
-        return Err(fault(
-            "has no extension that says what it is: json, ndjson, jsonl, yaml, yml or toml".to_owned(),
-        ));
-    };
-    let stem = path.file_stem().and_then(|stem| stem.to_str());
-    let stem = stem.ok_or_else(|| fault("has a name that is no UTF-8 text".to_owned()))?;
-    Ok(Source { path: path.to_owned(), format, stem: stem.to_owned() })
-}
-
-fn walk(
-    root: &Path,
-    directory: &Path,
-    depth: usize,
-    found: &mut Vec<Result<Source, Fault>>,
-    passed_over: &mut usize,
-) {
-    let fault = |why: String| Fault { origin: Origin { file: directory.to_owned(), line: None }, why };
-    if depth > DIRECTORY_DEPTH_MAX {
-        found.push(Err(fault(format!("lies deeper than {DIRECTORY_DEPTH_MAX} directories"))));
-        return;
-    }
-    let entries = match std::fs::read_dir(directory).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
-        Ok(entries) => entries,
-        Err(error) => {
-            found.push(Err(fault(error.to_string())));
-            return;
+    fn walk(&mut self, directory: &Path, relative: &Path, place: Place) {
+        let origin = Origin::of(directory);
+        if relative.components().count() > DIRECTORY_DEPTH_MAX {
+            return self
+                .found
+                .push(Err(origin.fault(format!("too deep: more than {DIRECTORY_DEPTH_MAX} directories"))));
         }
-    };
-    let mut entries: Vec<_> = entries.into_iter().map(|entry| (entry.path(), entry.file_type())).collect();
-    entries.sort_by(|(one, _), (other, _)| one.cmp(other));
-    for (path, kind) in entries {
-        let hidden = path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."));
-        match kind {
-            _ if hidden => {}
-            Ok(kind) if kind.is_dir() => walk(root, &path, depth + 1, found, passed_over),
-            Ok(kind) if kind.is_file() => match format_of(&path) {
-                Some(format) => found.push(below(root, &path, format)),
-                None => *passed_over += 1,
-            },
-            Ok(_) => *passed_over += 1,
-            Err(error) => found.push(Err(fault(error.to_string()))),
+        let mut entries = match fs::read_dir(directory).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
+            Ok(entries) => entries,
+            Err(error) => return self.found.push(Err(origin.fault(error))),
+        };
+        entries.retain(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"."));
+        entries.sort_by_cached_key(fs::DirEntry::file_name);
+        let place = if is_export(directory) { Place::Export } else { place };
+        for entry in entries {
+            let (path, relative) = (entry.path(), relative.join(entry.file_name()));
+            let metadata = if is_volume_link(directory, &path) { path.metadata() } else { entry.metadata() };
+            match (metadata, self.format_of_entry(&path, place)) {
+                (Ok(kind), _) if kind.is_dir() => self.walk(&path, &relative, place),
+                (Ok(kind), Some(format)) if kind.is_file() => {
+                    self.found.push(Source::new(&path, &relative, format, place));
+                }
+                (Ok(_), _) => self.skipped.push(path),
+                (Err(error), _) => self.found.push(Err(Origin::of(&path).fault(error))),
+            }
         }
     }
 }
 
-fn below(root: &Path, path: &Path, format: FileFormat) -> Result<Source, Fault> {
-    let relative = path.strip_prefix(root).unwrap_or(path).with_extension("");
-    let segments: Option<Vec<_>> = relative.components().map(|part| part.as_os_str().to_str()).collect();
-    match segments {
-        Some(segments) => Ok(Source { path: path.to_owned(), format, stem: segments.join("/") }),
-        None => Err(Fault {
-            origin: Origin { file: path.to_owned(), line: None },
-            why: "has a name that is no UTF-8 text".to_owned(),
-        }),
-    }
+fn is_standard_input(path: &Path) -> bool {
+    path == Path::new("-")
 }
 
-fn format_of(path: &Path) -> Option<FileFormat> {
-    match path.extension()?.to_str()?.to_ascii_lowercase().as_str() {
-        "json" => Some(FileFormat::Json),
-        "ndjson" | "jsonl" => Some(FileFormat::Ndjson),
-        "yaml" | "yml" => Some(FileFormat::Yaml),
-        "toml" => Some(FileFormat::Toml),
-        _ => None,
-    }
+fn is_export(directory: &Path) -> bool {
+    directory.join(EXPORT_MARKER).exists()
+}
+
+/// Kubernetes mounts each key of a ConfigMap or Secret as a link through `..data`. Only a link that leads further
+/// down is followed, so a walk can neither leave its directory nor loop.
+fn is_volume_link(directory: &Path, path: &Path) -> bool {
+    path.read_link().is_ok_and(|target| target.starts_with("..data"))
+        && matches!((directory.canonicalize(), path.canonicalize()),
+            (Ok(directory), Ok(target)) if target != directory && target.starts_with(&directory))
+}
+
+/// The name behind the path of an exported file. A `%` at the end of a directory continues a long name.
+fn unescape(stem: &str) -> String {
+    percent_decode_str(&stem.replace("%/", "")).decode_utf8().map_or_else(|_| stem.to_owned(), Into::into)
 }

@@ -119,7 +119,7 @@ impl<'de> Visitor<'de> for Strict {
         let mut object = Map::new();
         while let Some(name) = members.next_key::<String>()? {
             if object.contains_key(&name) {
-                return Err(A::Error::custom(format!("the member {name:?} stands twice in one object")));
+                return Err(A::Error::custom(format!("the key {name:?} appears twice in one object")));
             }
             let value = members.next_value_seed(self)?;
             object.insert(name, value);
@@ -142,8 +142,8 @@ mod tests {
     #[test]
     fn what_a_plain_parser_would_change_is_refused_with_its_line() {
         let rows = [
-            ("{\"a\":1,\n\"a\":2}", 2, "stands twice"),
-            ("[{\"x\":{\"b\":1,\"b\":1}}]", 1, "stands twice"),
+            ("{\"a\":1,\n\"a\":2}", 2, "appears twice"),
+            ("[{\"x\":{\"b\":1,\"b\":1}}]", 1, "appears twice"),
             ("[1,\n\n18446744073709551616]", 3, "64 bits"),
             ("-9223372036854775809", 1, "64 bits"),
             ("{\"a\":1} x", 1, "trailing"),

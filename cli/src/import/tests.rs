@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use super::{LINE_BYTES_MAX, Naming, Reader, sources};
+use super::{Item, Naming, Reader, Sources, TEXT_BYTES_MAX};
 
 struct Directory(tempfile::TempDir);
 
@@ -24,17 +24,12 @@ impl Directory {
 fn read(naming: Naming, prefix: &str, paths: &[PathBuf]) -> (Vec<(String, String)>, Vec<String>) {
     let reader = Reader { naming, prefix: prefix.to_owned() };
     let (mut records, mut faults) = (Vec::new(), Vec::new());
-    for source in sources(paths).0 {
-        match source {
-            Ok(source) => {
-                for record in reader.read(&source) {
-                    match record {
-                        Ok(record) => records.push((record.name, record.body.to_string())),
-                        Err(fault) => faults.push(fault.to_string()),
-                    }
-                }
+    for item in reader.read(&Sources::find(paths, None, &reader.naming).found) {
+        match item {
+            Item::Record(record) | Item::Superseded(record) => {
+                records.push((record.name, record.body.to_string()))
             }
-            Err(fault) => faults.push(fault.to_string()),
+            Item::Refused(fault) | Item::Warning(fault) => faults.push(fault.to_string()),
         }
     }
     (records, faults)
@@ -55,6 +50,7 @@ fn a_directory_gives_one_document_per_file_named_by_its_path() {
     directory.file("web/test.yaml", "port: 8080\nhosts: [a, b]\n");
     directory.file("db.toml", "port = 5432\nsince = 2026-01-02T03:04:05Z\n");
     directory.file("readme.txt", "not data");
+    directory.file("table.csv", "read only when asked for");
     directory.file(".hidden.json", "{}");
     let (records, faults) = read(Naming::PerFile, "config/", &[directory.0.path().to_owned()]);
     assert_eq!(faults, Vec::<String>::new());
@@ -66,7 +62,7 @@ fn a_directory_gives_one_document_per_file_named_by_its_path() {
             ("config/web/test", r#"{"hosts":["a","b"],"port":8080}"#),
         ]
     );
-    assert_eq!(sources(&[directory.0.path().to_owned()]).1, 1);
+    assert_eq!(Sources::find(&[directory.0.path().to_owned()], None, &Naming::PerFile).skipped.len(), 2);
 }
 
 #[test]
@@ -95,7 +91,13 @@ fn splitting_gives_one_document_per_member() {
     let path = directory.file("db.json", "{\"text/css\":{\"x\":1},\n\"text/html\":{},\n\"odd\":3}");
     let (records, faults) = read(Naming::Split, "mime/", std::slice::from_ref(&path));
     assert_eq!(pairs(&records), [("mime/text/css", r#"{"x":1}"#), ("mime/text/html", "{}")]);
-    assert_eq!(faults, [format!("{}:3: is no object, and a document's root must be one", path.display())]);
+    assert_eq!(
+        faults,
+        [format!(
+            "{}:3: a document must be an object; to import the items of a list, use --key-field",
+            path.display()
+        )]
+    );
 }
 
 #[test]
@@ -109,16 +111,24 @@ fn faults_name_file_and_line_and_stop_nothing() {
         assert!(fault.starts_with(&format!("{}:{number}: ", lines.display())), "{fault}");
     }
     let rows = [
-        ("b.json", "{\"a\":\n1,,}", ":2: is no JSON"),
-        ("twice.json", "{\"a\":1,\n\"a\":2}", ":2: is no JSON that can be stored"),
-        ("large.json", "{\"a\":\n\n99999999999999999999}", ":3: is no JSON that can be stored"),
-        ("b.yaml", "a: 1\nb: [\n", ": is no YAML"),
-        ("twice.yaml", "a: 1\na: 2\n", ": is no YAML"),
-        ("inf.yaml", "a: .inf\n", "which JSON cannot say"),
-        ("b.toml", "a = 1\nb = \n", ":2: is no TOML"),
-        ("list.json", "[1]", "must be one"),
+        ("b.json", "{\"a\":\n1,,}", ":2: invalid JSON"),
+        ("twice.json", "{\"a\":1,\n\"a\":2}", ":2: invalid JSON"),
+        ("large.json", "{\"a\":\n\n99999999999999999999}", ":3: invalid JSON"),
+        ("b.yaml", "a: 1\nb: [\n", ": invalid YAML"),
+        ("twice.yaml", "a: 1\na: 2\n", ": invalid YAML"),
+        ("inf.yaml", "a: .inf\n", "JSON cannot represent"),
+        ("b.toml", "a = 1\nb = \n", ":2: invalid TOML"),
+        ("list.json", "[1]", "must be an object"),
         ("many.yaml", "a: 1\n---\na: 2\n", "--key-field"),
         ("n.ndjson", "{}\n", "--key-field"),
+        ("long.yaml", "serial: 1234567890123456789012345678901234567890", "more than 64 bits"),
+        ("tag.yaml", "a: !Ref b", "the tag !Ref"),
+        ("cycle.yaml", "a: &a [*a]", "contains it"),
+        ("merge.yaml", "<<: 1", "needs a mapping"),
+        ("template.yaml", "a: {{ .Values.a }}", "template"),
+        ("lines.json", "{}\n{}\n", "--format ndjson"),
+        ("f.automerge", "{}", "invalid automerge file"),
+        ("f.csv", "id\na\n", "--key-field"),
         ("plain.txt", "x", "extension"),
     ];
     for (name, text, expected) in rows {
@@ -139,9 +149,59 @@ fn faults_name_file_and_line_and_stop_nothing() {
 #[test]
 fn an_endless_line_is_refused_without_being_held() {
     let directory = Directory::new();
-    let path = directory.file("long.ndjson", &"x".repeat(LINE_BYTES_MAX + 10));
+    let path = directory.file("long.ndjson", &"x".repeat(TEXT_BYTES_MAX + 10));
     let (records, faults) = read(key("id"), "", &[path]);
     assert_eq!(records, []);
     assert_eq!(faults.len(), 1);
-    assert!(faults[0].contains("longer than 8 MiB"), "{}", faults[0]);
+    assert!(faults[0].contains("longer than 64 MiB"), "{}", faults[0]);
+}
+
+#[test]
+fn yaml_scalars_and_merges_have_known_values() {
+    let directory = Directory::new();
+    for (yaml, json) in [
+        (
+            "a: [~, True, -0x10, 0o17, +1, 1e3, .5, 089, inf, 1.2.3]",
+            r#"{"a":[null,true,-16,15,1,1000.0,0.5,"089","inf","1.2.3"]}"#,
+        ),
+        ("a: ['yes', !!str 1, !!float 1, !!int '2', 2026-03-04]", r#"{"a":["yes","1",1.0,2,"2026-03-04"]}"#),
+        ("a:\nb: !!str\nc: |\n  text", r#"{"a":null,"b":"","c":"text"}"#),
+        ("a: 0\n<<: [&m {a: 1, b: 1}, {b: 2, c: 2}]\nd: *m", r#"{"a":0,"b":1,"c":2,"d":{"a":1,"b":1}}"#),
+        ("'<<': {a: 1}", r#"{"<<":{"a":1}}"#),
+        ("&k 1.10: {*k : x}", r#"{"1.10":{"1.10":"x"}}"#),
+    ] {
+        let (records, faults) = read(Naming::PerFile, "", &[directory.file("f.yaml", yaml)]);
+        assert_eq!((pairs(&records), faults), (vec![("f", json)], vec![]), "{yaml}");
+    }
+}
+
+#[test]
+fn csv_is_read_as_spreadsheets_save_it() {
+    let directory = Directory::new();
+    for separator in [",", ";", "\t", "|"] {
+        for title in ["", "sep=_\n", "Prices, March__\n__\n\n", "id__\n"] {
+            let text =
+                format!("{title}price_ id _\n\"1,50\"_007_\n__\n\n\"a\"\"\nb\"_8_\n").replace('_', separator);
+            let (records, faults) = read(key("id"), "", &[directory.file("f.csv", &text)]);
+            let rows =
+                vec![("007", r#"{"id":"007","price":"1,50"}"#), ("8", r#"{"id":"8","price":"a\"\nb"}"#)];
+            assert_eq!((pairs(&records), faults), (rows, vec![]), "{text}");
+        }
+    }
+}
+
+#[test]
+fn a_broken_table_names_the_cause() {
+    let directory = Directory::new();
+    for (text, cause) in [
+        ("ID,a\n1,2\n", "no column `id`"),
+        ("id,a,a\n1,2,3\n", "`a` appears twice"),
+        ("id,a\n\n1,2,50\n", ":3: expected 2 cells, found 3"),
+        ("id,a\nTotal\n", ":2: expected 2 cells, found 1"),
+        ("id,a\n,2\n", ":2: the row has no `id`"),
+        ("id,a\n1,\"2\n3,4\n", ":2: invalid CSV: a quote is not closed"),
+    ] {
+        let (_, faults) = read(key("id"), "", &[directory.file("f.csv", text)]);
+        assert!(matches!(&faults[..], [fault] if fault.contains(cause)), "{text}: {faults:?}");
+    }
 }

@@ -153,6 +153,15 @@ const CLI_ON_THE_CORE: &[&str] = &[
     "cli/src/commands/offline/",
 ];
 
+/// The same, and the file readers, which check documents by the core's rules without a node.
+const CLI_ON_DOCUMENT_RULES: &[&str] = &[
+    "cli/src/commands/up.rs",
+    "cli/src/commands/demo",
+    "cli/src/commands/offline.rs",
+    "cli/src/commands/offline/",
+    "cli/src/import/",
+];
+
 const CONFINED: [Confined; 9] = [
     Confined { name: "libp2p", within: "", places: &["node/src/network.rs", "node/src/network/"] },
     Confined { name: "redb", within: "", places: &["node/store/"] },
@@ -163,7 +172,7 @@ const CONFINED: [Confined; 9] = [
         places: &["node/src/metrics.rs", "node/src/metrics/collected.rs"],
     },
     Confined { name: "starling_node", within: "cli/src/", places: CLI_ON_THE_CORE },
-    Confined { name: "starling_crdt", within: "cli/src/", places: CLI_ON_THE_CORE },
+    Confined { name: "starling_crdt", within: "cli/src/", places: CLI_ON_DOCUMENT_RULES },
     Confined { name: "starling_store", within: "cli/src/", places: CLI_ON_THE_CORE },
     Confined { name: "starling_simulations", within: "cli/src/", places: &["cli/src/commands/sim.rs"] },
     Confined { name: "starling_crdt", within: "simulations/src/properties", places: &[] },

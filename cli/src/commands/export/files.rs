@@ -13,6 +13,7 @@ use rustix::fs::{AtFlags, CWD, Mode, OFlags, mkdirat, openat, renameat, unlinkat
 use rustix::io::Errno;
 
 use crate::failure::Failure;
+use crate::import::EXPORT_MARKER;
 
 /// Longest name of one file or directory here: file systems allow 255 bytes.
 const COMPONENT_BYTES_MAX: usize = 200;
@@ -27,15 +28,18 @@ pub(super) struct Directory {
 }
 
 impl Directory {
-    /// Opens the directory, or makes it.
+    /// Opens the directory, or creates it, and marks it as an export.
     pub(super) fn open(path: &Path) -> Result<Self, Failure> {
         let shown = path.display().to_string();
         std::fs::create_dir_all(path).map_err(|error| {
-            Failure::failed(format!("cannot make the directory {shown}")).caused_by(&error)
+            Failure::failed(format!("cannot create the directory {shown}")).caused_by(&error)
         })?;
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let at = openat(CWD, path, flags, Mode::empty()).map_err(|error| failed(&shown, error))?;
-        Ok(Self { at, shown })
+        match mkdirat(&at, EXPORT_MARKER, Mode::from_raw_mode(0o777)) {
+            Ok(()) | Err(Errno::EXIST) => Ok(Self { at, shown }),
+            Err(error) => Err(failed(&shown, error)),
+        }
     }
 
     /// Writes one document's file; the answer is its path as the caller would name it.

@@ -45,7 +45,7 @@ pub(crate) fn run(global: &Global, directory: &Path, args: &ExportArgs, out: &mu
 }
 
 fn unreadable(error: &ReadError) -> Failure {
-    Failure::failed("there is nothing to export").caused_by(error)
+    Failure::failed("cannot read a document").caused_by(error)
 }
 
 /// What was read of one document.
@@ -60,7 +60,7 @@ impl Found {
             Self::File(bytes) => Ok(Content::Automerge(bytes)),
             Self::Text(text) => serde_json::from_str(&text)
                 .map(Content::Value)
-                .map_err(|error| Failure::failed("the value is no JSON").caused_by(&error)),
+                .map_err(|error| Failure::failed("cannot convert a document to JSON").caused_by(&error)),
         }
     }
 }

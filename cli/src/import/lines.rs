@@ -1,0 +1,82 @@
+//! Reads NDJSON line by line, for `import` and `batch`.
+
+use std::io::{self, BufRead, BufReader, Read};
+
+use starling_api::text::{self, Utf8Reader};
+
+use super::{TEXT_BYTES_MAX, standard_json};
+
+/// The lines that are not blank, as standard JSON, each with its number. A bad line does not stop the rest; a source
+/// that fails does.
+pub(crate) struct Lines {
+    /// None after a failure has been reported.
+    source: Option<io::Result<Box<dyn BufRead>>>,
+    number: usize,
+}
+
+impl Lines {
+    /// Blocks until the first bytes arrive.
+    pub(crate) fn new(source: impl Read + 'static) -> Self {
+        let source =
+            Utf8Reader::new(source).map(|source| Box::new(BufReader::new(source)) as Box<dyn BufRead>);
+        Self { source: Some(source), number: 0 }
+    }
+
+    fn read(&mut self) -> io::Result<Option<Result<String, String>>> {
+        let Some(mut source) = self.source.take().transpose()? else { return Ok(None) };
+        // Growing one buffer to the limit would take several times as much memory.
+        let mut pieces = Vec::new();
+        let line = loop {
+            let mut piece = Vec::new();
+            let length = source.by_ref().take(PIECE_BYTES as u64).read_until(b'\n', &mut piece)?;
+            if length == 0 && pieces.is_empty() {
+                return Ok(None);
+            }
+            let is_last = length < PIECE_BYTES || piece.ends_with(b"\n");
+            pieces.push(piece);
+            if is_last {
+                break text::decode(pieces.concat()).map(standard_json).map_err(|error| error.to_string());
+            }
+            if pieces.len() * PIECE_BYTES >= TEXT_BYTES_MAX {
+                let why = format!("too large: the line is longer than {} MiB", TEXT_BYTES_MAX >> 20);
+                // A line that is this much longer may never end.
+                if source.by_ref().take(TEXT_BYTES_MAX as u64).skip_until(b'\n')? == TEXT_BYTES_MAX {
+                    return Err(io::Error::other(format!("{why}; the rest was not read")));
+                }
+                break Err(why);
+            }
+        };
+        self.source = Some(Ok(source));
+        Ok(Some(line))
+    }
+}
+
+/// How much of a line is read at once.
+const PIECE_BYTES: usize = 8 * 1024;
+
+impl Iterator for Lines {
+    type Item = (usize, Result<String, String>);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        loop {
+            self.number += 1;
+            match self.read().unwrap_or_else(|error| Some(Err(error.to_string())))? {
+                Ok(line) if line.trim().is_empty() => {}
+                line => return Some((self.number, line)),
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lines_are_bounded_and_the_one_after_a_long_one_is_read() {
+        let text = format!("a\n{}\nb", "x".repeat(TEXT_BYTES_MAX + 1));
+        let lines: Vec<_> = Lines::new(io::Cursor::new(text)).collect();
+        let too_long = Err("too large: the line is longer than 64 MiB".to_owned());
+        assert_eq!(lines, [(1, Ok("a\n".to_owned())), (2, too_long), (3, Ok("b".to_owned()))]);
+    }
+}

@@ -1,0 +1,232 @@
+//! Reads a source in its format, cuts it into records and names them.
+
+use std::iter::once;
+
+use serde::de::IgnoredAny;
+use serde_json::Value;
+use starling_crdt::document::read_automerge_file;
+
+use super::files::{Place, Source};
+use super::size::FILE_VALUES_MAX;
+use super::yaml::{self, Dialect};
+use super::{
+    EXPORT_VALUES_MAX, Fault, FileFormat, Item, Items, Lines, Origin, Part, Parts, Record, Size, csv,
+    key_value, names, spans, standard_json, strict_json, toml,
+};
+
+const NOT_AN_OBJECT: &str = "a document must be an object; to import the items of a list, use --key-field";
+const UNNAMED_LINE: &str =
+    "the records need names: use --key-field, or `starling batch` for a file of operations";
+const SEVERAL_DOCUMENTS: &str =
+    "the file has several documents: name them with --key-field, or use --format kubernetes for manifests";
+
+/// How documents are named, unless the format has names of its own.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Naming {
+    /// One document per file, named by its path without the extension.
+    PerFile,
+    /// One document per record, named by this member (or JSON pointer) of it.
+    KeyField(String),
+    /// One document per member of the file's root object, named by the member.
+    Split,
+}
+
+/// Reads documents one at a time.
+#[derive(Debug, Clone)]
+pub(crate) struct Reader {
+    /// How they are named.
+    pub(crate) naming: Naming,
+    /// What every name starts with.
+    pub(crate) prefix: String,
+}
+
+impl Reader {
+    /// Everything in the sources, in order.
+    pub(crate) fn read<'a>(&'a self, sources: &'a [Result<Source, Fault>]) -> Items<'a> {
+        let items = sources.iter().flat_map(move |source| match source {
+            Ok(source) => names::last_wins(source, move || self.read_source(source)),
+            Err(fault) => Box::new(once(Item::Refused(fault.clone()))),
+        });
+        if sources.len() > 1 { names::first_file_wins(items) } else { Box::new(items) }
+    }
+
+    fn read_source<'a>(&'a self, source: &'a Source) -> Items<'a> {
+        let mut warnings = Vec::new();
+        let parts = self.parts(source, &mut warnings).unwrap_or_else(|fault| Box::new(once(Err(fault))));
+        let records = parts.flat_map(move |part| {
+            let mut warnings = Vec::new();
+            let record = part.and_then(|part| self.record(source, part, &mut warnings));
+            warnings.into_iter().map(Item::Warning).chain([record.map_or_else(Item::Refused, Item::Record)])
+        });
+        Box::new(warnings.into_iter().map(Item::Warning).chain(records))
+    }
+
+    fn parts(&self, source: &Source, warnings: &mut Vec<Fault>) -> Result<Parts<'_>, Fault> {
+        let origin = Origin::of(&source.path);
+        let documents = match (source.format, &self.naming) {
+            (FileFormat::Ndjson, _) => return self.lines(source),
+            (FileFormat::Csv, Naming::KeyField(column)) => return csv::rows(source.text()?, column, origin),
+            (FileFormat::Csv, _) => return Err(origin.fault("CSV rows need names: use --key-field COLUMN")),
+            (FileFormat::Consul, _) => return Ok(key_value::consul(json(source)?)),
+            (FileFormat::Etcd, _) => return key_value::etcd(&json(source)?, warnings),
+            (FileFormat::Json, Naming::Split) if source.is_too_large() => {
+                return Ok(spans::members_by_line(Lines::new(source.open()?), origin));
+            }
+            (FileFormat::Json | FileFormat::Export, _) => {
+                let document = json(source)?;
+                warnings.extend(key_value::suggest_format(&document.text).map(|why| origin.fault(why)));
+                vec![document]
+            }
+            (FileFormat::Yaml, naming) => {
+                yaml::documents(&source.text()?, Dialect::Core, naming, &origin, warnings)?
+            }
+            (FileFormat::Kubernetes, _) => {
+                let manifests =
+                    yaml::documents(&source.text()?, Dialect::Kubectl, &self.naming, &origin, warnings)?;
+                return Ok(Box::new(manifests.into_iter().flat_map(kubernetes_objects)));
+            }
+            (FileFormat::Toml, naming) => vec![toml::document(&source.text()?, naming, &origin)?],
+            (FileFormat::Automerge, _) => {
+                let value = read_automerge_file(&source.bytes()?).map_err(|error| origin.fault(error))?;
+                vec![Part::new(value.to_text(), origin.clone())]
+            }
+        };
+        if self.naming == Naming::PerFile && documents.len() > 1 {
+            return Err(origin.fault(SEVERAL_DOCUMENTS));
+        }
+        Ok(Box::new(documents.into_iter().flat_map(|document| self.cut(document))))
+    }
+
+    fn lines(&self, source: &Source) -> Result<Parts<'_>, Fault> {
+        let origin = Origin::of(&source.path);
+        let unnamed = origin.fault(UNNAMED_LINE);
+        let lines = Lines::new(source.open()?).map(move |(number, text)| match text {
+            Ok(text) => Ok(Part::new(text, origin.at(number))),
+            Err(why) => Err(origin.at(number).fault(why)),
+        });
+        let mut lines = lines.peekable();
+        // An export that merely lies in a directory must not overwrite the documents it names.
+        let has_names = matches!(self.naming, Naming::KeyField(_))
+            || source.place == Place::Argument
+                && !matches!(lines.peek(), Some(Ok(first)) if !first.text.contains("\"op\""));
+        if has_names { Ok(Box::new(lines)) } else { Err(unnamed) }
+    }
+
+    /// The records of one document.
+    fn cut(&self, document: Part) -> Parts<'static> {
+        match self.naming {
+            Naming::KeyField(_) if document.text.trim_start().starts_with('[') => spans::items(document),
+            Naming::Split => spans::members(document),
+            _ => Box::new(once(Ok(Part::new(document.text, Origin::of(&document.origin.file))))),
+        }
+    }
+
+    fn record(&self, source: &Source, part: Part, warnings: &mut Vec<Fault>) -> Result<Record, Fault> {
+        let Part { text, name, origin, warning } = part;
+        warnings.extend(warning);
+        if text.trim_start().starts_with('[') {
+            return Err(origin.fault(NOT_AN_OBJECT));
+        }
+        let size = Size::measure(&text, self.values_max(source, &text)).map_err(|why| origin.fault(why))?;
+        let body = strict_json(&text).map_err(|error| {
+            origin.at(origin.line.unwrap_or(1) + error.line - 1).fault(format!("invalid JSON: {error}"))
+        })?;
+        let (name, body) = match name {
+            Some(name) => (name, body),
+            None => self.name(source, body).map_err(|why| origin.fault(why))?,
+        };
+        if !body.is_object() {
+            return Err(origin.fault(NOT_AN_OBJECT));
+        }
+        if let Some(time) = finer_than_milliseconds(&body) {
+            warnings.push(
+                origin.fault(format!("{time} is cut to milliseconds; use a string to keep every digit")),
+            );
+        }
+        Ok(Record { name: format!("{}{name}", self.prefix), body, size, origin })
+    }
+
+    /// What may be an export is allowed as many values as a node can hold.
+    fn values_max(&self, source: &Source, text: &str) -> usize {
+        let may_be_export = match source.format {
+            FileFormat::Automerge => true,
+            FileFormat::Json => source.place == Place::Export || self.naming == Naming::Split,
+            FileFormat::Ndjson => text.starts_with(r#"{"op":"put","#),
+            _ => false,
+        };
+        if may_be_export { EXPORT_VALUES_MAX } else { FILE_VALUES_MAX }
+    }
+
+    /// The name and content of the document that a record stands for.
+    fn name(&self, source: &Source, mut record: Value) -> Result<(String, Value), String> {
+        let is_export_line = source.format == FileFormat::Ndjson
+            && record["op"] == "put"
+            && record["value"].is_object()
+            && record.as_object().is_some_and(|members| members.len() == 3);
+        let name = match (&self.naming, source.format) {
+            (Naming::KeyField(field), _) if !(is_export_line && field == "doc") => key(&record, field)?,
+            _ if is_export_line => return Ok((key(&record, "doc")?, record["value"].take())),
+            (_, FileFormat::Ndjson) => return Err(UNNAMED_LINE.to_owned()),
+            (_, FileFormat::Kubernetes) => kubernetes_name(&record)?,
+            _ if source.stem.is_empty() && self.prefix.is_empty() => {
+                return Err(
+                    "standard input has no name: use --key-field, --split or --prefix NAME".to_owned()
+                );
+            }
+            _ => source.stem.clone(),
+        };
+        Ok((name, record))
+    }
+}
+
+/// A whole JSON file, with valid syntax.
+fn json(source: &Source) -> Result<Part, Fault> {
+    let (text, origin) = (standard_json(source.text()?), Origin::of(&source.path));
+    let Err(error) = serde_json::from_str::<IgnoredAny>(&text) else {
+        return Ok(Part::new(text, origin.at(1)));
+    };
+    let has_more = error.to_string().starts_with("trailing characters");
+    let advice = if has_more { "; for one record per line, use --format ndjson" } else { "" };
+    Err(origin.at(error.line()).fault(format!("invalid JSON: {error}{advice}")))
+}
+
+fn key(record: &Value, field: &str) -> Result<String, String> {
+    match if field.starts_with('/') { record.pointer(field) } else { record.get(field) } {
+        Some(Value::String(key)) => Ok(key.clone()),
+        Some(Value::Number(key)) => Ok(key.to_string()),
+        Some(_) => Err(format!("the field `{field}` names the document, so it must be a string or a number")),
+        None => Err(format!("the record has no field `{field}` to name the document")),
+    }
+}
+
+/// The manifest itself, or the items of a `List` as `kubectl get` prints it.
+fn kubernetes_objects(manifest: Part) -> Parts<'static> {
+    let is_list = spans::member(&manifest.text, "kind") == Some("\"List\"");
+    match spans::member(&manifest.text, "items").filter(|_| is_list) {
+        Some(items) => spans::items(Part::new(items.to_owned(), manifest.origin)),
+        None => Box::new(once(Ok(manifest))),
+    }
+}
+
+fn kubernetes_name(object: &Value) -> Result<String, String> {
+    let name = format!("{}/{}", key(object, "kind")?.to_lowercase(), key(object, "/metadata/name")?);
+    Ok(match key(object, "/metadata/namespace") {
+        Ok(namespace) if !namespace.is_empty() => format!("{namespace}/{name}"),
+        _ => name,
+    })
+}
+
+/// The first `$time` that would lose digits.
+fn finer_than_milliseconds(value: &Value) -> Option<&str> {
+    match value {
+        Value::Array(items) => items.iter().find_map(finer_than_milliseconds),
+        Value::Object(members) => match members.get("$time") {
+            Some(Value::String(time)) if members.len() == 1 => {
+                let fraction = time.split_once('.')?.1.bytes().take_while(u8::is_ascii_digit);
+                fraction.skip(3).any(|digit| digit != b'0').then_some(time.as_str())
+            }
+            _ => members.values().find_map(finer_than_milliseconds),
+        },
+        _ => None,
+    }
+}

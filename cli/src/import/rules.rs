@@ -1,0 +1,35 @@
+//! Checks a write without a node, for `--dry-run`. It runs the node's own parser and checks, so the two agree.
+//!
+//! Permissions, quotas and the current content of documents are not known here.
+
+use starling_api::document::BatchLine;
+use starling_crdt::document::{Commit, Edit, EditError, PlainDocument, body};
+use starling_crdt::id::{Actor, DocumentName};
+use starling_crdt::limits::CHANGE_OPS_MAX;
+
+use super::{Size, steps};
+
+/// Why every node would refuse the line, if it would.
+pub(crate) fn check(line: &BatchLine, size: Size) -> Result<(), String> {
+    if let Some((doc, value)) = steps::large_put(line, size) {
+        DocumentName::new(doc).map_err(|error| error.to_string())?;
+        return steps::plan(value).map(drop).map_err(|problem| problem.to_string());
+    }
+    let text = serde_json::to_vec(line).map_err(|error| error.to_string())?;
+    let (_, edit) = body::batch_line(&text).1.map_err(|error| error.to_string())?;
+    // What other edits cost depends on what the document holds.
+    let operations = match &edit {
+        Edit::Insert { value, .. } => steps::Cost::of(value).operations,
+        Edit::Splice { insert, delete, .. } => insert.chars().count().saturating_add(*delete),
+        _ => 0,
+    };
+    let checked =
+        if operations as u64 > CHANGE_OPS_MAX { Err(EditError::TooLarge) } else { check_edit(&edit) };
+    checked.map_err(|error| error.to_string())
+}
+
+/// Runs the checks that hold whatever the document contains.
+pub(super) fn check_edit(edit: &Edit) -> Result<(), EditError> {
+    let commit = Commit { actor: Actor([1; 16]), time_seconds: 0, message: None };
+    PlainDocument::new().edit(commit, edit).map(drop)
+}

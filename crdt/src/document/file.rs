@@ -1,0 +1,68 @@
+//! Reads the current value of an automerge file, whichever program wrote it.
+//!
+//! The file is the user's own: its history is neither validated nor kept, and automerge loads all of it. Never pass
+//! bytes from a peer.
+
+use std::panic::catch_unwind;
+
+use automerge::{Automerge, AutomergeError};
+
+use super::json::Json;
+use super::read::{Node, View};
+use crate::limits::DOCUMENT_DEPTH_MAX;
+
+/// Why an automerge file has no value that a document can hold.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum AutomergeFileError {
+    /// The file is damaged, or of another format.
+    #[error("invalid automerge file: {0}")]
+    Invalid(String),
+    /// The value is nested deeper than a document may be.
+    #[error("too deep: a document has at most {DOCUMENT_DEPTH_MAX} levels")]
+    TooDeep,
+    /// The value contains NaN or an infinity.
+    #[error("the file contains NaN or an infinity, which JSON cannot represent")]
+    NotFinite,
+}
+
+impl From<AutomergeError> for AutomergeFileError {
+    fn from(error: AutomergeError) -> Self {
+        Self::Invalid(error.to_string())
+    }
+}
+
+/// The current value of an automerge file. Conflicts read as they do in [`super::Document::read`].
+///
+/// # Errors
+/// [`AutomergeFileError`].
+pub fn read_automerge_file(bytes: &[u8]) -> Result<Json, AutomergeFileError> {
+    if bytes.is_empty() {
+        return Err(AutomergeFileError::Invalid("it is empty".to_owned()));
+    }
+    let read = catch_unwind(|| {
+        let view = View { doc: &Automerge::load(bytes)?, at: None };
+        value(&view, &view.root(), 0)
+    });
+    read.unwrap_or_else(|_| Err(AutomergeFileError::Invalid("automerge cannot load it".to_owned())))
+}
+
+fn value(view: &View<'_, Automerge>, node: &Node, depth: usize) -> Result<Json, AutomergeFileError> {
+    let inner = |node: &Node| value(view, node, depth + 1);
+    match node {
+        Node::Scalar(scalar) if scalar.is_finite() => Ok(scalar.clone()),
+        Node::Scalar(_) => Err(AutomergeFileError::NotFinite),
+        _ if depth > DOCUMENT_DEPTH_MAX => Err(AutomergeFileError::TooDeep),
+        Node::Text(text) => Ok(Json::Text(view.text(text)?)),
+        Node::List(list) => view
+            .elements(list)?
+            .iter()
+            .map(|entry| inner(&entry.node))
+            .collect::<Result<_, _>>()
+            .map(Json::List),
+        Node::Map(maps) => {
+            let members = view.members(maps)?.into_iter().map(|(key, entry)| Ok((key, inner(&entry.node)?)));
+            members.collect::<Result<_, _>>().map(Json::Map)
+        }
+    }
+}
