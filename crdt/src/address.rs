@@ -8,6 +8,9 @@ use minicbor::{Decode, Decoder, Encode};
 
 use crate::limits::{ADDRESS_BYTES_MAX, ADDRESSES_MAX};
 
+/// The end of an address that leads through a relay.
+const CIRCUIT: &str = "/p2p-circuit";
+
 /// Why a text is no address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
@@ -44,6 +47,18 @@ impl Address {
             return Err(AddressError::BadCharacter);
         }
         Ok(Self(text))
+    }
+
+    /// Whether the address leads through a relay.
+    pub fn is_relayed(&self) -> bool {
+        self.0.ends_with(CIRCUIT)
+    }
+
+    /// Turns a relayed address into that of its relay.
+    pub(crate) fn strip_circuit(&mut self) {
+        if let Some(relay) = self.0.strip_suffix(CIRCUIT).filter(|relay| !relay.is_empty()) {
+            self.0.truncate(relay.len());
+        }
     }
 
     /// The text.

@@ -4,7 +4,8 @@
 //! dialled for ever, each at least once a minute while this node has too few connections, and one
 //! bridge at a time to whoever is away while it has enough; a heal causes no storm, since dials at
 //! once are few and jittered; blocked peers are never dialled and are disconnected; nothing grows
-//! past its bound.
+//! past its bound. A stranded node redials within seconds. A connection between members is closed only if both have
+//! plenty of others.
 //!
 //! Leaves out: what an address means, sockets, and the bound on all connections, which the shell
 //! enforces.
@@ -116,7 +117,7 @@ impl DisconnectReason {
 
 /// No more seeds can be kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("no more than {SEEDS_MAX} seed addresses can be kept")]
+#[error("too many seed addresses (the limit is {SEEDS_MAX})")]
 pub struct TooManySeeds;
 
 #[derive(Debug, Clone, Default)]
@@ -132,6 +133,10 @@ struct Connection {
     outbound: bool,
     /// Whether it leads to a wanted peer.
     wanted: bool,
+    /// Whether it was opened through a relay. It then does not count towards the degree.
+    relayed: bool,
+    /// Whether the peer has said that it is well connected.
+    dispensable: bool,
 }
 
 /// Decides about the connections of one node, for all its spaces.
@@ -150,6 +155,10 @@ pub struct ConnectPolicy {
     wanted: WantedPeers,
     bridge_next: Moment,
     prune_next: Moment,
+    redial_next: Moment,
+    /// When the last connection that this node had opened was lost.
+    last_loss: Option<Moment>,
+    well_connected: bool,
     wakeup: Option<Moment>,
 }
 
@@ -167,6 +176,9 @@ impl ConnectPolicy {
             wanted: WantedPeers::default(),
             bridge_next: Moment(0),
             prune_next: Moment(0),
+            redial_next: Moment(0),
+            last_loss: None,
+            well_connected: false,
             wakeup: Some(Moment(0)),
         }
     }
@@ -244,7 +256,13 @@ impl ConnectPolicy {
         let failures = self.known.on_contact(now, peer, keep);
         let alone = self.connected.len() < DEGREE_TARGET / 2;
         let wanted = self.wanted.contains(peer);
-        self.connected.entry(peer).or_insert(Connection { since: moment, outbound, wanted });
+        self.connected.entry(peer).or_insert(Connection {
+            since: moment,
+            outbound,
+            wanted,
+            relayed: false,
+            dispensable: false,
+        });
         if !outbound {
             self.known.on_inbound(moment, peer);
         }
@@ -276,6 +294,9 @@ impl ConnectPolicy {
         let Some(connection) = self.connected.remove(&peer) else {
             return;
         };
+        if connection.outbound && !connection.relayed && !pruned {
+            self.last_loss = Some(now);
+        }
         let stable = now.since(connection.since) >= STABLE_AGE;
         let retries = self.seeds.values_mut().filter(|seed| seed.peer == Some(peer));
         let retries = retries.map(|seed| &mut seed.retry).chain(self.known.retry_mut(peer));
@@ -287,6 +308,36 @@ impl ConnectPolicy {
             }
         }
         self.wake(now);
+    }
+
+    /// The connection with a peer was opened through a relay.
+    pub(crate) fn on_relayed(&mut self, peer: AuthorKey) {
+        if let Some(connection) = self.connected.get_mut(&peer) {
+            connection.relayed = true;
+        }
+    }
+
+    /// A peer reports its own [`Self::is_well_connected`]. Until a member does, its connection is never pruned.
+    pub fn on_connectivity(&mut self, now: Moment, peer: AuthorKey, well_connected: bool) {
+        if let Some(connection) = self.connected.get_mut(&peer) {
+            connection.dispensable = well_connected;
+            self.wake(now);
+        }
+    }
+
+    /// Whether this node can lose any one connection: it has reached its target degree and still has half of it.
+    pub fn is_well_connected(&self) -> bool {
+        self.well_connected
+    }
+
+    /// Direct connections with members.
+    fn degree(&self) -> usize {
+        self.connected.values().filter(|connection| connection.wanted && !connection.relayed).count()
+    }
+
+    /// Every address of a peer, including those through its relays.
+    pub(crate) fn routes(&self, peer: AuthorKey) -> Vec<Address> {
+        [self.known.relayed(peer), &self.known.addresses(peer)].concat()
     }
 
     /// A dial did not lead to a connection.

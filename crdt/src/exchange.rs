@@ -6,10 +6,13 @@
 //!
 //! Leaves out when to ask whom, and what becomes of the answer, which the replica decides.
 
+pub(crate) mod confirm;
 mod message;
+pub(crate) mod notice;
 mod ranges;
 mod tiles;
 
+pub use confirm::{Ack, ConfirmRequest, Signed};
 pub use message::*;
 pub use ranges::{Less, Reconciliation, answer_ranges, items_asked};
 pub use tiles::{RANGES_MAX, RangeFingerprint, Tiles};

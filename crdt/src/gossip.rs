@@ -6,11 +6,15 @@
 //!
 //! Leaves out delivery: gossip is best effort, and repair makes it complete.
 
+mod compat;
+mod message;
 mod screener;
 
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 
+pub(crate) use message::ExtendedFrame;
+pub use message::{ScreenedMessage, ScreenedNotice};
 pub use screener::Screener;
 
 use crate::admission::DeltaRefused;

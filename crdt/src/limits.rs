@@ -95,9 +95,9 @@ pub const STEP_BYTES_MAX: usize = 16 * 1024 * 1024;
 pub const DEGREE_TARGET: usize = 12;
 /// Connections in all, and the part of them that others may open: an attacker that opens all it
 /// can still leaves room for the node's own dials.
-pub const CONNECTIONS_MAX: usize = 256;
-/// Connections opened by others.
-pub const CONNECTIONS_INBOUND_MAX: usize = 192;
+pub const CONNECTIONS_MAX: usize = 1_024;
+/// Connections opened by others. A hub may have two with each leaf.
+pub const CONNECTIONS_INBOUND_MAX: usize = 768;
 /// Connections with one peer.
 pub const CONNECTIONS_PER_PEER_MAX: usize = 2;
 /// Memory for built documents, in bytes (estimated from their changes). Past it the least recently

@@ -18,7 +18,9 @@ mod beacon;
 mod deadlines;
 mod health;
 mod memory;
+mod probe;
 mod state;
+mod view;
 mod voice;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +30,10 @@ use rand_chacha::ChaCha8Rng;
 
 pub use beacon::{Beacon, BeaconError, Facts, Lost, VerifiedBeacon};
 pub use memory::{Everybody, SightingRecord};
+pub(crate) use state::Progress;
 pub use state::{Reason, Seen, Sighting, State, StateChange};
+pub use view::{Hearsay, View};
+pub(crate) use view::{Liveness, ShortKey};
 pub use voice::{
     BEACON_MEMBERS_FLAT, BEACON_PERIOD_MAX, BEACON_PERIOD_MIN, BEACON_PERIOD_PER_MEMBER, BEACON_SPACING_MIN,
     CALM_DOUBLINGS_MAX, Holdings, own_beacon_period,
@@ -128,16 +133,15 @@ impl Presence {
         let Some(sighting) = self.members.get_mut(&author) else {
             return Vec::new();
         };
-        if beacon.space != self.space || beacon.counter <= sighting.counter() {
+        if beacon.space != self.space || !sighting.is_news(beacon.counter) {
             return Vec::new();
         }
         let (leaving, lost) = (beacon.leaving, beacon.lost.clone());
         if sighting.beacon.is_none() {
             self.news.insert(author);
         }
-        sighting.heard = Some(now.into());
-        sighting.beacon = Some(beacon);
-        sighting.fresh = true;
+        sighting.take_beacon(beacon, now.into());
+        sighting.former_neighbour = false;
         self.voice.unsay(author);
         let connected = self.connected.contains(&author);
         let own = if leaving {
@@ -217,6 +221,9 @@ impl Presence {
                 continue;
             }
             let (state, reason) = (sighting.state, sighting.reason);
+            if state == State::Alive && std::mem::take(&mut sighting.former_neighbour) {
+                self.voice.report(author, sighting.counter(), now);
+            }
             changes.extend(match state {
                 State::Suspect if stood_still && !std::mem::replace(&mut sighting.spared, true) => {
                     let deadline = now + self.health.patience(now, &sighting.doubts);
@@ -325,6 +332,11 @@ impl Presence {
         self.connected.contains(&author)
     }
 
+    /// The counter of this node's last beacon.
+    pub(crate) fn own_counter(&self) -> u64 {
+        self.voice.counter
+    }
+
     /// How often this node sends a beacon now.
     pub fn own_period(&self) -> Duration {
         self.voice.period(self.members.len())
@@ -332,7 +344,7 @@ impl Presence {
 
     fn speak(&mut self, now: Now, identity: &Identity, facts: Facts, leaving: bool) -> VerifiedBeacon {
         let counter = self.voice.count();
-        let lost = std::mem::take(&mut self.voice.lost);
+        let lost = self.voice.take_reports(now.monotonic);
         let beacon = Beacon {
             space: self.space,
             author: self.own,
@@ -393,6 +405,8 @@ impl Presence {
         sighting.fresh = true;
         sighting.since = now.into();
         sighting.spared = false;
+        sighting.unanswered_since = None;
+        sighting.second_hand &= matches!(to, State::Alive | State::Left);
         if to == State::Alive && was_seen && from != State::Left {
             sighting.doubts.clear(now);
         }

@@ -13,16 +13,21 @@ mod answers;
 mod check;
 mod compact;
 mod compare;
+mod compat;
+mod confirm;
 mod core;
 mod dispatch;
 mod documents;
 mod doubt;
 mod effect;
+mod event;
 mod fetches;
 mod gather;
 mod input;
 mod leave;
+mod membership;
 mod mend;
+mod notices;
 mod options;
 mod peers;
 mod quarantine;
@@ -46,6 +51,7 @@ use std::time::Duration;
 pub use core::NonceSource;
 pub use documents::Memory;
 pub use effect::*;
+pub use event::{Action, Event};
 pub use input::*;
 pub use options::Options;
 
@@ -71,6 +77,8 @@ pub struct Replica<S: Store> {
     stale: bool,
     /// Set when memory was read again late: the topics to follow are told once more.
     reloaded: bool,
+    /// What the durable parts of the current step do besides their effects.
+    actions: Vec<Action>,
 }
 
 impl<S: Store> Replica<S> {
@@ -88,7 +96,7 @@ impl<S: Store> Replica<S> {
         now: Now,
     ) -> Result<Self, StoreError> {
         let core = Core::new(&store, identity, options, seed, nonces, now)?;
-        Ok(Self { store, core, stale: false, reloaded: false })
+        Ok(Self { store, core, stale: false, reloaded: false, actions: Vec::new() })
     }
 
     /// What the shell must do once after opening: topics to follow, peers to refuse.
@@ -117,7 +125,7 @@ impl<S: Store> Replica<S> {
         Ok(())
     }
 
-    /// Handles `inputs` in order and whatever is due, commits, and returns the effects. Increments of one
+    /// Handles `events` in order and whatever is due, commits, and returns the actions. Increments of one
     /// counter among them become one change. After a commit that failed, what peers ask comes last, apart from
     /// what may fail again.
     ///
@@ -127,7 +135,12 @@ impl<S: Store> Replica<S> {
     /// [`StoreError`] when memory cannot be brought back in line with the store: no input was
     /// handled, and the caller may try the step again with inputs it repeats. A failed commit is no
     /// such error: its effects are the refusals of what could not be made durable.
-    pub fn step(&mut self, now: Now, inputs: Vec<Input>) -> Result<Vec<Effect>, StoreError> {
+    pub fn advance(&mut self, now: Now, events: Vec<Event>) -> Result<Vec<Action>, StoreError> {
+        let effects = self.handle_all(now, events)?;
+        Ok(self.actions.drain(..).chain(effects.into_iter().map(Action::Effect)).collect())
+    }
+
+    fn handle_all(&mut self, now: Now, inputs: Vec<Event>) -> Result<Vec<Effect>, StoreError> {
         self.ready(now)?;
         if !self.core.doubted {
             return self.handle(now, inputs);
@@ -137,8 +150,8 @@ impl<S: Store> Replica<S> {
         // before, since nobody repeats it; until then nothing is committed.
         let is_behind = std::mem::take(&mut self.stale);
         // The answers of a step that fails are lost, and while the disk is full much else fails its step.
-        let (asked, others): (Vec<Input>, Vec<Input>) =
-            inputs.into_iter().partition(|input| matches!(input, Input::Asked { .. }));
+        let (asked, others): (Vec<Event>, Vec<Event>) =
+            inputs.into_iter().partition(|input| matches!(input, Event::Input(Input::Asked { .. })));
         // So are those to fetches that wait for their turn. Nobody can ask for more meanwhile.
         let fetches = std::mem::take(&mut self.core.fetches);
         let handled = self.handle(now, others);
@@ -152,8 +165,10 @@ impl<S: Store> Replica<S> {
         Ok(effects)
     }
 
-    fn handle(&mut self, now: Now, inputs: Vec<Input>) -> Result<Vec<Effect>, StoreError> {
+    fn handle(&mut self, now: Now, inputs: Vec<Event>) -> Result<Vec<Effect>, StoreError> {
         self.run(now, |core, step| {
+            core.acknowledge_requests(step);
+            core.poll_members(step);
             let mut written = Ok(());
             for work in gather::gathered(inputs) {
                 core.work(step, work);
@@ -169,7 +184,7 @@ impl<S: Store> Replica<S> {
     /// Says farewell in every space: for a node that stops on purpose.
     ///
     /// # Errors
-    /// [`StoreError`] as for [`Replica::step`].
+    /// [`StoreError`] as for [`Replica::advance`].
     pub fn leave(&mut self, now: Now) -> Result<Vec<Effect>, StoreError> {
         self.run(now, |core, step| {
             core.leave(step);
@@ -192,7 +207,7 @@ impl<S: Store> Replica<S> {
         step.effects = reloaded;
         let worked = work(&mut self.core, &mut step);
         let finished = worked.and(self.core.finish(&mut step));
-        let Step { mut transaction, effects, brought_by, tries_store, .. } = step;
+        let Step { mut transaction, effects, actions, brought_by, tries_store, .. } = step;
         if !transaction.is_empty() {
             let checked = self.core.documents.unchecked().checked(commit);
             let meta = MetaRecord { commit, arrival: self.core.arrival, checked };
@@ -206,6 +221,7 @@ impl<S: Store> Replica<S> {
                     self.core.doubted = self.commit(&batch).is_err();
                 }
                 self.core.documents.trim();
+                self.actions.extend(actions);
                 return Ok(effects);
             }
             Ok(()) => self.commit(&batch).err(),
@@ -221,6 +237,7 @@ impl<S: Store> Replica<S> {
         match failure {
             None => {
                 self.core.doubted = false;
+                self.actions.extend(actions);
                 if batch.is_empty() {
                     self.core.documents.trim();
                 } else {
@@ -332,9 +349,9 @@ impl<S: Store> Replica<S> {
 }
 
 /// What a peer is told that asks while the store cannot be read.
-fn put_off(asked: &Input) -> Option<Effect> {
+fn put_off(asked: &Event) -> Option<Effect> {
     match asked {
-        Input::Asked { peer, id, .. } => {
+        Event::Input(Input::Asked { peer, id, .. }) => {
             Some(Effect::Answer { peer: *peer, id: *id, body: serve::not_now() })
         }
         _ => None,

@@ -17,7 +17,7 @@ use std::thread::JoinHandle;
 use std::time::Instant;
 
 use starling_crdt::limits::STEP_INPUTS_MAX;
-use starling_crdt::replica::{Effect, Input, Replica};
+use starling_crdt::replica::{Effect, Event, Input, Replica};
 use starling_crdt::store::{Store, StoreError};
 
 pub(crate) use effects::{Intake, Outlet, Shared, reachable};
@@ -87,21 +87,23 @@ impl<S: Store> Driver<S> {
         }
         match self.replica.leave(self.clock.now()) {
             Ok(effects) => self.release(effects),
-            Err(error) => tracing::error!(event = "store_unreadable", %error, "stopping without a farewell"),
+            Err(error) => {
+                tracing::error!(event = "store_unreadable", %error, "stopping without notifying peers")
+            }
         }
         self.inbox.fail_waiting();
     }
 
-    fn step(&mut self, inputs: Vec<Input>) {
+    fn step(&mut self, inputs: Vec<Event>) {
         let began = Instant::now();
         let kinds = kinds(&inputs);
-        match self.replica.step(self.clock.now(), inputs) {
-            Ok(effects) => {
+        match self.replica.advance(self.clock.now(), inputs) {
+            Ok(actions) => {
                 self.metrics.step(began.elapsed());
                 for (kind, count) in kinds {
                     self.metrics.inputs(kind, count);
                 }
-                self.release(effects);
+                self.outlet.perform(actions);
                 let (documents, changes) = self.replica.held();
                 self.metrics.held(documents, changes);
             }
@@ -133,13 +135,13 @@ fn unreadable(metrics: &Metrics, error: &StoreError) {
 }
 
 /// How many inputs there are of each kind that figures tell apart.
-fn kinds(inputs: &[Input]) -> [(&'static str, u64); 4] {
+fn kinds(inputs: &[Event]) -> [(&'static str, u64); 4] {
     let mut kinds = [("request", 0), ("gossip", 0), ("exchange", 0), ("other", 0)];
     for input in inputs {
         let kind = match input {
-            Input::Local { .. } => 0,
-            Input::Gossip { .. } => 1,
-            Input::Asked { .. } | Input::Answered { .. } => 2,
+            Event::Input(Input::Local { .. }) => 0,
+            Event::Input(Input::Gossip { .. }) | Event::Gossip { .. } => 1,
+            Event::Input(Input::Asked { .. } | Input::Answered { .. }) | Event::Notice { .. } => 2,
             _ => 3,
         };
         kinds[kind].1 += 1;
@@ -226,7 +228,7 @@ mod tests {
         let peer = AuthorKey([1; 32]);
         let answered = || Input::Answered { peer, id: 1, answer: Err("gone".to_owned()) };
         let given_up = Input::GivenUp { ticket: RequestTicket(1), space: None };
-        let counted = kinds(&[answered(), Input::PeerDown { peer }, answered(), given_up]);
+        let counted = kinds(&[answered(), Input::PeerDown { peer }, answered(), given_up].map(Event::from));
         assert_eq!(counted, [("request", 0), ("gossip", 0), ("exchange", 2), ("other", 2)]);
     }
 }

@@ -16,9 +16,11 @@
 
 pub mod address;
 mod behaviour;
+mod canary;
 mod command;
 mod counters;
 mod dials;
+mod direct;
 mod directory;
 mod event;
 mod exchange;
@@ -29,10 +31,13 @@ mod lasting;
 mod limits;
 mod listen;
 mod liveness;
+mod members;
 mod names;
+mod nat;
 mod outbox;
 mod peer;
 mod places;
+mod relays;
 mod requests;
 mod task;
 #[cfg(test)]
@@ -66,6 +71,13 @@ pub struct ConnectionLimits {
     pub per_peer: u32,
 }
 
+impl ConnectionLimits {
+    /// Limits for `total` connections, of which others may open three quarters.
+    pub fn with_total(total: u32) -> Self {
+        Self { total, inbound: total - total / 4, ..Self::default() }
+    }
+}
+
 impl Default for ConnectionLimits {
     fn default() -> Self {
         Self {
@@ -83,7 +95,7 @@ pub struct NetworkConfig {
     pub identity_seed: Zeroizing<[u8; 32]>,
     /// Multiaddrs to listen on; port 0 lets the system choose. None: this node only dials.
     pub listen: Vec<String>,
-    /// Addresses told to peers besides the ones listened on, for a node behind a NAT or a proxy.
+    /// Addresses told to peers instead of the ones listened on, for a node behind a NAT or a proxy.
     pub advertise: Vec<String>,
     /// Whether to find and be found by nodes on the local network.
     pub mdns: bool,
@@ -133,7 +145,7 @@ pub enum NetworkError {
     #[error("cannot listen on any address: {}", .0.join("; "))]
     NothingListens(Vec<String>),
     /// The seed is no ed25519 secret key.
-    #[error("the identity is no ed25519 key: {0}")]
+    #[error("the identity is not an ed25519 key: {0}")]
     Identity(String),
     /// A part of the protocol stack refused its configuration.
     #[error("cannot set up {part}: {reason}")]

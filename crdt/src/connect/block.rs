@@ -12,7 +12,7 @@ use crate::time::{Moment, Now, WallTime};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BlockError {
     /// The bound is reached.
-    #[error("no more than {PEERS_BLOCKED_MAX} peers can be blocked: unblock some first")]
+    #[error("the block list is full ({PEERS_BLOCKED_MAX} peers); unblock some first")]
     TooMany,
     /// A node cannot block itself.
     #[error("a node cannot block itself")]

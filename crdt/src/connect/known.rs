@@ -17,6 +17,9 @@ use crate::time::{Moment, Now, WallTime};
 /// beacons, which name all of a member's addresses.
 const ADDRESS_TRUSTED: Duration = Duration::from_secs(2 * 60 * 60);
 
+/// Added to the back-off of a member behind NAT that could not be dialled. Only its own network can reach it.
+const BEHIND_NAT_PAUSE: Duration = Duration::from_secs(60 * 60);
+
 /// Where an address comes from, the most trusted last. When a peer has too many addresses, the
 /// least trusted, then the longest unheard of is dropped; one unheard of for two hours counts as stored.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -64,9 +67,17 @@ struct Known {
     retry: Retry,
     /// Until when its connection is not closed for being one too many, and a return shows that it needs it.
     spared_until: Moment,
+    /// The relayed addresses in its last heartbeat.
+    relayed: Vec<Address>,
+    /// Whether it has ever announced any.
+    behind_nat: bool,
 }
 
 impl Known {
+    fn was_dialled(&self) -> bool {
+        self.addresses.values().any(|(source, _)| *source >= AddressSource::Dialled)
+    }
+
     /// Adds or refreshes one address; whether it is new.
     fn add(&mut self, address: &Address, source: AddressSource, now: Moment) -> bool {
         if let Some((held, seen)) = self.addresses.get_mut(address) {
@@ -102,7 +113,18 @@ impl KnownPeers {
     /// When a peer with an address may be dialled next, and how many dials failed before.
     pub(super) fn prospect(&self, peer: AuthorKey) -> Option<(Moment, u32)> {
         let known = self.peers.get(&peer).filter(|known| !known.addresses.is_empty())?;
-        Some((known.retry.due(), known.retry.failures()))
+        let is_futile = known.behind_nat && known.retry.failures() > 1 && !known.was_dialled();
+        let pause = if is_futile { BEHIND_NAT_PAUSE } else { Duration::ZERO };
+        Some((known.retry.due() + pause, known.retry.failures()))
+    }
+
+    /// The back-off of a peer that this node has dialled successfully before.
+    pub(super) fn proven(&self, peer: AuthorKey) -> Option<&Retry> {
+        self.peers.get(&peer).filter(|known| known.was_dialled()).map(|known| &known.retry)
+    }
+
+    pub(super) fn relayed(&self, peer: AuthorKey) -> &[Address] {
+        self.peers.get(&peer).map_or(&[], |known| &known.relayed)
     }
 
     pub(super) fn retry_mut(&mut self, peer: AuthorKey) -> Option<&mut Retry> {
@@ -137,7 +159,13 @@ impl KnownPeers {
         let known = self.peers.entry(peer).or_default();
         known.fresh = now;
         let mut new = false;
-        for address in addresses.iter().take(ADDRESSES_MAX) {
+        let (relayed, direct): (Vec<_>, Vec<_>) =
+            addresses.iter().take(ADDRESSES_MAX).partition(|address| address.is_relayed());
+        if source == AddressSource::Beacon {
+            known.behind_nat |= !relayed.is_empty();
+            known.relayed = relayed.into_iter().cloned().collect();
+        }
+        for address in direct {
             new |= known.add(address, source, now);
         }
         match source {

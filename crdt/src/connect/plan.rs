@@ -1,12 +1,13 @@
 //! One round of decisions: whom to disconnect, whom to dial, when to look again.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use rand_chacha::ChaCha8Rng;
 
 use super::{
-    BRIDGE_SPACING, ConnectAction, ConnectPolicy, DIAL_TIMEOUT, DialTarget, DisconnectReason, PRUNE_AGE_MIN,
-    PRUNE_SPACING, PRUNES_MAX,
+    BRIDGE_SPACING, ConnectAction, ConnectPolicy, Connection, DIAL_TIMEOUT, DialTarget, DisconnectReason,
+    PRUNE_AGE_MIN, PRUNE_SPACING, PRUNES_MAX,
 };
 use crate::id::AuthorKey;
 use crate::jitter::{between, shuffle};
@@ -16,6 +17,13 @@ use crate::time::Moment;
 /// Connections up to which members that need theirs are spared. Above it places run out, and they take turns with
 /// those who find none.
 const SPARING_MAX: usize = CONNECTIONS_INBOUND_MAX - DEGREE_HIGH;
+
+/// Dials that a stranded node may have under way beyond [`DIALS_MAX`], which unreachable members may have used up.
+const REDIALS_MAX: usize = 4;
+/// Least time between two such dials.
+const REDIAL_SPACING: Duration = Duration::from_millis(500);
+/// How long a node with few peers counts as stranded after it has lost one. They may all be in the same shop.
+const STRANDED_TIME: Duration = Duration::from_secs(30 * 60);
 
 /// Somebody who could be dialled.
 struct Candidate {
@@ -35,11 +43,14 @@ enum Lack {
 
 pub(super) fn tick(policy: &mut ConnectPolicy, now: Moment, rng: &mut ChaCha8Rng) -> Vec<ConnectAction> {
     policy.expire_blocks(now);
+    let enough = if policy.well_connected { DEGREE_TARGET / 2 } else { DEGREE_TARGET };
+    policy.well_connected = policy.degree() >= enough;
     give_up_overdue_dials(policy, now, rng);
     let mut actions = disconnect_blocked(policy, now);
     actions.extend(prune(policy, now, rng));
     let next_dial = dial(policy, now, rng, &mut actions);
-    policy.wakeup = next_wakeup(policy, next_dial);
+    let next_redial = redial(policy, now, rng, &mut actions);
+    policy.wakeup = next_wakeup(policy, next_dial.into_iter().chain(next_redial).min());
     actions
 }
 
@@ -91,7 +102,7 @@ fn prune(policy: &mut ConnectPolicy, now: Moment, rng: &mut ChaCha8Rng) -> Vec<C
 fn loose(policy: &ConnectPolicy) -> impl Iterator<Item = (AuthorKey, Moment)> + '_ {
     let seeds: BTreeSet<AuthorKey> = policy.seeds.values().filter_map(|seed| seed.peer).collect();
     let spares = policy.connected.len() <= SPARING_MAX;
-    let standing = policy.connected.iter().map(move |(peer, connection)| {
+    let standing = dispensable(policy).map(move |(peer, connection)| {
         let old_enough = connection.since + PRUNE_AGE_MIN;
         let is_spared = spares && connection.wanted;
         (*peer, if is_spared { old_enough.max(policy.known.spared_until(*peer)) } else { old_enough })
@@ -99,8 +110,15 @@ fn loose(policy: &ConnectPolicy) -> impl Iterator<Item = (AuthorKey, Moment)> + 
     standing.filter(move |(peer, _)| !seeds.contains(peer) && !policy.closing.contains(peer))
 }
 
+/// Connections on which neither end depends.
+fn dispensable(policy: &ConnectPolicy) -> impl Iterator<Item = (&AuthorKey, &Connection)> {
+    policy.connected.iter().filter(|(_, connection)| {
+        !connection.wanted || connection.relayed || (connection.dispensable && policy.well_connected)
+    })
+}
+
 fn excess(policy: &ConnectPolicy) -> usize {
-    policy.connected.len().saturating_sub(policy.closing.len()).saturating_sub(DEGREE_HIGH)
+    dispensable(policy).count().saturating_sub(policy.closing.len()).saturating_sub(DEGREE_HIGH)
 }
 
 /// Everyone who could be dialled for what is lacking, due or not.
@@ -143,8 +161,7 @@ fn serves(policy: &ConnectPolicy, lack: Lack, peer: Option<AuthorKey>) -> bool {
 
 /// What is lacking, and how many dials it is worth now, those under way not counted.
 fn need(policy: &ConnectPolicy, now: Moment) -> (Lack, usize) {
-    let connected = policy.connected.values().filter(|connection| connection.wanted).count();
-    match DEGREE_TARGET.saturating_sub(connected) {
+    match DEGREE_TARGET.saturating_sub(policy.degree()) {
         0 => (Lack::Bridges, usize::from(policy.bridge_next <= now)),
         lacking => (Lack::Connections, lacking.saturating_sub(policy.dialling.len())),
     }
@@ -185,6 +202,36 @@ fn dial(
         Lack::Connections if dials == worth || dials == slots => None,
         _ => later,
     }
+}
+
+/// While this node is stranded, dials its seeds and the peers it has reached before with a short back-off. Returns
+/// when the next such dial is due.
+fn redial(
+    policy: &mut ConnectPolicy,
+    now: Moment,
+    rng: &mut ChaCha8Rng,
+    actions: &mut Vec<ConnectAction>,
+) -> Option<Moment> {
+    let lost_lately = policy.last_loss.is_some_and(|at| now.since(at) < STRANDED_TIME);
+    let is_stranded = policy.connected.is_empty() || (lost_lately && policy.degree() < DEGREE_TARGET / 2);
+    if !is_stranded || policy.dialling.len() >= DIALS_MAX + REDIALS_MAX {
+        return None;
+    }
+    let urgent = candidates(policy, now, Lack::Connections).into_iter().filter_map(|candidate| {
+        let retry = match &candidate.target {
+            DialTarget::Peer(peer) => policy.known.proven(*peer)?,
+            DialTarget::Seed(address) => &policy.seeds.get(address)?.retry,
+        };
+        Some((retry.due_when_stranded(), candidate))
+    });
+    let (due, first) = urgent.min_by_key(|(due, _)| *due)?;
+    let due = due.max(policy.redial_next);
+    if due > now {
+        return Some(due);
+    }
+    actions.extend(dial_some(policy, now, rng, vec![first], 1));
+    policy.redial_next = now + REDIAL_SPACING;
+    Some(policy.redial_next)
 }
 
 /// Dials at most `room` of these, those that failed least first.

@@ -13,6 +13,8 @@ pub const RETRY_FIRST: Duration = Duration::from_millis(250);
 /// Longest delay: a cut of any length is found healed within a minute. A peer that is gone for good
 /// costs one attempt in 30 to 60 seconds.
 pub const RETRY_MAX: Duration = Duration::from_secs(60);
+/// Longest delay while this node is stranded, for targets that are likely to work.
+pub(super) const RETRY_STRANDED_MAX: Duration = Duration::from_secs(3);
 /// Least time between two resets of one back-off by others, so that a peer that announces a new
 /// address with every beacon does not make everyone dial all the time.
 const RESET_SPACING_MIN: Duration = Duration::from_secs(10);
@@ -22,11 +24,17 @@ pub(super) struct Retry {
     failures: u32,
     due: Moment,
     reset: Option<Moment>,
+    /// When a stranded node tries again; absent unless the last attempt failed.
+    urgent: Option<Moment>,
 }
 
 impl Retry {
     pub(super) fn due(&self) -> Moment {
         self.due
+    }
+
+    pub(super) fn due_when_stranded(&self) -> Moment {
+        self.urgent.unwrap_or(self.due)
     }
 
     pub(super) fn failures(&self) -> u32 {
@@ -39,9 +47,11 @@ impl Retry {
         let doubled = RETRY_FIRST.saturating_mul(1 << self.failures.min(16));
         let delay = doubled.min(RETRY_MAX);
         self.failures = self.failures.saturating_add(1);
-        self.due = now + between(rng, delay / 2, delay);
+        let jittered = between(rng, delay / 2, delay);
+        self.due = now + jittered;
+        self.urgent = Some(now + jittered.mul_f64(RETRY_STRANDED_MAX.div_duration_f64(delay).min(1.0)));
         if is_planted("never-retry-seed") {
-            self.due = Moment(u64::MAX);
+            (self.due, self.urgent) = (Moment(u64::MAX), None);
         }
     }
 
@@ -56,7 +66,7 @@ impl Retry {
     /// Nobody failed, but another connection is not needed for a while.
     pub(super) fn rest(&mut self, now: Moment, pause: Duration) {
         self.failures = 0;
-        self.due = now + pause;
+        (self.due, self.urgent) = (now + pause, None);
     }
 
     /// There is reason to hope: starts over within `spread`, unless that happened just before.
@@ -64,13 +74,13 @@ impl Retry {
         let too_soon = self.reset.is_some_and(|last| now.since(last) < RESET_SPACING_MIN);
         if !too_soon {
             let due = now + between(rng, Duration::ZERO, spread);
-            *self = Self { failures: 0, due: due.min(self.due.max(now)), reset: Some(now) };
+            *self = Self { failures: 0, due: due.min(self.due.max(now)), reset: Some(now), urgent: None };
         }
     }
 
     /// The operator says so: starts over at once.
     pub(super) fn start_over(&mut self, now: Moment) {
-        *self = Self { failures: 0, due: now, reset: Some(now) };
+        *self = Self { failures: 0, due: now, reset: Some(now), urgent: None };
     }
 }
 

@@ -1,5 +1,6 @@
 //! What the connect policy promises: single decisions first, then networks on virtual time.
 
+mod leaves;
 mod network;
 mod pruning;
 
@@ -88,6 +89,7 @@ fn seed(text: &str) -> DialTarget {
 #[test]
 fn a_seed_is_dialled_at_once_and_retried_for_ever_within_a_minute() {
     let mut policy = ConnectPolicy::new(OWN);
+    connect(&mut policy, 0.0, 9);
     policy.add_seed(at(0.0), address("seed:1")).unwrap();
     let mut rng = rng();
     let (mut moment, mut dials) = (at(0.0), Vec::new());
@@ -371,6 +373,7 @@ fn too_many_connections_are_closed_slowly_strangers_first_and_seeds_never() {
     policy.on_peer_up(now(0.0), &mut rng(), key(0), &Direction::Outbound(seed("seed:1")));
     let total = DEGREE_HIGH as u64 + 10;
     (1..total).for_each(|n| connect(&mut policy, 0.0, n));
+    (0..total).for_each(|n| policy.on_connectivity(at(0.0), key(n), true));
     // The last two are no members.
     let members: Vec<Wanted> = (0..total - 2).map(|n| Wanted { peer: key(n), away: false }).collect();
     let mut rng = rng();

@@ -6,12 +6,12 @@ use std::sync::{Arc, PoisonError, RwLock};
 use minicbor::bytes::ByteVec;
 
 use super::{
-    Frame, Refused, ScreenedAnnouncement, ScreenedAnswer, ScreenedDelta, ScreenedFrame, ScreenedRequest,
-    ScreenedStatement,
+    ExtendedFrame, Frame, Refused, ScreenedAnnouncement, ScreenedAnswer, ScreenedDelta, ScreenedFrame,
+    ScreenedMessage, ScreenedNotice, ScreenedRequest, ScreenedStatement,
 };
 use crate::admission::{screen_delta, screen_encoded_delta};
 use crate::charter::VerifiedStatement;
-use crate::codec;
+use crate::codec::{self, CodecError};
 use crate::delta::{Delta, VerifiedAnnouncement};
 use crate::exchange::{MessageError, Request, Response, decode_message};
 use crate::id::{Actor, SpaceId, Topic};
@@ -83,17 +83,24 @@ impl Screener {
     }
 
     /// Opens and checks a gossip payload.
-    pub fn screen_gossip(&self, topic: Topic, payload: &[u8]) -> (Option<SpaceId>, ScreenedFrame) {
-        let Some((space, key)) = self.space(topic) else {
-            return (None, ScreenedFrame::Refused(Refused::UnknownTopic));
-        };
-        let frame = self.open(space, &key, payload).unwrap_or_else(ScreenedFrame::Refused);
-        (Some(space), frame)
+    pub fn screen_message(&self, topic: Topic, payload: &[u8]) -> (Option<SpaceId>, ScreenedMessage) {
+        let refused = |why| ScreenedMessage::Frame(ScreenedFrame::Refused(why));
+        let Some((space, key)) = self.space(topic) else { return (None, refused(Refused::UnknownTopic)) };
+        (Some(space), self.open(space, &key, payload).unwrap_or_else(refused))
     }
 
-    fn open(&self, space: SpaceId, key: &EpochKey, payload: &[u8]) -> Result<ScreenedFrame, Refused> {
+    fn open(&self, space: SpaceId, key: &EpochKey, payload: &[u8]) -> Result<ScreenedMessage, Refused> {
         let plain = seal::open(key, payload)?;
-        match codec::decode(&plain, "gossip frame")? {
+        match codec::decode(&plain, "gossip frame") {
+            Err(CodecError::UnknownKind { .. }) => {
+                codec::decode::<ExtendedFrame>(&plain, "gossip frame")?.screen(space)
+            }
+            frame => self.screen_frame(space, frame?).map(ScreenedMessage::Frame),
+        }
+    }
+
+    fn screen_frame(&self, space: SpaceId, frame: Frame) -> Result<ScreenedFrame, Refused> {
+        match frame {
             Frame::Delta { incarnation, delta } => {
                 let incarnation = incarnation.map(|brought| self.verified(brought)).transpose()?;
                 if delta.space != space {
@@ -174,6 +181,12 @@ impl Screener {
     /// [`MessageError`] when it cannot be read.
     pub fn screen_request(&self, bytes: &[u8]) -> Result<ScreenedRequest, MessageError> {
         Ok(self.screen(decode_message(bytes)?))
+    }
+
+    /// Reads and checks a notice.
+    pub(crate) fn screen_notice(&self, bytes: &[u8]) -> Result<ScreenedNotice, MessageError> {
+        let screened = ScreenedNotice::screen(decode_message(bytes)?, |space| self.holds(space));
+        Ok(screened.unwrap_or_else(ScreenedNotice::Refused))
     }
 
     /// Checks a question that was read already.

@@ -100,7 +100,7 @@ pub enum BeaconError {
     #[error(transparent)]
     Codec(#[from] CodecError),
     /// More bytes than any beacon has.
-    #[error("a beacon of {0} bytes is longer than {BEACON_BYTES_MAX}")]
+    #[error("heartbeat of {0} bytes exceeds the limit of {BEACON_BYTES_MAX}")]
     TooLong(usize),
     /// The signature does not match.
     #[error(transparent)]

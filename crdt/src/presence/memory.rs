@@ -53,6 +53,7 @@ impl Presence {
             State::Alive | State::Suspect => {
                 sighting.state = State::Suspect;
                 sighting.reason = Reason::Remembered;
+                sighting.former_neighbour = record.reason == Reason::Connected;
                 let deadline = now.monotonic + (sighting.period() * BEACONS_MISSED).max(SUSPECT_FOR);
                 sighting.deadline = Some(deadline);
                 self.deadlines.meet(author, sighting);

@@ -123,6 +123,18 @@ impl Seen {
     }
 }
 
+/// How much of a space a node holds.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
+pub(crate) struct Progress {
+    /// Of its items.
+    #[n(0)]
+    pub(crate) fingerprint: u64,
+    #[n(1)]
+    pub(crate) documents: u64,
+    #[n(2)]
+    pub(crate) changes: u64,
+}
+
 /// What is known about one member.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Sighting {
@@ -152,6 +164,14 @@ pub struct Sighting {
     pub(super) doubts: Doubts,
     /// Beacons that it may still send.
     pub(super) beacons: Bucket,
+    /// What it has confirmed to hold since its last beacon, and when.
+    pub(crate) confirmed: Option<(Progress, Moment)>,
+    /// Since when it has left confirmation requests unanswered.
+    pub(super) unanswered_since: Option<Moment>,
+    /// Its beacon came from a neighbour's view. If gossip brings it too, it must still be forwarded.
+    pub(super) second_hand: bool,
+    /// It was connected when this node stopped, and has not been heard directly since.
+    pub(super) former_neighbour: bool,
 }
 
 impl Sighting {
@@ -169,6 +189,10 @@ impl Sighting {
             spared: false,
             fresh: false,
             corrected: None,
+            confirmed: None,
+            unanswered_since: None,
+            second_hand: false,
+            former_neighbour: false,
             doubts: Doubts::default(),
             beacons: Bucket::full(now, BEACONS),
         }
@@ -177,6 +201,21 @@ impl Sighting {
     /// Highest counter heard.
     pub fn counter(&self) -> u64 {
         self.beacon.as_ref().map_or(0, |beacon| beacon.counter)
+    }
+
+    /// Whether gossip has not brought a beacon with this counter, or a later one, before.
+    pub(crate) fn is_news(&self, counter: u64) -> bool {
+        counter > self.counter() || (self.second_hand && counter == self.counter())
+    }
+
+    pub(super) fn take_beacon(&mut self, beacon: VerifiedBeacon, heard: Seen) {
+        // A confirmation may have overtaken the beacon.
+        self.confirmed = self.confirmed.filter(|(progress, at)| {
+            progress.changes > beacon.facts.change_count
+                && heard.at.since(*at) < heard.before + BEACON_PERIOD_MIN
+        });
+        (self.beacon, self.heard) = (Some(beacon), Some(heard));
+        (self.fresh, self.second_hand, self.unanswered_since) = (true, false, None);
     }
 
     /// How often its beacons come, as it says, within what anyone may say.

@@ -34,6 +34,9 @@ pub(super) const BEACONS: Rate = Rate { per_second: 1, burst: 20 };
 /// reported already.
 pub(super) const REPORT_JITTER: Duration = Duration::from_millis(400);
 
+/// Least time between two beacons that are sent because a neighbour has missed the last one.
+const REPEAT_SPACING: Duration = Duration::from_secs(10);
+
 /// How often a node of a space with this many members sends a beacon while something happens.
 pub fn own_beacon_period(members: usize) -> Duration {
     let further = u32::try_from(members).unwrap_or(u32::MAX).saturating_sub(BEACON_MEMBERS_FLAT);
@@ -57,6 +60,8 @@ pub(super) struct OwnVoice {
     pub(super) last: Option<Moment>,
     /// Somebody reported this node lost.
     refuting: bool,
+    /// When a neighbour that had missed a beacon last caused another.
+    repeated: Option<Moment>,
     /// What the last beacon said about charter and documents.
     said: Option<Holdings>,
     /// Somebody came who may not have heard this node for long.
@@ -96,6 +101,7 @@ impl OwnVoice {
             report: None,
             last: None,
             refuting: false,
+            repeated: None,
             said: None,
             news: false,
             calm: 0,
@@ -188,12 +194,29 @@ impl OwnVoice {
     }
 
     /// Has the next beacon report the loss of `author`, about when `at` says. With more losses than a
-    /// beacon holds, others report the rest.
+    /// beacon holds, further beacons follow.
     pub(super) fn report(&mut self, author: AuthorKey, counter: u64, at: Moment) {
-        if self.lost.len() < BEACON_LOST_MAX {
-            self.lost.insert(author, counter);
-            let at = self.spaced(at);
-            self.report = Some(self.report.map_or(at, |report| report.min(at)));
+        let held = self.lost.entry(author).or_default();
+        *held = counter.max(*held);
+        let at = self.spaced(at);
+        self.report = Some(self.report.map_or(at, |report| report.min(at)));
+    }
+
+    /// The reports for one beacon: losses first, then prompts.
+    pub(super) fn take_reports(&mut self, now: Moment) -> Vec<(AuthorKey, u64)> {
+        let mut reports: Vec<_> = std::mem::take(&mut self.lost).into_iter().collect();
+        reports.sort_by_key(|(_, counter)| *counter == 0);
+        for (author, counter) in reports.split_off(reports.len().min(BEACON_LOST_MAX)) {
+            self.report(author, counter, now);
+        }
+        reports
+    }
+
+    /// A neighbour has missed the last beacon, perhaps because this node had no connection then.
+    pub(super) fn repeat(&mut self, now: Moment) {
+        if self.repeated.is_none_or(|at| now.since(at) >= REPEAT_SPACING) {
+            self.repeated = Some(now);
+            self.speak_early(now);
         }
     }
 

@@ -39,6 +39,10 @@ impl Core {
                 return Ok(());
             }
             Asked::Compare(question) => return self.compare_answered(step, key, question, answer),
+            Asked::Notice => {
+                self.notice_answered(key, answer.ok());
+                return Ok(());
+            }
             asked => asked,
         };
         let forgets = answer.is_err() && is_planted("forget-want-after-timeout");
@@ -125,6 +129,7 @@ impl Core {
             None => return,
             // It is asked again when that is due.
             Some(Asked::Confirm(_)) => return,
+            Some(Asked::Notice) => return self.notices.settle(key),
             Some(Asked::Compare(question)) => return self.compare_unasked(now, question),
             Some(Asked::Fetch { space, goals, .. }) => self.sessions().release(key, space, &goals),
             Some(Asked::Task(_)) => {}
@@ -208,7 +213,15 @@ impl Core {
             .take(self.spaces.len())
             .filter_map(|greeting| Some((*tags.get(&greeting.tag)?, *greeting)))
             .collect();
-        theirs.keys().for_each(|space| self.greeted(step, *space, key));
+        for (space, greeting) in &theirs {
+            self.greeted(step, *space, key);
+            if let Some(held) = self.spaces.get_mut(space) {
+                held.views.on_greeting(step.now.monotonic, key);
+                if greeting.statements == held.charter.fingerprint() {
+                    held.note_fingerprint(step.now.monotonic, key, greeting.items);
+                }
+            }
+        }
         self.sessions().plan_statements(key, &theirs);
         self.sessions().plan_comparisons(step.now.monotonic, key, &theirs);
     }

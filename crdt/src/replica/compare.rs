@@ -1,4 +1,4 @@
-//! Comparing with one connected member: what differs, down to the change, without fetching any of it.
+//! Comparing with one live member: what differs, down to the change, without fetching any of it.
 //!
 //! A comparison asks how the other node stands, finds the items that differ by the same ranges that repair
 //! uses, and ends with a second look that names what this node does not know. It only reads, at either side,
@@ -18,6 +18,7 @@ use rand_chacha::rand_core::Rng;
 use self::state::{Comparing, Found, Question, Stage, Wish};
 use super::core::Core;
 use super::effect::{Compared, Comparison, Difference, Held, Refusal, Reply, Unasked};
+use super::event::Action;
 use super::input::RequestTicket;
 use super::repair::Asked;
 use super::space::Space;
@@ -28,11 +29,15 @@ use crate::gossip::ScreenedAnswer;
 use crate::history::{ItemKey, Items};
 use crate::id::{Actor, AuthorKey};
 use crate::limits::{COMPARED_ITEMS_MAX, COMPARISONS_MAX};
+use crate::presence::State;
 use crate::store::StoreError;
 use crate::time::Moment;
 
 /// After a question was lost or the other node was busy, whatever time it named.
 const ASK_AGAIN: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+
+/// Time between attempts to connect to a member that is not a neighbour.
+const REACH_AGAIN: Duration = Duration::from_millis(500);
 
 impl Core {
     /// Starts to compare.
@@ -104,6 +109,9 @@ impl Core {
         }
         let unasked = |why| Some(Ok(Reply::Compared(Compared::Unasked(why))));
         if !self.repair.peers().contains_key(&comparing.wish.peer) {
+            if self.reach(step, comparing) {
+                return None;
+            }
             return unasked(if comparing.round_trips == 0 { Unasked::NotConnected } else { Unasked::Lost });
         }
         if now >= comparing.until {
@@ -130,6 +138,22 @@ impl Core {
             );
         }
         None
+    }
+
+    /// Asks the shell to connect to the other member; false if there is no point in waiting for that.
+    fn reach(&self, step: &mut Step<'_>, comparing: &mut Comparing) -> bool {
+        let (now, peer) = (step.now.monotonic, comparing.wish.peer);
+        let seen = self.spaces.get(&comparing.wish.space).and_then(|space| space.presence.member(peer));
+        let is_alive =
+            seen.is_some_and(|seen| seen.state == State::Alive) && !self.connect.is_blocked(now, peer);
+        if !is_alive || comparing.round_trips > 0 || now >= comparing.until {
+            return false;
+        }
+        if comparing.ask_at.is_none_or(|at| at <= now) {
+            comparing.ask_at = Some(now + REACH_AGAIN);
+            step.actions.push(Action::Reach { peer, addresses: self.connect.routes(peer) });
+        }
+        true
     }
 
     /// A question was not sent, or its peer is gone: it is asked again if the peer is there.

@@ -10,11 +10,13 @@ use super::compare::state::Comparing;
 use super::documents::Documents;
 use super::effect::{Effect, Note, Refusal};
 use super::fetches::state::Fetches;
+use super::notices::outbox::Outbox;
 use super::options::Options;
 use super::repair::{Context, Repair, Sessions};
 use super::space::{Room, Space, still_leaving};
 use super::step::Step;
 use super::tick::state::Upkeep;
+use super::wait::polls::Polls;
 use super::wait::state::Waiter;
 use crate::address::Address;
 use crate::budget::Budget;
@@ -59,6 +61,8 @@ pub(super) struct Core {
     pub(super) members_changed: bool,
     pub(super) budget: Budget,
     pub(super) waiters: Vec<Waiter>,
+    pub(super) polls: Polls,
+    pub(super) notices: Outbox,
     pub(super) comparisons: Vec<Comparing>,
     pub(super) listening: Vec<Address>,
     pub(super) arrival: u64,
@@ -99,6 +103,8 @@ impl Core {
             members_changed: true,
             budget: Budget::new(),
             waiters: Vec::new(),
+            polls: Polls::default(),
+            notices: Outbox::default(),
             comparisons: Vec::new(),
             listening: Vec::new(),
             arrival: 0,
@@ -138,6 +144,7 @@ impl Core {
         for (id, space) in &mut spaces {
             if let Some(old) = self.spaces.remove(id) {
                 space.presence.resume(old.presence);
+                (space.views, space.routes) = (old.views, old.routes);
                 space.join_refused = old.join_refused;
                 space.members_changed(now.monotonic);
             } else {

@@ -3,14 +3,39 @@
 use super::compare::state::Wish;
 use super::core::Core;
 use super::effect::{Effect, Reply, Verdict};
+use super::event::Event;
 use super::input::{Input, LocalRequest, RequestTicket};
 use super::step::Step;
 use crate::connect::Direction;
+use crate::gossip::ScreenedMessage;
 use crate::store::StoreError;
 
 impl Core {
-    /// Handles one input.
-    pub(super) fn handle(&mut self, step: &mut Step<'_>, input: Input) -> Result<(), StoreError> {
+    /// Handles one event.
+    pub(super) fn handle(&mut self, step: &mut Step<'_>, event: Event) -> Result<(), StoreError> {
+        match event {
+            Event::Input(input) => return self.handle_input(step, input),
+            Event::Gossip { from, token, space, message } => {
+                self.heard(step, from);
+                let verdict = match message {
+                    ScreenedMessage::Frame(frame) => {
+                        return self.handle_input(step, Input::Gossip { from, token, space, frame });
+                    }
+                    ScreenedMessage::ConfirmRequest(request) => {
+                        self.take_confirm_request(step.now.monotonic, from, space, request)
+                    }
+                };
+                step.effects.push(Effect::Verdict { token, verdict });
+            }
+            Event::Notice { peer, id, notice } => {
+                self.heard(step, peer);
+                self.take_notice(step, peer, id, notice);
+            }
+        }
+        Ok(())
+    }
+
+    fn handle_input(&mut self, step: &mut Step<'_>, input: Input) -> Result<(), StoreError> {
         if let Input::Gossip { from: peer, .. }
         | Input::Asked { peer, .. }
         | Input::Answered { peer, answer: Ok(_), .. } = &input
@@ -66,7 +91,7 @@ impl Core {
             }
             Input::Built { space, document, poison } => self.checked_beside(step, space, &document, &poison),
             Input::Listening { addresses } => {
-                self.listening = addresses;
+                self.announce(step.now.monotonic, addresses);
                 Ok(())
             }
         }

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use super::Replica;
 use super::core::stored_meta;
 use super::effect::{Effect, Note, Refusal, Verdict};
+use super::event::Event;
 use super::input::{Input, LocalRequest};
 use crate::gossip::{ScreenedDelta, ScreenedFrame};
 use crate::store::{Store, StoreError, WriteBatch};
@@ -29,20 +30,20 @@ impl<S: Store> Replica<S> {
 
     /// Refuses the writes among the inputs while the store takes none, and does without the deltas that gossip brings. Done
     /// and then lost, each would have all of memory read from the store again.
-    pub(super) fn refuse_writes(&mut self, now: Moment, inputs: Vec<Input>) -> (Vec<Input>, Vec<Effect>) {
+    pub(super) fn refuse_writes(&mut self, now: Moment, inputs: Vec<Event>) -> (Vec<Event>, Vec<Effect>) {
         if !inputs.iter().any(brings_changes) {
             return (inputs, Vec::new());
         }
         let Err(error) = self.try_store(&WriteBatch::default()) else { return (inputs, Vec::new()) };
-        let (writes, others): (Vec<Input>, Vec<Input>) = inputs.into_iter().partition(brings_changes);
+        let (writes, others): (Vec<Event>, Vec<Event>) = inputs.into_iter().partition(brings_changes);
         let mut refused = vec![Effect::Note(Note::StoreFault { error: error.clone() })];
         let mut brought_by = BTreeSet::new();
         for write in writes {
             match write {
-                Input::Local { ticket, .. } => {
+                Event::Input(Input::Local { ticket, .. }) => {
                     refused.push(Effect::Reply { ticket, reply: Err(Refusal::Store(error.clone())) });
                 }
-                Input::Gossip { from, token, .. } => {
+                Event::Input(Input::Gossip { from, token, .. }) => {
                     brought_by.insert(from);
                     refused.push(Effect::Verdict { token, verdict: Verdict::Ignore });
                 }
@@ -70,7 +71,8 @@ impl<S: Store> Replica<S> {
 }
 
 /// Whether an input brings changes that are to be kept.
-fn brings_changes(input: &Input) -> bool {
+fn brings_changes(event: &Event) -> bool {
+    let Event::Input(input) = event else { return false };
     match input {
         Input::Local { request: LocalRequest::Write(_), .. } => true,
         Input::Gossip { frame: ScreenedFrame::Delta(delta), .. } => {

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use super::core::Core;
 use super::effect::{Counted, Note, Reply};
+use super::event::Event;
 use super::input::{Condition, Input, LocalRequest, RequestTicket, Write};
 use super::step::Step;
 use crate::document::Edit;
@@ -20,7 +21,7 @@ use crate::id::{DocumentName, SpaceId};
 )]
 pub(super) enum Work {
     /// An input on its own.
-    One(Input),
+    One(Event),
     /// Increments of one counter, all up or all down.
     Increments {
         /// Who asked, and for how much.
@@ -33,18 +34,18 @@ pub(super) enum Work {
 /// The inputs of a step in order, but for increments, which are done with the first of their counter that
 /// waits. Between them lies nothing that could tell the difference: no other write to their document, and no
 /// request but writes.
-pub(super) fn gathered(inputs: Vec<Input>) -> Vec<Work> {
+pub(super) fn gathered(inputs: Vec<Event>) -> Vec<Work> {
     let mut works: Vec<Work> = Vec::with_capacity(inputs.len());
     let mut open: BTreeMap<(SpaceId, DocumentName), usize> = BTreeMap::new();
     for input in inputs {
         match input {
-            Input::Local { ticket, request: LocalRequest::Write(write) } => {
+            Event::Input(Input::Local { ticket, request: LocalRequest::Write(write) }) => {
                 let Some(by) = increment(&write) else {
                     if !open.is_empty() {
                         open.remove(&(write.space, write.document.clone()));
                     }
                     let request = LocalRequest::Write(write);
-                    works.push(Work::One(Input::Local { ticket, request }));
+                    works.push(Work::One(Event::Input(Input::Local { ticket, request })));
                     continue;
                 };
                 let key = (write.space, write.document.clone());
@@ -55,7 +56,7 @@ pub(super) fn gathered(inputs: Vec<Input>) -> Vec<Work> {
                 }
             }
             other => {
-                if matches!(other, Input::Local { .. }) {
+                if matches!(other, Event::Input(Input::Local { .. })) {
                     open.clear();
                 }
                 works.push(Work::One(other));

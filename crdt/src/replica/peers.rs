@@ -10,7 +10,8 @@ use crate::address::Address;
 use crate::budget::{Offence, OffenceAction};
 use crate::connect::{AddressSource, BlockError, DialTarget, Direction};
 use crate::id::{AuthorKey, SpaceId};
-use crate::presence::StateChange;
+use crate::presence::{Reason, StateChange};
+use crate::time::Moment;
 
 impl Core {
     pub(super) fn block(
@@ -37,12 +38,23 @@ impl Core {
             step.effects.push(Effect::Disconnect { peer, reason: "this_node" });
             return;
         }
-        if !inbound {
+        self.notices.open(peer);
+        if address.is_relayed() {
+            self.connect.on_relayed(peer);
+        } else if !inbound {
             let reached = std::slice::from_ref(&address);
             self.connect.on_addresses(now.monotonic, &mut self.rng, peer, reached, AddressSource::Dialled);
         }
         self.repair.connect(now.monotonic, peer, address, inbound);
         self.sessions().admit_peers();
+    }
+
+    /// Sets this node's addresses. A new relay is announced at once: it may be the only way to reach this node.
+    pub(super) fn announce(&mut self, now: Moment, addresses: Vec<Address>) {
+        if addresses.iter().any(|address| address.is_relayed() && !self.listening.contains(address)) {
+            self.spaces.values_mut().for_each(|space| space.presence.speak_soon(now, &mut self.rng));
+        }
+        self.listening = addresses;
     }
 
     /// A connected peer spoke. A connection alone says little: one that the other side refuses stands
@@ -79,6 +91,7 @@ impl Core {
         let now = step.now.monotonic;
         self.connect.on_peer_down(now, &mut self.rng, peer);
         self.fetches.forget(peer);
+        self.notices.close(peer);
         for asked in self.repair.disconnect(peer) {
             // Should it come back at once, it is asked again.
             if let Asked::Compare(question) = asked {
@@ -87,6 +100,7 @@ impl Core {
         }
         for space in self.spaces.keys().copied().collect::<Vec<_>>() {
             if let Some(held) = self.spaces.get_mut(&space) {
+                held.views.on_peer_down(peer);
                 let change = held.presence.on_peer_down(now, &mut self.rng, peer);
                 self.member_changes(step, space, change);
             }
@@ -102,6 +116,13 @@ impl Core {
         let now = step.now.monotonic;
         for change in changes {
             self.want(now, change.author);
+            // Unless a heartbeat caused the change, the neighbours may see it differently.
+            if !change.is_doubt()
+                && change.reason != Reason::Heard
+                && let Some(held) = self.spaces.get_mut(&space)
+            {
+                held.views.check_soon(now, &mut self.rng);
+            }
             step.effects.push(Effect::MemberChanged { space, change });
         }
     }

@@ -104,6 +104,7 @@ pub(super) enum Goal {
 
 /// A question that waits for its answer.
 pub(super) enum Asked {
+    Notice,
     Task(Task),
     Fetch { space: SpaceId, goals: Goals, rest: Goals, at: Moment },
     Confirm(wait::state::Question),

@@ -7,7 +7,7 @@ use super::effect::{ConnectionReport, LastWord, MemberReport, PeerReport, Refusa
 use super::space::Space;
 use crate::charter::Label;
 use crate::id::{AuthorKey, SpaceId};
-use crate::presence::Sighting;
+use crate::presence::{Progress, Sighting};
 use crate::time::Moment;
 
 impl Core {
@@ -116,7 +116,7 @@ impl Core {
 
 fn last_word(space: &Space, now: Moment, seen: &Sighting) -> Option<LastWord> {
     let facts = &seen.beacon.as_ref()?.facts;
-    Some(LastWord {
+    let word = LastWord {
         age: seen.heard?.age(now),
         name: facts.name.as_str().to_owned(),
         version: facts.version.as_str().to_owned(),
@@ -127,5 +127,9 @@ fn last_word(space: &Space, now: Moment, seen: &Sighting) -> Option<LastWord> {
         own_changes: space.changes,
         in_sync: facts.documents == space.items.fingerprint().to_be_bytes()
             && facts.statements == space.charter.fingerprint(),
-    })
+    };
+    let Some((progress, at)) = seen.confirmed else { return Some(word) };
+    let in_sync = progress.fingerprint == space.items.fingerprint();
+    let Progress { documents, changes, .. } = if in_sync { space.progress() } else { progress };
+    Some(LastWord { age: now.since(at), documents, changes, in_sync, ..word })
 }

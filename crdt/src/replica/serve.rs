@@ -257,7 +257,7 @@ impl Core {
 
     /// Tells what is durable here. What this very step takes in is durable when the answer leaves; what the store shows
     /// after a commit that failed may not be.
-    fn confirm(
+    pub(super) fn confirm(
         &mut self,
         step: &mut Step<'_>,
         peer: AuthorKey,

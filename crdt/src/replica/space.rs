@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::confirm::routes::Routes;
+use super::membership::schedule::ViewSchedule;
 use crate::charter::{Charter, Genesis, Inserted, Right, Role, Ticket, VerifiedStatement, causal_order};
 use crate::codec;
 use crate::history::Items;
 use crate::id::{Actor, AuthorKey, DocumentName, SpaceId, StatementId, Topic};
 use crate::incarnation::{Incarnation, VerifiedIncarnation};
-use crate::presence::Presence;
+use crate::presence::{Presence, Progress};
 use crate::seal::{self, EpochKey};
 use crate::store::tables::LEAVING_PREFIX;
 use crate::store::tables::{
@@ -32,6 +34,8 @@ pub(super) struct Space {
     pub(super) charter: Charter,
     pub(super) items: Items,
     pub(super) presence: Presence,
+    pub(super) views: ViewSchedule,
+    pub(super) routes: Routes,
     /// Documents that exist.
     pub(super) documents: u64,
     /// Clean changes.
@@ -99,6 +103,8 @@ impl Space {
             charter: Charter::new(genesis),
             items: Items::new(id),
             presence: Presence::new(id, own, counter, now.monotonic),
+            views: ViewSchedule::default(),
+            routes: Routes::default(),
             documents: 0,
             changes: 0,
             bytes: 0,
@@ -230,6 +236,19 @@ impl Space {
             genesis: codec::encode(self.charter.genesis()),
             epoch_key: *self.key.expose(),
             ticket: self.ticket.as_deref().map(codec::encode),
+        }
+    }
+
+    /// How much of it this node holds.
+    pub(super) fn progress(&self) -> Progress {
+        Progress { fingerprint: self.items.fingerprint(), documents: self.documents, changes: self.changes }
+    }
+
+    /// A neighbour holds the items with this fingerprint. That tells its progress only if they equal this node's.
+    pub(super) fn note_fingerprint(&mut self, now: Moment, peer: AuthorKey, fingerprint: u64) {
+        let progress = self.progress();
+        if progress.fingerprint == fingerprint {
+            self.presence.on_progress(now, peer, progress);
         }
     }
 

@@ -114,7 +114,9 @@ impl Core {
         let id = self.issue(step, space, body)?;
         let held = self.space(space)?;
         let (genesis, key) = (held.charter.genesis().clone(), held.key.clone());
-        let addresses = self.announced_addresses();
+        let mut addresses = self.announced_addresses();
+        // Relays serve members only, but the holder of a ticket can join at the relay itself.
+        addresses.iter_mut().for_each(Address::strip_circuit);
         Ok(Reply::Ticket(Box::new(Ticket::new(genesis, key, id, &secret, addresses))))
     }
 
@@ -258,6 +260,7 @@ impl Core {
         }
         // Whoever is new has not heard this node's last beacon.
         space.presence.speak_soon(step.now.monotonic, &mut self.rng);
+        space.views.check_soon(step.now.monotonic, &mut self.rng);
         let own = self.identity.key();
         let joined = space.ticket.as_ref().is_some_and(|ticket| space.charter.has_joined(own, ticket.invite));
         if joined {
@@ -323,7 +326,7 @@ impl Core {
         }
         match space.presence.member(author) {
             // A beacon that is no news says nothing.
-            Some(seen) if seen.counter() >= beacon.counter => {
+            Some(seen) if !seen.is_news(beacon.counter) => {
                 if from == author {
                     // Its clock may have been set back, and with it the number.
                     space.presence.on_clock(author, beacon.time, step.now.wall);

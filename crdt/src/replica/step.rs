@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::effect::{Counted, Effect, Note, Refusal, Reply};
+use super::event::Action;
 use super::input::RequestTicket;
 use crate::chunk::ChangeChunk;
 use crate::document::LocalChange;
@@ -20,6 +21,8 @@ pub(super) struct Step<'s> {
     pub(super) commit: u64,
     pub(super) transaction: Transaction<'s>,
     pub(super) effects: Vec<Effect>,
+    /// Released before the effects, and dropped if the commit fails.
+    pub(super) actions: Vec<Action>,
     /// Documents whose record must be written anew.
     pub(super) touched: BTreeMap<(SpaceId, DocumentName), Touch>,
     /// Own changes that wait for their signature: one delta per document at the end of the step.
@@ -73,6 +76,7 @@ impl<'s> Step<'s> {
             commit,
             transaction: Transaction::new(store),
             effects: Vec::new(),
+            actions: Vec::new(),
             touched: BTreeMap::new(),
             runs: BTreeMap::new(),
             made: Vec::new(),

@@ -12,6 +12,7 @@ use std::time::Duration;
 use self::state::{DROP_IDLE_EVERY, SIGHTINGS_STORED_EVERY};
 use super::core::Core;
 use super::effect::{Effect, Note};
+use super::event::Action;
 use super::step::Step;
 use crate::connect::ConnectAction;
 use crate::id::AuthorKey;
@@ -63,6 +64,8 @@ impl Core {
         self.part(step, |core, step| core.sessions().repair_tick(step));
         self.wait_tick(step);
         self.compare_tick(step);
+        self.send_views(step);
+        self.send_notices(step);
         self.part(step, Self::leave_tick);
         self.part(step, Self::compact_tick);
         self.check_tick(step);
@@ -125,6 +128,7 @@ impl Core {
         let now = step.now.monotonic;
         if std::mem::take(&mut self.members_changed) {
             self.want_members(now);
+            step.actions.push(Action::Members(self.connect.wanted().collect()));
         }
         if self.connect.next_wakeup().is_none_or(|wakeup| wakeup > now) {
             return;
@@ -240,6 +244,8 @@ impl Core {
             .chain(self.connect.next_wakeup())
             .chain(self.repair.wakeup(&self.spaces).filter(|_| !self.spaces.is_empty()))
             .chain(self.wait_wakeup())
+            .chain(self.spaces.values().filter_map(|space| space.views.next_wakeup()))
+            .chain(self.spaces.values().any(|space| space.routes.has_unanswered()).then_some(self.now))
             .chain(self.compare_wakeup())
             .chain(self.compact_wakeup())
             .chain(self.documents.wakeup())

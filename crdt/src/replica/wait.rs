@@ -1,15 +1,16 @@
 //! Waiting until other nodes hold what this one holds.
 //!
 //! Connected members are asked: each has at most one question open, about as much of what is waited for as fits
-//! in. Of the others the last beacon tells, when it shows that they hold exactly what this node holds. Every
-//! answer comes over an authenticated link.
+//! in. The others are asked by gossip ([`remote`]). A beacon counts too, when it shows exactly what this node
+//! holds. Every answer is signed or comes over an authenticated link.
 //!
 //! Whoever leaves a space relies on answers alone, since a beacon tells what was, and a node that is about to leave
 //! gives no such answer: of nodes that leave at once none takes the word of another that is gone a moment later.
 
+pub(super) mod polls;
+mod remote;
 pub(super) mod state;
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use self::state::{Question, Then, Waiter};
@@ -96,7 +97,7 @@ impl Core {
             let due = self.waiters.iter().filter_map(|waiter| waiter.due(peer)).min()?;
             Some(due.max(from))
         });
-        Some(due.fold(over, Moment::min))
+        Some(due.chain(self.next_poll().map(|(at, _)| at)).fold(over, Moment::min))
     }
 
     /// Ends the waits that are over, and asks for the others.
@@ -160,7 +161,7 @@ impl Core {
         due.sort_by_key(|(due, _)| *due);
         let space = due.first()?.1.space;
         let items = self.spaces.get(&space)?.items.fingerprint();
-        let mut question = Question { everything: Vec::new(), items, documents: Vec::new() };
+        let mut question = Question { space, everything: Vec::new(), items, documents: Vec::new() };
         let mut documents = Vec::new();
         for (_, waiter) in due.into_iter().filter(|(_, waiter)| waiter.space == space) {
             match &waiter.document {
@@ -174,8 +175,8 @@ impl Core {
             let again = now + now.since(waiter.began).clamp(ASK_AGAIN.0, ASK_AGAIN.1);
             waiter.asked.insert(peer, again);
         }
-        let items = (!question.everything.is_empty()).then_some(items);
-        Some((question, Request::Confirm { space, documents, items }))
+        // The fingerprint is always included, because the answer updates the peer's lag.
+        Some((question, Request::Confirm { space, documents, items: Some(items) }))
     }
 
     /// Takes a peer's word. Without one it is asked again when that is due.
@@ -195,15 +196,11 @@ impl Core {
             }
             _ => return,
         };
-        // Of documents that it says nothing about it is asked again.
-        let Some((everything, documents)) = held.split_first() else { return };
-        let everything = question.everything.iter().filter(|_| *everything);
-        let documents = question.documents.iter().zip(documents).filter(|(_, held)| **held);
-        let holds: BTreeSet<RequestTicket> =
-            everything.chain(documents.map(|(ticket, _)| ticket)).copied().collect();
-        for waiter in self.waiters.iter_mut().filter(|waiter| holds.contains(&waiter.ticket)) {
-            waiter.holders.insert(peer);
-            waiter.confirmed = Some(question.items);
+        if held.first() == Some(&true)
+            && let Some(space) = self.spaces.get_mut(&question.space)
+        {
+            space.note_fingerprint(step.now.monotonic, peer, question.items);
         }
+        question.credit(&mut self.waiters, peer, &held);
     }
 }

@@ -11,9 +11,10 @@ use std::time::Duration;
 
 use sha2::{Digest, Sha256};
 use starling_crdt::address::Address;
-use starling_crdt::exchange::{MessageError, Request, decode_message};
+use starling_crdt::exchange::{MessageError, RefusalCode, Request, Response, decode_message};
+use starling_crdt::gossip::{ScreenedAnswer, ScreenedMessage};
 use starling_crdt::id::{AuthorKey, Topic};
-use starling_crdt::replica::{Effect, Input, MessageToken, Verdict};
+use starling_crdt::replica::{Action, Effect, Event, Input, MessageToken, Verdict};
 use starling_crdt::time::{Moment, Now, WallTime};
 
 pub use node::{EPOCH, Exchanged, Node, statements};
@@ -23,7 +24,7 @@ use crate::draws::Draws;
 /// What is on its way to a node.
 struct Flight {
     to: usize,
-    input: Input,
+    input: Event,
 }
 
 /// What a peer that is no replica does with a question; it may say nothing.
@@ -40,6 +41,8 @@ pub struct Mesh {
     /// Questions put to each of them.
     pub asked_rogues: BTreeMap<AuthorKey, usize>,
     pub nodes: Vec<Node>,
+    /// Nodes that understand only the messages of 0.1.
+    pub released: BTreeSet<usize>,
     pub now: u64,
     pub draws: Draws,
     /// Every payload any node published.
@@ -69,6 +72,7 @@ impl Mesh {
             rogue_latency: LATENCY,
             asked_rogues: BTreeMap::new(),
             nodes,
+            released: BTreeSet::new(),
             now: 1_000_000,
             draws: Draws(seed),
             published: Vec::new(),
@@ -89,14 +93,15 @@ impl Mesh {
         now(self.now)
     }
 
-    pub fn send(&mut self, to: usize, input: Input) {
+    pub fn send(&mut self, to: usize, input: impl Into<Event>) {
         self.send_after(0, to, input);
     }
 
     /// Sends what sets out only after so many microseconds.
-    fn send_after(&mut self, wait: u64, to: usize, input: Input) {
+    fn send_after(&mut self, wait: u64, to: usize, input: impl Into<Event>) {
+        let input = input.into();
         // A connection's coming and going are seen in order, and before what passes over it.
-        let ordered = matches!(input, Input::PeerUp { .. } | Input::PeerDown { .. });
+        let ordered = matches!(input, Event::Input(Input::PeerUp { .. } | Input::PeerDown { .. }));
         let delay = if ordered { LATENCY } else { LATENCY + 1 + self.draws.next() % LATENCY };
         self.sequence += 1;
         self.flights.insert((self.now + wait + delay, self.sequence), Flight { to, input });
@@ -183,7 +188,8 @@ impl Mesh {
     pub fn step(&mut self, index: usize) {
         let inputs = std::mem::take(&mut self.nodes[index].inbox);
         let at = self.clock();
-        let effects = self.nodes[index].replica.step(at, inputs).expect("memory stores do not fail");
+        let actions = self.nodes[index].replica.advance(at, inputs).expect("memory stores do not fail");
+        let effects: Vec<Effect> = actions.into_iter().filter_map(Action::into_effect).collect();
         let answered = effects.iter().map(|effect| match effect {
             Effect::Answer { body, .. } => body.len(),
             _ => 0,
@@ -270,17 +276,30 @@ impl Mesh {
             if lost || self.gossip_seen.insert((to, payload.to_vec()), ()).is_some() {
                 continue;
             }
-            let (space, frame) = self.nodes[to].replica.screener().screen_gossip(topic, payload);
+            let screener = self.nodes[to].replica.screener();
+            let screened = if self.released.contains(&to) {
+                let (space, frame) = screener.screen_gossip(topic, payload);
+                (space, ScreenedMessage::Frame(frame))
+            } else {
+                screener.screen_message(topic, payload)
+            };
             self.sequence += 1;
             let token = MessageToken(self.sequence);
             self.held.insert((to, token.0), (topic, payload.to_vec(), index));
             let from = self.nodes[index].key;
-            self.send(to, Input::Gossip { from, token, space, frame });
+            self.send(to, Event::gossip(from, token, screened));
         }
     }
 
     fn ask(&mut self, index: usize, peer: AuthorKey, id: u64, body: &[u8]) {
         if let Some(rogue) = self.rogues.get_mut(&peer) {
+            let screener = self.nodes[index].replica.screener();
+            if matches!(Event::asked(&screener, peer, id, body), Event::Notice { .. }) {
+                // A rogue speaks the protocol of 0.1.
+                let refusal = Response::Refused { code: RefusalCode::Unsupported, reason: String::new() };
+                return self
+                    .send(index, Input::Answered { peer, id, answer: Ok(ScreenedAnswer::Plain(refusal)) });
+            }
             *self.asked_rogues.entry(peer).or_default() += 1;
             let (delay, answer) = match rogue(decode_message(body)) {
                 Some(bytes) => {
@@ -289,15 +308,19 @@ impl Mesh {
                 None => (QUESTION_TIMEOUT, Err("no answer in time".to_owned())),
             };
             self.sequence += 1;
-            let input = Input::Answered { peer, id, answer };
+            let input = Input::Answered { peer, id, answer }.into();
             self.flights.insert((self.now + delay, self.sequence), Flight { to: index, input });
             return;
         }
         match self.index_of(peer).filter(|to| self.linked(index, *to)) {
             Some(to) => {
                 let peer = self.nodes[index].key;
-                let request = self.nodes[to].replica.screener().screen_request(body);
-                self.send(to, Input::Asked { peer, id, request });
+                let screener = self.nodes[to].replica.screener();
+                if self.released.contains(&to) {
+                    self.send(to, Input::Asked { peer, id, request: screener.screen_request(body) });
+                } else {
+                    self.send(to, Event::asked(&screener, peer, id, body));
+                }
             }
             None => self.send(index, Input::Answered { peer, id, answer: Err("not connected".into()) }),
         }

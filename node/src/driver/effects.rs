@@ -9,7 +9,7 @@ use starling_crdt::address::Address;
 use starling_crdt::budget::Offence;
 use starling_crdt::connect::{AddressSource, DialTarget};
 use starling_crdt::id::{AuthorKey, DocumentName, SpaceId};
-use starling_crdt::replica::{Effect, Input, MessageToken, Note, Verdict};
+use starling_crdt::replica::{Action, Effect, Input, MessageToken, Note, Verdict};
 
 use super::screening::Raw;
 use super::tell::tell;
@@ -24,8 +24,19 @@ use crate::runtime::BUILDING_STACK_BYTES;
 struct Names {
     messages: BTreeMap<u64, network::MessageToken>,
     next_message: u64,
-    dials: BTreeMap<Vec<String>, DialTarget>,
+    dials: BTreeMap<DialTarget, Vec<String>>,
     listening: Vec<String>,
+    relayed: Vec<String>,
+}
+
+impl Names {
+    /// Ends a dial. The addresses alone do not identify it: members behind NAT often have the same private address.
+    fn take_dial(&mut self, peer: Option<AuthorKey>, addresses: &[String]) -> Option<DialTarget> {
+        let fits = |target: &DialTarget| !matches!(target, DialTarget::Peer(aimed) if Some(*aimed) != peer);
+        let target = self.dials.iter().find(|(target, given)| *given == addresses && fits(target))?.0.clone();
+        self.dials.remove(&target);
+        Some(target)
+    }
 }
 
 /// What both directions share.
@@ -48,6 +59,22 @@ pub(crate) struct Outlet {
 }
 
 impl Outlet {
+    /// Performs the actions of a step.
+    pub(crate) fn perform(&self, actions: Vec<Action>) {
+        let mut effects = Vec::with_capacity(actions.len());
+        for action in actions {
+            match action {
+                Action::Members(members) => self.network.set_members(&members),
+                Action::Reach { peer, addresses } => {
+                    // The core asks again if the queue is full.
+                    self.network.reach(peer, addresses.iter().map(ToString::to_string).collect()).ok();
+                }
+                action => effects.extend(action.into_effect()),
+            }
+        }
+        self.release(effects);
+    }
+
     /// Releases the effects of a step: replies and the documents' changes first, since somebody here waits for
     /// them, then the others in order. Before the changes come none where there may be some that only the
     /// store tells: whoever heard of later ones first would pass over them.
@@ -148,9 +175,9 @@ impl Outlet {
 
     fn dial(&self, target: DialTarget, peer: Option<AuthorKey>, addresses: &[Address]) {
         let addresses: Vec<String> = addresses.iter().map(|address| address.as_str().to_owned()).collect();
-        self.shared.names().dials.insert(addresses.clone(), target.clone());
-        if self.network.send(Command::Dial { peer, addresses: addresses.clone() }).is_err() {
-            self.shared.names().dials.remove(&addresses);
+        self.shared.names().dials.insert(target.clone(), addresses.clone());
+        if self.network.send(Command::Dial { peer, addresses }).is_err() {
+            self.shared.names().dials.remove(&target);
             self.inbox.put(Input::DialFailed { target });
         }
     }
@@ -234,7 +261,7 @@ impl Intake {
                 Some(Input::Answered { peer: *peer, id: *id, answer: Err(failure.to_string()) })
             }
             Event::Dialed { peer, addresses } => {
-                let target = self.shared.names().dials.remove(addresses)?;
+                let target = self.shared.names().take_dial(Some(*peer), addresses)?;
                 Some(Input::Dialled { target, peer: *peer })
             }
             Event::DialFailed { peer, addresses, reason } => self.dial_failed(*peer, addresses, reason),
@@ -247,6 +274,19 @@ impl Intake {
                 Some(Input::Discovered { peer: *peer, addresses: core_addresses(addresses), source })
             }
             Event::RoundTrip { peer, duration } => Some(Input::RoundTrip { peer: *peer, time: *duration }),
+            Event::Listening { address } if is_relayed(address) => {
+                tracing::info!(
+                    event = "relayed",
+                    address,
+                    "this node is behind NAT and reachable through a relay"
+                );
+                self.shared.names().relayed.push(address.clone());
+                Some(self.announced())
+            }
+            Event::ListenEnded { address } if is_relayed(address) => {
+                self.shared.names().relayed.retain(|held| held != address);
+                Some(self.announced())
+            }
             Event::Listening { address } => {
                 tracing::info!(event = "listening", address, "listening");
                 self.shared.names().listening.push(address.clone());
@@ -301,7 +341,7 @@ impl Intake {
         addresses: &[String],
         reason: &DialFailure,
     ) -> Option<Input> {
-        let target = self.shared.names().dials.remove(addresses)?;
+        let target = self.shared.names().take_dial(peer, addresses)?;
         tracing::debug!(event = "dial_failed", ?addresses, %reason, "dial failed");
         let found = match (reason, &target) {
             (DialFailure::AlreadyConnected, _) => peer,
@@ -318,6 +358,7 @@ impl Intake {
     fn announced(&self) -> Input {
         let listening = self.shared.listening();
         let announced = if self.advertise.is_empty() { reachable(listening) } else { self.advertise.clone() };
+        let announced = [self.shared.names().relayed.clone(), announced].concat();
         Input::Listening { addresses: core_addresses(&announced) }
     }
 }
@@ -329,6 +370,10 @@ impl Shared {
         listening.sort_by_key(|address| is_loopback(address));
         listening
     }
+}
+
+fn is_relayed(address: &str) -> bool {
+    Address::new(address).is_ok_and(|address| address.is_relayed())
 }
 
 fn is_loopback(address: &str) -> bool {
@@ -384,13 +429,23 @@ mod tests {
         ];
         for (target, reason, peer, expected) in rows {
             let addresses = vec!["fleet:1".to_owned()];
-            intake.shared.names().dials.insert(addresses.clone(), target);
+            intake.shared.names().dials.insert(target, addresses.clone());
             let found = match intake.input(&Event::DialFailed { peer, addresses, reason }) {
                 Some(Input::Dialled { peer, .. }) => Some(peer),
                 Some(Input::DialFailed { .. }) => None,
                 other => panic!("{other:?}"),
             };
             assert_eq!(found, expected);
+        }
+    }
+
+    #[test]
+    fn dials_to_members_with_the_same_private_address_are_told_apart() {
+        let (mut names, addresses) = (Names::default(), vec!["192.168.1.10".to_owned()]);
+        let peers = [2, 1].map(|n| AuthorKey([n; 32]));
+        names.dials.extend(peers.map(|peer| (DialTarget::Peer(peer), addresses.clone())));
+        for peer in peers {
+            assert_eq!(names.take_dial(Some(peer), &addresses), Some(DialTarget::Peer(peer)));
         }
     }
 

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use starling_crdt::id::SpaceId;
 use starling_crdt::limits::STEP_BYTES_MAX;
-use starling_crdt::replica::{Input, LocalRequest, Refusal, Reply, RequestTicket};
+use starling_crdt::replica::{Event, Input, LocalRequest, Refusal, Reply, RequestTicket};
 use tokio::sync::oneshot;
 
 use super::lanes::Lanes;
@@ -68,7 +68,7 @@ impl State {
     }
 
     /// Up to `most` inputs whose turn it is at `now`, from both sides in turns.
-    fn due(&mut self, most: usize, now: Instant) -> Vec<Input> {
+    fn due(&mut self, most: usize, now: Instant) -> Vec<Event> {
         let Self { local, remote, precedence, .. } = self;
         precedence.advance(now);
         let (mut inputs, mut taken) = (Vec::new(), 0);
@@ -121,7 +121,8 @@ impl Inbox {
     }
 
     /// Puts in what came from the network, waiting for room. Once the inbox is closed it is dropped.
-    pub(crate) fn bring(&self, input: Input, bytes: usize) {
+    pub(crate) fn bring(&self, input: impl Into<Event>, bytes: usize) {
+        let input = input.into();
         let mut state = self.state();
         let space = input.space();
         while !state.closed && !state.remote.has_room(space, bytes) {
@@ -160,7 +161,7 @@ impl Inbox {
 
     /// Waits until something is due, the time is up or the inbox is closed; then takes up to `most`
     /// inputs, from both sides in turns. The flag tells whether the inbox is closed.
-    pub(crate) fn take(&self, most: usize, wait: Duration) -> (Vec<Input>, bool) {
+    pub(crate) fn take(&self, most: usize, wait: Duration) -> (Vec<Event>, bool) {
         let until = Instant::now() + wait;
         let mut state = self.state();
         let inputs = loop {
@@ -336,7 +337,7 @@ mod tests {
             inbox.put(Input::Listening { addresses: Vec::new() });
         }
         let (inputs, _) = inbox.take(10, Duration::ZERO);
-        let local = inputs.iter().filter(|input| matches!(input, Input::Local { .. })).count();
+        let local = inputs.iter().filter(|input| matches!(input, Event::Input(Input::Local { .. }))).count();
         assert_eq!((inputs.len(), local), (10, 5));
     }
 
@@ -355,7 +356,10 @@ mod tests {
         let (inputs, _) = inbox.take(10, Duration::ZERO);
         let last = inputs.last();
         assert_eq!(inputs.len(), 3);
-        assert!(matches!(last, Some(Input::GivenUp { ticket, .. }) if *ticket == given_up), "{last:?}");
+        assert!(
+            matches!(last, Some(Event::Input(Input::GivenUp { ticket, .. })) if *ticket == given_up),
+            "{last:?}"
+        );
     }
 
     #[test]

@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use starling_crdt::id::SpaceId;
 use starling_crdt::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};
-use starling_crdt::replica::Input;
+use starling_crdt::replica::Event;
 
 use super::precedence::{ACTIVE, Precedence, Restraint};
 
@@ -30,7 +30,7 @@ const LITTLE_BYTES: usize = 1024 * 1024;
 
 #[derive(Default)]
 struct Lane {
-    waiting: VecDeque<(Input, usize)>,
+    waiting: VecDeque<(Event, usize)>,
     bytes: usize,
     /// More than its share has waited since it was last empty.
     floods: bool,
@@ -75,9 +75,15 @@ impl Lanes {
     }
 
     /// Puts an input in, whether or not there is room.
-    pub(super) fn push(&mut self, space: Option<SpaceId>, input: Input, bytes: usize, now: Instant) {
+    pub(super) fn push(
+        &mut self,
+        space: Option<SpaceId>,
+        input: impl Into<Event>,
+        bytes: usize,
+        now: Instant,
+    ) {
         let lane = self.lanes.entry(space).or_default();
-        lane.waiting.push_back((input, bytes));
+        lane.waiting.push_back((input.into(), bytes));
         lane.bytes += bytes;
         lane.floods |= lane.waiting.len() > SHARE;
         self.inputs += 1;
@@ -102,7 +108,7 @@ impl Lanes {
     }
 
     /// The next input in turn, with its bytes; none when nothing waits whose share is not used up.
-    pub(super) fn pop(&mut self, round: &mut Round, precedence: &mut Precedence) -> Option<(Input, usize)> {
+    pub(super) fn pop(&mut self, round: &mut Round, precedence: &mut Precedence) -> Option<(Event, usize)> {
         let is_held_back = |space| self.floods(space) && precedence.holds_back(space);
         let may_rest = round.restraint == Restraint::Rests;
         let held_share = if may_rest && precedence.rest_ends().is_some() { 0 } else { SHARE };
@@ -149,7 +155,7 @@ pub(super) struct Round {
 
 #[cfg(test)]
 mod tests {
-    use starling_crdt::replica::{LocalRequest, RequestTicket};
+    use starling_crdt::replica::{Input, LocalRequest, RequestTicket};
 
     use super::*;
 
@@ -169,7 +175,8 @@ mod tests {
         let mut round = lanes.round(now, Restraint::Rests);
         let mut numbers = Vec::new();
         while numbers.len() < most
-            && let Some((Input::Local { ticket, .. }, _)) = lanes.pop(&mut round, &mut Precedence::default())
+            && let Some((Event::Input(Input::Local { ticket, .. }), _)) =
+                lanes.pop(&mut round, &mut Precedence::default())
         {
             numbers.push(ticket.0);
         }

@@ -15,7 +15,7 @@ use std::thread::JoinHandle;
 use starling_crdt::gossip::{Refused, ScreenedFrame, Screener};
 use starling_crdt::id::AuthorKey;
 use starling_crdt::limits::INBOX_INPUTS_MAX;
-use starling_crdt::replica::{Input, MessageToken};
+use starling_crdt::replica::{self, Input, MessageToken};
 
 use super::Inbox;
 use crate::metrics::Metrics;
@@ -74,7 +74,7 @@ impl Screening {
         count: usize,
         inbox: &Arc<Inbox>,
         metrics: &Metrics,
-        check: impl Fn(Raw) -> Option<Input> + Clone + Send + 'static,
+        check: impl Fn(Raw) -> Option<replica::Event> + Clone + Send + 'static,
     ) -> std::io::Result<(Self, Vec<JoinHandle<()>>)> {
         let waiting = Arc::new(AtomicUsize::new(0));
         let (mut queues, mut threads) = (Vec::new(), Vec::new());
@@ -122,7 +122,7 @@ struct Screen<C> {
     check: C,
 }
 
-impl<C: Fn(Raw) -> Option<Input>> Screen<C> {
+impl<C: Fn(Raw) -> Option<replica::Event>> Screen<C> {
     /// Checks what is queued until nobody can queue any more.
     fn all(&self, queued: &Receiver<Raw>) {
         for raw in queued {
@@ -134,8 +134,8 @@ impl<C: Fn(Raw) -> Option<Input>> Screen<C> {
         }
     }
 
-    fn one(&self, raw: Raw) -> Option<Input> {
-        let given_up = given_up(&raw);
+    fn one(&self, raw: Raw) -> Option<replica::Event> {
+        let given_up = given_up(&raw).map(Into::into);
         // The screener's maps change by single inserts, and everything else belongs to the one event.
         catch_unwind(AssertUnwindSafe(|| (self.check)(raw))).unwrap_or_else(|_| {
             self.metrics.screening_panicked();
@@ -165,17 +165,14 @@ fn given_up(Raw { event, token }: &Raw) -> Option<Input> {
     }
 }
 
-fn screened(Raw { event, token }: Raw, screener: &Screener) -> Option<Input> {
+fn screened(Raw { event, token }: Raw, screener: &Screener) -> Option<replica::Event> {
     match event {
         Event::Gossip { topic, from, payload, .. } => {
-            let (space, frame) = screener.screen_gossip(topic, &payload);
-            Some(Input::Gossip { from, token, space, frame })
+            Some(replica::Event::gossip(from, token, screener.screen_message(topic, &payload)))
         }
-        Event::Request { peer, id, body } => {
-            Some(Input::Asked { peer, id, request: screener.screen_request(&body) })
-        }
+        Event::Request { peer, id, body } => Some(replica::Event::asked(screener, peer, id, &body)),
         Event::Response { peer, id, result: Ok(body) } => {
-            Some(Input::Answered { peer, id, answer: Ok(screener.screen_answer(&body)) })
+            Some(Input::Answered { peer, id, answer: Ok(screener.screen_answer(&body)) }.into())
         }
         _ => None,
     }
@@ -213,7 +210,7 @@ mod tests {
         let (release, held) = channel::<()>();
         let held = Arc::new(Mutex::new(held));
         // Checks nothing before the test lets go.
-        let check = move |_: Raw| -> Option<Input> {
+        let check = move |_: Raw| -> Option<replica::Event> {
             held.lock().expect("nobody panics").recv().ok();
             None
         };

@@ -25,7 +25,7 @@ const ADDRESS_CHARACTERS_MAX: usize = 1_024;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
     /// There is nothing in it.
-    #[error("address is empty; write a multiaddr, HOST:PORT or HOST")]
+    #[error("address is empty; use a multiaddr, HOST:PORT or HOST")]
     Empty,
     /// It is too long to be one.
     #[error("address is longer than {ADDRESS_CHARACTERS_MAX} characters")]
@@ -37,13 +37,15 @@ pub enum AddressError {
         host: String,
     },
     /// The part after the colon is no port.
-    #[error("{port:?} is no port; write a number from 1 to 65535")]
+    #[error("{port:?} is not a valid port; use a number from 1 to 65535")]
     BadPort {
         /// What was found.
         port: String,
     },
     /// It begins like a multiaddr but is none.
-    #[error("{address:?} is no multiaddr: {reason}")]
+    #[error(
+        "{address:?} is not a valid multiaddr ({reason}); expected a form such as /ip4/192.0.2.7/tcp/4710"
+    )]
     BadMultiaddr {
         /// What was found.
         address: String,
@@ -52,27 +54,27 @@ pub enum AddressError {
     },
     /// It is a multiaddr this node cannot use.
     #[error(
-        "{address} is not supported; write /ip4, /ip6, /dns, /dns4 or /dns6, then /tcp/PORT or \
-         /udp/PORT/quic-v1, then /p2p/PEERID if wanted"
+        "{address} is not supported; use /ip4, /ip6, /dns, /dns4 or /dns6, then /tcp/PORT or \
+         /udp/PORT/quic-v1, then optionally /p2p/PEERID"
     )]
     Unsupported {
         /// What was found.
         address: String,
     },
     /// The peer in it has no ed25519 key.
-    #[error("the peer in {address} has no ed25519 key, so it is no Starling node")]
+    #[error("the peer in {address} has no ed25519 key, so it is not a Starling node")]
     ForeignPeer {
         /// What was found.
         address: String,
     },
     /// It names every host, so it names none.
-    #[error("{address} is a listen address and names no host; write the address of one")]
+    #[error("{address} is a wildcard address and cannot be dialled; use the host's own address")]
     Unspecified {
         /// What was found.
         address: String,
     },
     /// A node can listen only on an IP address of its own.
-    #[error("cannot listen on {address}; write /ip4 or /ip6 with /tcp/PORT or /udp/PORT/quic-v1")]
+    #[error("cannot listen on {address}; use /ip4 or /ip6 with /tcp/PORT or /udp/PORT/quic-v1")]
     NotListenable {
         /// What was found.
         address: String,
@@ -156,7 +158,7 @@ pub(super) fn listenable(text: &str) -> Result<Multiaddr, AddressError> {
 
 /// Why nobody could listen at `text`; nothing where somebody could.
 pub(crate) fn listen_fault(text: &str) -> Option<String> {
-    listenable(text).err().map(|error| format!("{text:?} cannot be listened at: {error}"))
+    listenable(text).err().map(|error| format!("invalid listen address {text:?}: {error}"))
 }
 
 /// What a multiaddr a peer told us about itself is good for: none unless it can be dialled from
@@ -172,6 +174,42 @@ pub(super) fn usable(address: &Multiaddr) -> Option<PeerAddress> {
         None => None,
     };
     Some(PeerAddress { peer, address: without_peer(address).to_string() })
+}
+
+/// How far away an address is likely to work, widest first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Scope {
+    Public,
+    Private,
+    Host,
+}
+
+pub(super) fn scope(address: &Multiaddr) -> Scope {
+    match address.iter().next() {
+        _ if is_loopback(address) => Scope::Host,
+        Some(Protocol::Ip4(ip)) if ip.is_private() || ip.is_link_local() => Scope::Private,
+        Some(Protocol::Ip6(ip)) if ip.is_unique_local() => Scope::Private,
+        _ => Scope::Public,
+    }
+}
+
+/// The usable addresses, widest scope first, so that the list can be cut at any length.
+pub(super) fn best<'a>(addresses: impl IntoIterator<Item = &'a Multiaddr>) -> Vec<Multiaddr> {
+    let mut best: Vec<Multiaddr> =
+        addresses.into_iter().filter(|address| usable(address).is_some()).cloned().collect();
+    best.sort_by(|a, b| (scope(a), a).cmp(&(scope(b), b)));
+    best
+}
+
+/// Whether an address leads through a relay.
+pub(super) fn is_relayed(address: &Multiaddr) -> bool {
+    address.iter().any(|part| part == Protocol::P2pCircuit)
+}
+
+/// Parses `ADDRESS/p2p/RELAY/p2p-circuit`.
+pub(super) fn relayed(text: &str) -> Option<Multiaddr> {
+    dialable_multiaddr(text.strip_suffix("/p2p-circuit")?).ok()?.peer?;
+    text.parse().ok()
 }
 
 /// `address` without its `/p2p` part.
@@ -285,7 +323,7 @@ mod tests {
             ("[::1]", &["/ip6/::1/tcp/4710", "/ip6/::1/udp/4710/quic-v1"]),
             ("[2001:db8::1]:5", &["/ip6/2001:db8::1/tcp/5", "/ip6/2001:db8::1/udp/5/quic-v1"]),
             ("host-1", &["/dns/host-1/tcp/4710", "/dns/host-1/udp/4710/quic-v1"]),
-            ("a.example.:80", &["/dns/a.example/tcp/80", "/dns/a.example/udp/80/quic-v1"]),
+            ("a.example.:80", &["/dns/a.example./tcp/80", "/dns/a.example./udp/80/quic-v1"]),
             ("node_1.lan:65535", &["/dns/node_1.lan/tcp/65535", "/dns/node_1.lan/udp/65535/quic-v1"]),
         ];
         for (text, expected) in rows {
@@ -359,6 +397,15 @@ mod tests {
         for bad in ["/dns/host/tcp/1", "/ip4/0.0.0.0/udp/1", "host:1", "", named.as_str()] {
             assert!(listenable(bad).is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn the_useful_address_of_a_container_host_comes_first() {
+        let veths = (1..400).map(|n| format!("/ip6/fe80::{n}/tcp/1"));
+        let others = ["/ip4/127.0.0.1/tcp/1", "/ip4/172.17.0.1/tcp/1", "/ip4/192.0.2.7/tcp/1"];
+        let all: Vec<Multiaddr> =
+            veths.chain(others.map(str::to_owned)).map(|text| text.parse().expect("a multiaddr")).collect();
+        assert_eq!(best(&all).iter().rev().map(ToString::to_string).collect::<Vec<_>>(), others);
     }
 
     #[test]

@@ -7,10 +7,13 @@ use libp2p::swarm::NetworkBehaviour;
 use libp2p::swarm::behaviour::toggle::Toggle;
 use libp2p::{PeerId, identify, mdns, ping};
 
+use super::direct::DirectOnly;
 use super::directory::{Asking, directory};
 use super::exchange::{EXCHANGE_PROTOCOL, FrameCodec};
 use super::gossip::{Followed, Gossip, gossip};
 use super::limits::{EXCHANGE_STREAMS_MAX, REQUEST_TIMEOUT};
+use super::members::Members;
+use super::nat::Nat;
 use super::places::Places;
 use super::{NetworkConfig, NetworkError};
 
@@ -22,12 +25,13 @@ pub(super) const PROTOCOL: &str = "/starling/0";
 pub(super) struct Protocols {
     pub(super) blocked: allow_block_list::Behaviour<BlockedPeers>,
     pub(super) places: Places,
-    pub(super) gossip: Gossip,
+    pub(super) gossip: DirectOnly<Gossip>,
     pub(super) exchange: request_response::Behaviour<FrameCodec>,
     pub(super) identify: identify::Behaviour,
     pub(super) ping: ping::Behaviour,
     pub(super) mdns: Toggle<mdns::tokio::Behaviour>,
     pub(super) directory: Asking,
+    pub(super) nat: Nat,
 }
 
 impl Protocols {
@@ -36,10 +40,12 @@ impl Protocols {
         keypair: &Keypair,
         config: &NetworkConfig,
         followed: Followed,
+        members: Members,
+        nat: Nat,
     ) -> Result<Self, NetworkError> {
         let identify = identify::Config::new(PROTOCOL.to_owned(), keypair.public())
             .with_agent_version(config.agent.clone())
-            .with_push_listen_addr_updates(true)
+            .with_hide_listen_addrs(true)
             .with_cache_size(0);
         let ping = ping::Config::new()
             .with_interval(config.patience.ping_period)
@@ -49,8 +55,9 @@ impl Protocols {
             .with_max_concurrent_streams(EXCHANGE_STREAMS_MAX);
         Ok(Self {
             blocked: allow_block_list::Behaviour::default(),
-            places: Places::new(&config.connections, keypair.public().to_peer_id()),
-            gossip: gossip(followed)?,
+            places: Places::new(&config.connections, keypair.public().to_peer_id(), members),
+            gossip: DirectOnly::new(gossip(followed, config.patience)?),
+            nat,
             exchange: request_response::Behaviour::new(
                 [(EXCHANGE_PROTOCOL, ProtocolSupport::Full)],
                 exchange,
@@ -72,7 +79,7 @@ fn local_discovery(wanted: bool, local: PeerId) -> Option<mdns::tokio::Behaviour
     match mdns::tokio::Behaviour::new(mdns::Config::default(), local) {
         Ok(behaviour) => Some(behaviour),
         Err(error) => {
-            tracing::warn!(event = "mdns_failed", %error, "mDNS does not work here: nodes on this network are not found by themselves");
+            tracing::warn!(event = "mdns_failed", %error, "mDNS is unavailable; nodes on the local network will not be discovered");
             None
         }
     }

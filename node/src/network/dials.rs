@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use libp2p::allow_block_list::Blocked;
 use libp2p::connection_limits::Exceeded;
-use libp2p::swarm::dial_opts::DialOpts;
+use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use libp2p::swarm::{ConnectionDenied, ConnectionId, DialError, Swarm};
 use libp2p::{Multiaddr, PeerId};
 use starling_crdt::id::AuthorKey;
@@ -26,7 +26,10 @@ pub(super) struct Dials {
     attempts: BTreeMap<ConnectionId, Attempt>,
 }
 
+#[derive(Default)]
 struct Attempt {
+    /// No event follows, relays may be used, and other dials or connections to the peer are no obstacle.
+    unreported: bool,
     peer: Option<AuthorKey>,
     given: Vec<String>,
     /// What is still to be tried; for a known peer all that has not answered with a wrong key.
@@ -38,8 +41,12 @@ struct Attempt {
 }
 
 impl Attempt {
-    fn failed(self, reason: DialFailure) -> Event {
-        Event::DialFailed { peer: self.peer, addresses: self.given, reason }
+    fn failed(self, reason: DialFailure) -> Option<Event> {
+        if self.unreported {
+            tracing::debug!(event = "dial_failed", addresses = ?self.given, %reason, "a dial failed");
+            return None;
+        }
+        Some(Event::DialFailed { peer: self.peer, addresses: self.given, reason })
     }
 }
 
@@ -51,22 +58,40 @@ impl Dials {
         peer: Option<AuthorKey>,
         given: Vec<String>,
     ) -> Option<Event> {
-        let mut attempt = Attempt { peer, given, ahead: VecDeque::new(), failures: Vec::new(), wrong: None };
+        self.start(swarm, Attempt { peer, given, ..Attempt::default() })
+    }
+
+    /// Begins a dial whose only result is the connection, if there is one.
+    pub(super) fn begin_unreported(
+        &mut self,
+        swarm: &mut Swarm<Protocols>,
+        peer: AuthorKey,
+        given: Vec<String>,
+    ) {
+        self.start(swarm, Attempt { peer: Some(peer), given, unreported: true, ..Attempt::default() });
+    }
+
+    /// The peers of such dials under way.
+    pub(super) fn unreported(&self) -> impl Iterator<Item = AuthorKey> {
+        self.attempts.values().filter(|attempt| attempt.unreported).filter_map(|attempt| attempt.peer)
+    }
+
+    fn start(&mut self, swarm: &mut Swarm<Protocols>, mut attempt: Attempt) -> Option<Event> {
         if self.attempts.len() >= DIALS_MAX {
-            return Some(attempt.failed(DialFailure::TooMany));
+            return attempt.failed(DialFailure::TooMany);
         }
         if let Err(reason) = read(&mut attempt) {
-            return Some(attempt.failed(reason));
+            return attempt.failed(reason);
         }
         if attempt.peer.is_some() && attempt.peer == peer::author_key(swarm.local_peer_id()) {
-            return Some(attempt.failed(DialFailure::ToSelf));
+            return attempt.failed(DialFailure::ToSelf);
         }
         self.advance(swarm, attempt)
     }
 
     /// A dial led to a connection: the addresses it was given.
     pub(super) fn succeeded(&mut self, connection: ConnectionId) -> Option<Vec<String>> {
-        self.attempts.remove(&connection).map(|attempt| attempt.given)
+        self.attempts.remove(&connection).filter(|attempt| !attempt.unreported).map(|attempt| attempt.given)
     }
 
     /// A dial's connection failed; the event says so unless other addresses are left.
@@ -78,7 +103,7 @@ impl Dials {
     ) -> Option<Event> {
         let mut attempt = self.attempts.remove(&connection)?;
         match judge(&mut attempt, swarm, error) {
-            Some(reason) => Some(attempt.failed(reason)),
+            Some(reason) => attempt.failed(reason),
             None => self.advance(swarm, attempt),
         }
     }
@@ -86,21 +111,22 @@ impl Dials {
     /// The failures of all dials under way, for the end.
     pub(super) fn abandon(&mut self) -> impl Iterator<Item = Event> + use<> {
         let attempts = std::mem::take(&mut self.attempts);
-        attempts.into_values().map(|attempt| attempt.failed(DialFailure::Stopping))
+        attempts.into_values().filter_map(|attempt| attempt.failed(DialFailure::Stopping))
     }
 
     fn advance(&mut self, swarm: &mut Swarm<Protocols>, mut attempt: Attempt) -> Option<Event> {
         loop {
             let Some(options) = next(&mut attempt) else {
-                return Some(attempt.failed(DialFailure::NoAddress));
+                return attempt.failed(DialFailure::NoAddress);
             };
             let connection = options.connection_id();
+            swarm.behaviour_mut().places.permit(connection);
             let Err(error) = swarm.dial(options) else {
                 self.attempts.insert(connection, attempt);
                 return None;
             };
             if let Some(reason) = judge(&mut attempt, swarm, error) {
-                return Some(attempt.failed(reason));
+                return attempt.failed(reason);
             }
         }
     }
@@ -110,6 +136,10 @@ impl Dials {
 fn read(attempt: &mut Attempt) -> Result<(), DialFailure> {
     let mut bad: Option<AddressError> = None;
     for text in attempt.given.iter().take(DIAL_ADDRESSES_MAX) {
+        if let Some(circuit) = address::relayed(text).filter(|_| attempt.unreported) {
+            attempt.ahead.push_back(circuit);
+            continue;
+        }
         match address::dialable(text) {
             Ok(targets) => {
                 for target in targets {
@@ -140,6 +170,11 @@ fn next(attempt: &mut Attempt) -> Option<DialOpts> {
     match attempt.peer {
         Some(author) if !attempt.ahead.is_empty() => Some(
             DialOpts::peer_id(peer::peer_id(&author))
+                .condition(if attempt.unreported {
+                    PeerCondition::Always
+                } else {
+                    PeerCondition::DisconnectedAndNotDialing
+                })
                 .addresses(attempt.ahead.iter().cloned().collect())
                 .allocate_new_port()
                 .build(),
@@ -161,7 +196,7 @@ fn judge(attempt: &mut Attempt, swarm: &Swarm<Protocols>, error: DialError) -> O
             let connected = attempt.peer.is_some_and(|author| swarm.is_connected(&peer::peer_id(&author)));
             Some(if connected { DialFailure::AlreadyConnected } else { DialFailure::AlreadyDialing })
         }
-        DialError::Aborted => Some(DialFailure::Unreachable(vec!["the dial was given up".to_owned()])),
+        DialError::Aborted => Some(DialFailure::Unreachable(vec!["the dial was aborted".to_owned()])),
         DialError::WrongPeerId { obtained, address } => wrong_peer(attempt, &obtained, &address),
         DialError::Denied { cause } => Some(denied(attempt, &cause)),
         DialError::Transport(errors) => {

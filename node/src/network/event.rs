@@ -28,28 +28,28 @@ pub enum RequestFailure {
     #[error("the peer is not connected")]
     NotConnected,
     /// Too many requests are under way, to this peer or in all.
-    #[error("too many requests are under way")]
+    #[error("too many requests in progress")]
     Busy,
     /// No answer in time. Whether the peer got the request is unknown.
-    #[error("no answer in time")]
+    #[error("the request timed out")]
     Timeout,
     /// The connection closed. Whether the peer got the request is unknown.
-    #[error("the connection closed before the answer came")]
+    #[error("the connection closed before the response arrived")]
     Disconnected,
     /// The peer does not speak this protocol.
-    #[error("the peer does not speak the exchange protocol")]
+    #[error("the peer does not support the exchange protocol")]
     Unsupported,
     /// The peer dropped the request without an answer, as a busy one does.
     #[error("the peer dropped the request")]
     Declined,
     /// The answer was longer than a frame may be.
-    #[error("the answer has {0} bytes, more than a frame may")]
+    #[error("the response of {0} bytes exceeds the frame size limit")]
     Oversized(usize),
     /// This node had no room for the answer.
-    #[error("this node is overloaded and dropped the answer")]
+    #[error("this node is overloaded and dropped the response")]
     Overloaded,
     /// The stream broke.
-    #[error("the stream broke: {0}")]
+    #[error("stream error: {0}")]
     Stream(String),
 }
 
@@ -75,19 +75,19 @@ pub enum DialFailure {
         found: Option<AuthorKey>,
     },
     /// There is a connection already, or as many as one peer may have.
-    #[error("the peer is connected already")]
+    #[error("the peer is already connected")]
     AlreadyConnected,
     /// A dial to this peer is under way.
-    #[error("the peer is being dialled already")]
+    #[error("the peer is already being dialled")]
     AlreadyDialing,
     /// The peer is blocked here.
     #[error("the peer is blocked")]
     Blocked,
     /// This node has enough connections.
-    #[error("no more connections are allowed: {0}")]
+    #[error("connection limit reached: {0}")]
     Limit(String),
     /// Too many dials are under way.
-    #[error("too many dials are under way")]
+    #[error("too many dials in progress")]
     TooMany,
     /// The network stopped.
     #[error("the network is stopping")]

@@ -9,18 +9,20 @@ use std::io;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
+use libp2p::PeerId;
 use libp2p::gossipsub::{
     AllowAllSubscriptionFilter, Behaviour, ConfigBuilder, DataTransform, MaxCountSubscriptionFilter, Message,
-    MessageAuthenticity, MessageId, RawMessage, TopicHash, ValidationMode,
+    MessageAcceptance, MessageAuthenticity, MessageId, RawMessage, TopicHash, ValidationMode,
 };
 use sha2::{Digest, Sha256};
 use starling_crdt::id::Topic;
 use starling_crdt::limits::GOSSIP_BYTES_MAX;
 
-use super::NetworkError;
 use super::limits::{
     GOSSIP_CONTROL_BYTES_MAX, GOSSIP_CONTROL_IDS_MAX, GOSSIP_QUEUE_MESSAGES_MAX, TOPICS_MAX,
 };
+use super::members::Members;
+use super::{NetworkError, Patience};
 
 /// gossipsub compares this with its whole read buffer, which may hold the beginning of the next
 /// frame (up to 8 KiB) behind a complete one, so it lies above the largest payload by more than
@@ -110,7 +112,7 @@ impl DataTransform for FollowedOnly {
 /// hops apart. A peer that subscribes is taken into a mesh below its lower bound at once, so two
 /// fresh nodes need no heartbeat to hear each other, and a publisher sends to every subscribed
 /// neighbour, in the mesh or not. No timer stands in the way of a publish or a forward.
-pub(super) fn gossip(followed: Followed) -> Result<Gossip, NetworkError> {
+pub(super) fn gossip(followed: Followed, patience: Patience) -> Result<Gossip, NetworkError> {
     let fail = |reason: String| NetworkError::Build { part: "gossipsub", reason };
     let config = ConfigBuilder::default()
         .validation_mode(ValidationMode::Anonymous)
@@ -125,6 +127,9 @@ pub(super) fn gossip(followed: Followed) -> Result<Gossip, NetworkError> {
         .mesh_n_high(12)
         .mesh_outbound_min(2)
         .flood_publish(true)
+        // A message may wait for a slow peer for as long as that peer may be silent.
+        .forward_queue_duration(patience.silence_max)
+        .publish_queue_duration(patience.silence_max)
         .idontwant_message_size_threshold(DECLINED_BYTES_MIN)
         .connection_handler_queue_len(GOSSIP_QUEUE_MESSAGES_MAX)
         .max_control_messages_sent(GOSSIP_CONTROL_IDS_MAX)
@@ -143,6 +148,19 @@ pub(super) fn gossip(followed: Followed) -> Result<Gossip, NetworkError> {
         FollowedOnly(followed),
     )
     .map_err(|error| fail(error.to_owned()))
+}
+
+/// Accepts a message and forwards it to the mesh and to every connected member; false if it has expired.
+///
+/// The mesh alone would leave out most of a hub's leaves. Members are explicit peers only during this call, because
+/// gossipsub redials lasting ones, never offers them messages they missed, and logs a warning for each of their grafts.
+pub(super) fn accept(gossip: &mut Gossip, members: &Members, id: &MessageId, from: &PeerId) -> bool {
+    let connected = gossip.peer_protocol().map(|(peer, _)| *peer);
+    let explicit: Vec<PeerId> = connected.filter(|peer| members.contains(peer)).collect();
+    explicit.iter().for_each(|peer| gossip.add_explicit_peer(peer));
+    let in_time = gossip.report_message_validation_result(id, from, MessageAcceptance::Accept);
+    explicit.iter().for_each(|peer| gossip.remove_explicit_peer(peer));
+    in_time
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use tokio::sync::{mpsc, watch};
 use super::command::Command;
 use super::counters::{NetworkCounts, SharedCounters};
 use super::limits::{CONTROL_COMMANDS_MAX, DATA_COMMANDS_BYTES_MAX, DATA_COMMANDS_MAX, STOP_TIMEOUT};
+use super::members::Members;
 
 /// Why a command was not taken. It had no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -22,7 +23,7 @@ pub enum SendError {
     #[error("the network is overloaded; try again")]
     Full,
     /// The payload or body is longer than the protocol allows.
-    #[error("{bytes} bytes are more than the {limit} allowed")]
+    #[error("message of {bytes} bytes exceeds the limit of {limit}")]
     TooLong {
         /// How long it is.
         bytes: usize,
@@ -44,20 +45,29 @@ pub struct NetworkHandle {
     stop: watch::Sender<bool>,
     stopped: watch::Receiver<bool>,
     counters: SharedCounters,
+    members: Members,
 }
 
 /// The task's end.
 pub(super) struct CommandQueue {
     pub(super) commands: mpsc::UnboundedReceiver<Queued>,
     pub(super) stop: watch::Receiver<bool>,
+    pub(super) members: Members,
     /// Dropped when the task ends, whichever way.
     pub(super) stopped: watch::Sender<bool>,
+}
+
+/// What the task is asked to do.
+#[derive(Debug)]
+pub(super) enum Order {
+    Command(Command),
+    Reach { peer: AuthorKey, addresses: Vec<String> },
 }
 
 /// A command in the queue, with its place in the room until it is taken out.
 #[derive(Debug)]
 pub(super) struct Queued {
-    pub(super) command: Command,
+    pub(super) order: Order,
     _place: Option<Place>,
 }
 
@@ -68,8 +78,14 @@ impl NetworkHandle {
         let (stopped_in, stopped) = watch::channel(false);
         let data = Arc::new(Room::new(DATA_COMMANDS_MAX, DATA_COMMANDS_BYTES_MAX));
         let control = Arc::new(Room::new(CONTROL_COMMANDS_MAX, usize::MAX));
-        let handle = Self { local, commands, data, control, stop, stopped, counters };
-        let queue = CommandQueue { commands: commands_out, stop: stop_out, stopped: stopped_in };
+        let handle =
+            Self { local, commands, data, control, stop, stopped, counters, members: Members::default() };
+        let queue = CommandQueue {
+            commands: commands_out,
+            stop: stop_out,
+            stopped: stopped_in,
+            members: handle.members.clone(),
+        };
         (handle, queue)
     }
 
@@ -103,7 +119,22 @@ impl NetworkHandle {
             | Command::Block { .. }
             | Command::Unblock { .. } => Some(Room::enter(&self.control, 0)?),
         };
-        let queued = Queued { command, _place: place };
+        let queued = Queued { order: Order::Command(command), _place: place };
+        self.commands.send(queued).map_err(|_| SendError::Stopped)
+    }
+
+    /// Says who the members of this node's spaces are. They get all gossip and may use this node as a relay.
+    pub fn set_members(&self, members: &[AuthorKey]) {
+        self.members.replace(members);
+    }
+
+    /// Tries to connect to a member, directly or through a relay. Success shows as [`super::Event::PeerUp`].
+    ///
+    /// # Errors
+    /// [`SendError`]; nothing is dialled.
+    pub fn reach(&self, peer: AuthorKey, addresses: Vec<String>) -> Result<(), SendError> {
+        let queued =
+            Queued { order: Order::Reach { peer, addresses }, _place: Some(Room::enter(&self.control, 0)?) };
         self.commands.send(queued).map_err(|_| SendError::Stopped)
     }
 
@@ -126,7 +157,7 @@ impl NetworkHandle {
         if tokio::time::timeout(STOP_TIMEOUT * 2, self.ended()).await.is_err() {
             tracing::warn!(
                 event = "network_stuck",
-                "the network's task does not end; its connections close with the process"
+                "the network task did not stop; its connections will close when the process exits"
             );
         }
     }

@@ -1,6 +1,7 @@
 //! Every bound of the network shell that is not a limit of the protocol, with its reason and what
 //! happens when it is reached.
 
+use std::num::NonZeroU8;
 use std::time::Duration;
 
 use starling_crdt::limits::{EXCHANGE_FRAME_BYTES_MAX, INBOX_INPUTS_MAX};
@@ -46,7 +47,7 @@ const _: () = assert!(TOPICS_MAX * 80 <= GOSSIP_CONTROL_BYTES_MAX);
 /// Requests to one peer without an answer yet. Past it a request fails with "busy".
 pub(super) const OUTBOUND_REQUESTS_PER_PEER_MAX: usize = 16;
 /// Requests to all peers without an answer yet.
-pub(super) const OUTBOUND_REQUESTS_MAX: usize = 256;
+pub(super) const OUTBOUND_REQUESTS_MAX: usize = 1_024;
 /// Requests from one peer in work: more than one may send, because the sender sees an answer before
 /// the answerer has finished with it. Past it a request is dropped.
 pub(super) const INBOUND_REQUESTS_PER_PEER_MAX: usize = 24;
@@ -70,6 +71,8 @@ pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 pub(super) const DIALS_MAX: usize = 64;
 /// Addresses of one dial; more are not tried.
 pub(super) const DIAL_ADDRESSES_MAX: usize = 32;
+/// Addresses of one dial that are tried at once: all of them, or silent ones would delay the one that works.
+pub(super) const DIAL_CONCURRENCY: NonZeroU8 = NonZeroU8::MAX;
 /// How long one address may take to connect and prove its key.
 pub(super) const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Connections being established at once, each way.

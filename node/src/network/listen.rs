@@ -80,7 +80,7 @@ pub(super) fn explain(error: &(dyn Error + 'static)) -> String {
     let in_use =
         cause.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::AddrInUse);
     if in_use {
-        return "the port is in use; stop what listens there or choose another".to_owned();
+        return "the port is in use; stop the process that uses it, or choose another port".to_owned();
     }
     cause.to_string()
 }

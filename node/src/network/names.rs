@@ -19,6 +19,8 @@ use libp2p::core::transport::{DialOpts, ListenerId, Transport, TransportError, T
 use libp2p::multiaddr::Protocol;
 use tokio::time::{Instant, timeout_at};
 
+use super::address::is_relayed;
+
 /// Addresses of one name that are tried. More are left out; the next dial may get them in another order.
 const ADDRESSES_OF_NAME_MAX: usize = 8;
 
@@ -122,7 +124,7 @@ where
         })
         .collect();
     if attempts.is_empty() {
-        let why = format!("the host {name} has no address of the kind asked for");
+        let why = format!("the host {name} has no address of the requested IP version");
         return Err(io::Error::new(io::ErrorKind::NotFound, why));
     }
     first_other(attempts, is_own, OTHERS_TIME_MAX).await
@@ -192,7 +194,14 @@ where
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<TransportEvent<Self::ListenerUpgrade, io::Error>> {
-        Pin::new(&mut *self.inner()).poll(context)
+        loop {
+            match Pin::new(&mut *self.inner()).poll(context) {
+                // Every relay reports all its addresses, which would overflow AutoNAT's requests. `Relays` knows the
+                // one that works.
+                Poll::Ready(TransportEvent::NewAddress { listen_addr, .. }) if is_relayed(&listen_addr) => {}
+                other => return other,
+            }
+        }
     }
 }
 

@@ -16,11 +16,13 @@ use libp2p::swarm::{
 use libp2p::{Multiaddr, PeerId, connection_limits};
 
 use super::ConnectionLimits;
+use super::address::is_relayed;
 use super::limits::CONNECTIONS_PENDING_MAX;
+use super::members::Members;
 
 /// Why a connection is denied whose peer has others.
 #[derive(Debug, thiserror::Error)]
-#[error("{peer} has as many connections as a peer may have")]
+#[error("{peer} has reached the connection limit for one peer")]
 pub(super) struct NoPlace {
     /// Who is at the other end.
     pub(super) peer: PeerId,
@@ -32,14 +34,17 @@ pub(super) struct Places {
     all: connection_limits::Behaviour,
     /// The one peer whose they all are in its eyes.
     anybody: PeerId,
-    /// How many connections stand with each peer; nobody with none.
-    taken: BTreeMap<PeerId, usize>,
+    /// Open connections by peer and by whether they are relayed: a relayed one must leave room for hole punching.
+    taken: BTreeMap<(PeerId, bool), usize>,
+    members: Members,
+    /// The dial that this node is starting. Those that a protocol starts by itself may go to members only.
+    permitted: Option<ConnectionId>,
     per_peer: usize,
 }
 
 impl Places {
     /// All are free. `local` is the node's own key.
-    pub(super) fn new(limits: &ConnectionLimits, local: PeerId) -> Self {
+    pub(super) fn new(limits: &ConnectionLimits, local: PeerId, members: Members) -> Self {
         let all = connection_limits::ConnectionLimits::default()
             .with_max_pending_incoming(Some(CONNECTIONS_PENDING_MAX))
             .with_max_pending_outgoing(Some(CONNECTIONS_PENDING_MAX))
@@ -48,23 +53,28 @@ impl Places {
         Self {
             all: connection_limits::Behaviour::new(all),
             anybody: local,
+            members,
+            permitted: None,
             taken: BTreeMap::new(),
             per_peer: limits.per_peer as usize,
         }
     }
 
-    fn admit(&self, peer: PeerId) -> Result<(), ConnectionDenied> {
-        if self.taken.get(&peer).is_some_and(|taken| *taken >= self.per_peer) {
+    /// Allows the next dial, whoever it goes to.
+    pub(super) fn permit(&mut self, connection: ConnectionId) {
+        self.permitted = Some(connection);
+    }
+
+    fn admit(&self, peer: PeerId, address: &Multiaddr) -> Result<(), ConnectionDenied> {
+        if self.taken.get(&(peer, is_relayed(address))).is_some_and(|taken| *taken >= self.per_peer) {
             return Err(ConnectionDenied::new(NoPlace { peer }));
         }
         Ok(())
     }
 
-    fn take(&mut self, peer: PeerId, places: usize) {
-        if places == 0 {
-            self.taken.remove(&peer);
-        } else {
-            self.taken.insert(peer, places);
+    fn release(&mut self, place: (PeerId, bool)) {
+        if let Some(taken) = self.taken.remove(&place).filter(|taken| *taken > 1) {
+            self.taken.insert(place, taken - 1);
         }
     }
 }
@@ -89,7 +99,7 @@ impl NetworkBehaviour for Places {
         local: &Multiaddr,
         remote: &Multiaddr,
     ) -> Result<THandler<Self>, ConnectionDenied> {
-        self.admit(peer)?;
+        self.admit(peer, local)?;
         self.all.handle_established_inbound_connection(connection, peer, local, remote)
     }
 
@@ -100,6 +110,9 @@ impl NetworkBehaviour for Places {
         addresses: &[Multiaddr],
         role: Endpoint,
     ) -> Result<Vec<Multiaddr>, ConnectionDenied> {
+        if self.permitted != Some(connection) && !peer.is_some_and(|peer| self.members.contains(&peer)) {
+            return Err(ConnectionDenied::new("the peer is not a member"));
+        }
         self.all.handle_pending_outbound_connection(connection, peer, addresses, role)
     }
 
@@ -111,7 +124,7 @@ impl NetworkBehaviour for Places {
         role: Endpoint,
         port: PortUse,
     ) -> Result<THandler<Self>, ConnectionDenied> {
-        self.admit(peer)?;
+        self.admit(peer, address)?;
         self.all.handle_established_outbound_connection(connection, peer, address, role, port)
     }
 
@@ -119,11 +132,11 @@ impl NetworkBehaviour for Places {
         let peer_id = self.anybody;
         let event = match event {
             FromSwarm::ConnectionEstablished(made) => {
-                self.take(made.peer_id, made.other_established + 1);
+                *self.taken.entry((made.peer_id, made.endpoint.is_relayed())).or_default() += 1;
                 FromSwarm::ConnectionEstablished(ConnectionEstablished { peer_id, ..made })
             }
             FromSwarm::ConnectionClosed(closed) => {
-                self.take(closed.peer_id, closed.remaining_established);
+                self.release((closed.peer_id, closed.endpoint.is_relayed()));
                 FromSwarm::ConnectionClosed(ConnectionClosed { peer_id, ..closed })
             }
             other => other,
@@ -152,9 +165,24 @@ mod tests {
     use super::*;
 
     #[test]
+    fn protocols_may_dial_members_only() {
+        let (members, member) = (Members::default(), starling_crdt::id::AuthorKey([1; 32]));
+        members.replace(&[member]);
+        let mut places = Places::new(&ConnectionLimits::default(), PeerId::random(), members);
+        places.permit(ConnectionId::new_unchecked(1));
+        let mut may_dial = |number, peer| {
+            let connection = ConnectionId::new_unchecked(number);
+            places.handle_pending_outbound_connection(connection, Some(peer), &[], Endpoint::Dialer).is_ok()
+        };
+        assert!(may_dial(1, PeerId::random()));
+        assert!(!may_dial(2, PeerId::random()));
+        assert!(may_dial(3, crate::network::peer::peer_id(&member)));
+    }
+
+    #[test]
     fn places_are_free_again_and_nothing_is_kept_of_who_is_gone() {
         let limits = ConnectionLimits { total: 2, inbound: 2, per_peer: 1 };
-        let mut places = Places::new(&limits, PeerId::random());
+        let mut places = Places::new(&limits, PeerId::random(), Members::default());
         let address = Multiaddr::empty();
         let endpoint =
             ConnectedPoint::Listener { local_addr: address.clone(), send_back_addr: address.clone() };
@@ -170,7 +198,9 @@ mod tests {
                 failed_addresses: &[],
                 other_established: 0,
             }));
-            assert!(places.admit(peer_id).is_err() && places.admit(PeerId::random()).is_ok());
+            assert!(
+                places.admit(peer_id, &address).is_err() && places.admit(PeerId::random(), &address).is_ok()
+            );
             places.on_swarm_event(FromSwarm::ConnectionClosed(ConnectionClosed {
                 peer_id,
                 connection_id,

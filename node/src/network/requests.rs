@@ -83,11 +83,11 @@ impl Requests {
     pub(super) fn respond(&mut self, exchange: &mut Exchange, peer: AuthorKey, id: u64, body: Vec<u8>) {
         let waiting = self.answerable.get_mut(&id).filter(|answerable| answerable.peer == peer);
         let Some(channel) = waiting.and_then(|answerable| answerable.channel.take()) else {
-            tracing::debug!(event = "answer_late", %peer, id, "an answer comes too late");
+            tracing::debug!(event = "answer_late", %peer, id, "a response was too late to send");
             return;
         };
         if exchange.send_response(channel, Frame::new(body)).is_err() {
-            tracing::debug!(event = "answer_late", %peer, id, "an answer comes too late");
+            tracing::debug!(event = "answer_late", %peer, id, "a response was too late to send");
         }
     }
 

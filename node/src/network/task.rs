@@ -4,32 +4,38 @@
 //! of its own, but one for the driver's full inbox and one for connections that fell silent.
 
 mod events;
+mod reachability;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::StreamExt;
-use libp2p::PeerId;
 use libp2p::gossipsub::{IdentTopic, MessageAcceptance, MessageId, PublishError};
 use libp2p::identity::Keypair;
 use libp2p::swarm::{Config, ConnectionId, Swarm};
+use libp2p::{Multiaddr, PeerId};
 use starling_crdt::id::{AuthorKey, Topic};
 use starling_crdt::limits::DEGREE_TARGET;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout_at};
 use zeroize::Zeroizing;
 
 use super::behaviour::Protocols;
+use super::canary::{self, Canaries};
 use super::command::{Command, MessageToken, Verdict};
 use super::counters::{SharedCounters, counted};
 use super::dials::Dials;
 use super::directory::{Agenda, Errand, Named, place};
-use super::gossip::{Followed, topic_hash};
-use super::handle::{CommandQueue, NetworkHandle};
+use super::gossip::{Followed, accept, topic_hash};
+use super::handle::{CommandQueue, NetworkHandle, Order};
 use super::introductions::Introductions;
 use super::lasting::Lasting;
-use super::limits::{BACKLOG_RETRY, BLOCKED_PEERS_MAX, IDLE_TIMEOUT, STOP_TIMEOUT, STREAMS_NEGOTIATING_MAX};
+use super::limits::{
+    BACKLOG_RETRY, BLOCKED_PEERS_MAX, DIAL_CONCURRENCY, IDLE_TIMEOUT, STOP_TIMEOUT, STREAMS_NEGOTIATING_MAX,
+};
 use super::listen::{advertised, listen, listen_addresses};
 use super::liveness::{LOOK_PERIOD, Liveness};
+use super::nat::Nat;
 use super::outbox::{Deliver, Outbox};
+use super::relays::Relays;
 use super::requests::Requests;
 use super::transport::transport;
 use super::unjudged::Unjudged;
@@ -47,7 +53,15 @@ pub(super) struct SwarmTask {
     agenda: Agenda,
     named: Named,
     /// The connections of each peer the driver knows to be up, oldest first.
-    up: BTreeMap<AuthorKey, Vec<ConnectionId>>,
+    up: BTreeMap<AuthorKey, Vec<Link>>,
+    advertised: Vec<Multiaddr>,
+    relays: Relays,
+    /// The relayed addresses that the driver knows.
+    announced: BTreeSet<String>,
+    /// Members that wait for a dial through a relay.
+    to_reach: BTreeMap<AuthorKey, Vec<String>>,
+    /// Absent if the profile's timeout is short enough.
+    canaries: Option<Canaries>,
     liveness: Liveness,
     introductions: Introductions,
     /// Peers whose key proves further connections although they are connected: two processes have it.
@@ -56,6 +70,12 @@ pub(super) struct SwarmTask {
     closed_to_us: Lasting,
     unjudged: Unjudged,
     counters: SharedCounters,
+}
+
+/// One connection with a peer.
+struct Link {
+    id: ConnectionId,
+    relayed: bool,
 }
 
 /// The libp2p form of the node's key. Only this and the swarm hold it besides the identity itself.
@@ -89,24 +109,29 @@ impl SwarmTask {
         let external = advertised(&config.advertise, local)?;
 
         let followed = Followed::default();
-        let protocols = Protocols::new(&keypair, config, followed.clone())?;
+        let counters = counted(registry);
+        let (handle, queue) = NetworkHandle::new(author, counters.clone());
+        let (nat, circuits) = Nat::new(local, config, &queue.members);
+        let protocols = Protocols::new(&keypair, config, followed.clone(), queue.members.clone(), nat)?;
         let settings = Config::with_tokio_executor()
+            .with_dial_concurrency_factor(DIAL_CONCURRENCY)
             .with_idle_connection_timeout(IDLE_TIMEOUT)
             .with_max_negotiating_inbound_streams(STREAMS_NEGOTIATING_MAX);
         let mut swarm =
-            Swarm::new(transport(&keypair, registry, &config.traffic)?, protocols, local, settings);
+            Swarm::new(transport(&keypair, registry, config, circuits)?, protocols, local, settings);
         let failures = listen(&mut swarm, &addresses)?;
-        for address in external {
-            swarm.add_external_address(address);
-        }
 
-        let counters = counted(registry);
         let mut outbox = Outbox::new(deliver, counters.clone());
         for failure in failures {
             outbox.insist(failure);
         }
-        let (handle, queue) = NetworkHandle::new(author, counters.clone());
-        let task = Self {
+
+        let mut task = Self {
+            relays: Relays::new(queue.members.clone(), &external),
+            advertised: external,
+            announced: BTreeSet::new(),
+            to_reach: BTreeMap::new(),
+            canaries: (config.patience.silence_max > canary::SILENCE_MAX).then(Canaries::default),
             swarm,
             queue,
             outbox,
@@ -123,6 +148,7 @@ impl SwarmTask {
             unjudged: Unjudged::default(),
             counters,
         };
+        task.choose_addresses();
         Ok((task, handle))
     }
 
@@ -137,14 +163,16 @@ impl SwarmTask {
             let rests = self.outbox.is_full();
             tokio::select! {
                 _ = self.queue.stop.changed() => break,
-                queued = self.queue.commands.recv(), if !rests => match queued {
-                    Some(queued) => self.obey(queued.command),
+                queued = self.queue.commands.recv(), if !rests => match queued.map(|queued| queued.order) {
+                    Some(Order::Command(command)) => self.obey(command),
+                    Some(Order::Reach { peer, addresses }) => self.reach(peer, addresses),
                     None => break,
                 },
                 event = self.swarm.select_next_some(), if !rests => self.happened(event),
                 _ = looks.tick(), if !rests => {
                     self.close_silent();
                     self.run_errands();
+                    self.maintain_reachability();
                 }
                 () = sleep(BACKLOG_RETRY), if self.outbox.waits() => {}
             }
@@ -185,7 +213,7 @@ impl SwarmTask {
     /// Registers and searches as the agenda says. Both fail only where no neighbour has a directory,
     /// and are due again when one comes.
     fn run_errands(&mut self) {
-        let gossip = &self.swarm.behaviour().gossip;
+        let gossip = &self.swarm.behaviour().gossip.inner;
         let lacks = |topic: &Topic| {
             let topic = topic_hash(topic);
             gossip.all_peers().filter(|(_, topics)| topics.contains(&&topic)).count() < DEGREE_TARGET
@@ -241,12 +269,12 @@ impl SwarmTask {
 
     fn subscribe(&mut self, topic: &Topic) {
         if !self.followed.insert(topic_hash(topic)) {
-            tracing::warn!(event = "too_many_topics", %topic, "too many topics: this one is not followed; repair still works");
+            tracing::warn!(event = "too_many_topics", %topic, "too many gossip topics; this space syncs by anti-entropy only");
             return;
         }
-        let gossip = &mut self.swarm.behaviour_mut().gossip;
+        let gossip = &mut self.swarm.behaviour_mut().gossip.inner;
         if let Err(error) = gossip.subscribe(&IdentTopic::new(topic.to_string())) {
-            tracing::warn!(event = "subscribe_failed", %topic, ?error, "cannot follow a topic");
+            tracing::warn!(event = "subscribe_failed", %topic, ?error, "cannot subscribe to a gossip topic");
         }
         self.agenda.follow(*topic, Instant::now());
     }
@@ -255,13 +283,13 @@ impl SwarmTask {
         self.followed.remove(&topic_hash(topic));
         self.agenda.unfollow(topic);
         let protocols = self.swarm.behaviour_mut();
-        protocols.gossip.unsubscribe(&IdentTopic::new(topic.to_string()));
+        protocols.gossip.inner.unsubscribe(&IdentTopic::new(topic.to_string()));
         protocols.directory.0.stop_providing(&place(topic));
     }
 
     fn publish(&mut self, topic: &Topic, payload: Vec<u8>) {
         let counters = &self.counters;
-        match self.swarm.behaviour_mut().gossip.publish(topic_hash(topic), payload) {
+        match self.swarm.behaviour_mut().gossip.inner.publish(topic_hash(topic), payload) {
             Ok(_) => counters.published.increment(),
             // Nobody is there, or it went out before: the normal life of a small fleet.
             Err(PublishError::NoPeersSubscribedToTopic) => counters.published_to_nobody.increment(),
@@ -287,7 +315,11 @@ impl SwarmTask {
     }
 
     fn report(&mut self, id: &MessageId, from: &PeerId, acceptance: MessageAcceptance) -> bool {
-        self.swarm.behaviour_mut().gossip.report_message_validation_result(id, from, acceptance)
+        let gossip = &mut self.swarm.behaviour_mut().gossip.inner;
+        match acceptance {
+            MessageAcceptance::Accept => accept(gossip, &self.queue.members, id, from),
+            refusal => gossip.report_message_validation_result(id, from, refusal),
+        }
     }
 
     fn block(&mut self, peer: &AuthorKey) {

@@ -6,6 +6,7 @@ mod directory;
 mod exchanging;
 mod gossiping;
 mod hostile;
+mod hubs;
 mod node;
 mod raw;
 mod vanishing;

@@ -11,46 +11,72 @@ use libp2p::core::transport::{Boxed, OrTransport};
 use libp2p::core::upgrade::Version;
 use libp2p::identity::Keypair;
 use libp2p::metrics::BandwidthTransport;
-use libp2p::{PeerId, Transport, noise, quic, tcp, yamux};
+use libp2p::{PeerId, Transport, noise, quic, relay, tcp, yamux};
 
-use super::NetworkError;
 use super::limits::{DIAL_TIMEOUT, QUIC_CONNECTION_BYTES_MAX, QUIC_STREAM_BYTES_MAX, STREAMS_MAX};
 use super::names::{Named, by_the_system};
-use super::traffic::TrafficByPeer;
+use super::{NetworkConfig, NetworkError, Patience};
 use crate::metrics::Registry;
 
 type Connection = (PeerId, StreamMuxerBox);
 
 /// The transport of a node with this key; its bytes are counted in `registry` as
-/// `libp2p_bandwidth_bytes`, by direction and protocols, and in `traffic` by peer.
+/// `libp2p_bandwidth_bytes`, by direction and protocols, and in `config.traffic` by peer.
 pub(super) fn transport(
     keypair: &Keypair,
     registry: &mut Registry,
-    traffic: &TrafficByPeer,
+    config: &NetworkConfig,
+    circuits: relay::client::Transport,
 ) -> Result<Boxed<Connection>, NetworkError> {
     let own = keypair.public().to_peer_id();
     let is_own = Arc::new(move |(peer, _): &Connection| *peer == own);
-    let named = Named::new(links(keypair)?, by_the_system(), is_own);
-    let traffic = traffic.clone();
+    let named = Named::new(links(keypair, config.patience, circuits)?, by_the_system(), is_own);
+    let traffic = config.traffic.clone();
     let counted = BandwidthTransport::new(named, registry)
         .map(move |(peer, muxer), _| (peer, StreamMuxerBox::new(traffic.counted(peer, muxer))));
     Ok(TransportTimeout::new(counted, DIAL_TIMEOUT).boxed())
 }
 
-fn links(keypair: &Keypair) -> Result<Boxed<Connection>, NetworkError> {
+fn links(
+    keypair: &Keypair,
+    patience: Patience,
+    circuits: relay::client::Transport,
+) -> Result<Boxed<Connection>, NetworkError> {
     let noise = noise::Config::new(keypair)
         .map_err(|error| NetworkError::Build { part: "noise", reason: error.to_string() })?;
     let mut yamux = yamux::Config::default();
     yamux.set_max_num_streams(STREAMS_MAX);
-    let tcp = tcp::tokio::Transport::new(tcp::Config::default().nodelay(true))
+    let tcp = tcp::tokio::Transport::new(tcp::Config::default().nodelay(true));
+    let streams = OrTransport::new(circuits, tcp)
         .upgrade(Version::V1Lazy)
         .authenticate(noise)
         .multiplex(yamux)
         .map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer)));
+    let config = quic_config(keypair, patience);
+    let quic = quic::tokio::Transport::new(config).map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer)));
+    Ok(OrTransport::new(streams, quic).map(|either, _| either.into_inner()).boxed())
+}
+
+fn quic_config(keypair: &Keypair, patience: Patience) -> quic::Config {
     let mut config = quic::Config::new(keypair);
     config.max_concurrent_stream_limit = STREAMS_MAX as u32;
     config.max_stream_data = QUIC_STREAM_BYTES_MAX;
     config.max_connection_data = QUIC_CONNECTION_BYTES_MAX;
-    let quic = quic::tokio::Transport::new(config).map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer)));
-    Ok(OrTransport::new(quic, tcp).map(|either, _| either.into_inner()).boxed())
+    config.handshake_timeout = DIAL_TIMEOUT;
+    // The profile decides when a silent connection ends, so QUIC must not give up first.
+    let idle = patience.silence_max.saturating_add(DIAL_TIMEOUT);
+    config.max_idle_timeout = u32::try_from(idle.as_millis()).unwrap_or(u32::MAX);
+    config
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quic_waits_as_long_as_the_profile_promises() {
+        let config = quic_config(&Keypair::generate_ed25519(), Patience::LONG);
+        assert!(u128::from(config.max_idle_timeout) > Patience::LONG.silence_max.as_millis());
+        assert_eq!(config.handshake_timeout, DIAL_TIMEOUT);
+    }
 }

@@ -133,7 +133,16 @@ impl Network {
         let others = (0..self.nodes.len()).filter(|other| *other != n);
         let members: Vec<Wanted> =
             others.map(|other| Wanted { peer: key(other as u64), away: !reach.contains(&other) }).collect();
+        for other in 0..self.nodes.len() {
+            let well_connected = self.nodes[other].is_well_connected();
+            self.nodes[n].on_connectivity(self.clock, key(other as u64), well_connected);
+        }
+        let before = self.nodes[n].is_well_connected();
         let actions = tick(&mut self.nodes[n], self.clock, &mut self.rng, &members);
+        let (clock, after) = (self.clock, self.nodes[n].is_well_connected());
+        if before != after {
+            self.nodes.iter_mut().for_each(|node| node.on_connectivity(clock, key(n as u64), after));
+        }
         let next = self.nodes[n].next_wakeup();
         assert!(next.is_none_or(|next| next > self.clock), "node {n} would spin");
         for action in actions {

@@ -1,4 +1,4 @@
-//! A hub whose peers reach nobody else: whoever it closes is back a second later.
+//! A hub whose peers are well connected within their own site only: whoever it closes is back a second later.
 
 use super::*;
 use crate::limits::CONNECTIONS_INBOUND_MAX;
@@ -8,6 +8,7 @@ fn hub(members: u64) -> ConnectPolicy {
     for n in 1..=members {
         policy.want(at(0.0), key(n), false);
         connect(&mut policy, 0.0, n);
+        policy.on_connectivity(at(0.0), key(n), true);
     }
     policy
 }
@@ -21,6 +22,7 @@ fn closed(hub: &mut ConnectPolicy, within: std::ops::Range<u32>) -> Vec<AuthorKe
             assert_eq!(reason, DisconnectReason::TooMany);
             hub.on_peer_down(at(seconds), &mut rng, peer);
             hub.on_peer_up(now(seconds + 1.0), &mut rng, peer, &Direction::Inbound);
+            hub.on_connectivity(at(seconds + 1.0), peer, true);
             closed.push(peer);
         }
     }
@@ -45,8 +47,8 @@ fn members_that_reach_nobody_else_are_closed_once_a_day_and_strangers_each_time(
 #[test]
 fn where_places_run_out_members_take_turns() {
     let mut hub = hub(CONNECTIONS_INBOUND_MAX as u64);
-    for begin in [0, 1_000] {
-        let closed = closed(&mut hub, begin..begin + 1_000).len();
+    for begin in [0, 2_200] {
+        let closed = closed(&mut hub, begin..begin + 2_200).len();
         assert!(closed > CONNECTIONS_INBOUND_MAX, "{closed} since {begin}");
     }
 }

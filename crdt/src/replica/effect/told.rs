@@ -7,7 +7,7 @@ use crate::address::Address;
 use crate::budget::Standing;
 use crate::charter::Member;
 use crate::id::{AuthorKey, DocumentName, Position, SpaceId};
-use crate::presence::{Reason, State};
+use crate::presence::{BEACON_PERIOD_MIN, Reason, State, own_beacon_period};
 use crate::time::WallTime;
 use crate::view::Built;
 
@@ -92,7 +92,20 @@ pub struct MemberReport {
     pub clock_offset_ms: Option<i64>,
 }
 
-/// What a member's last beacon said.
+impl MemberReport {
+    /// Whether its figures differ from this node's but it may have caught up without having said so yet.
+    ///
+    /// `unchanged_for` is the time since the space last changed here, and `members` its size. A member whose
+    /// documents change sends a heartbeat within one period, so a longer silence means that the figures still hold.
+    pub fn is_stale(&self, unchanged_for: Duration, members: usize) -> bool {
+        let Some(word) = self.last_word.as_ref().filter(|word| !word.in_sync) else { return false };
+        let is_recent = word.age <= unchanged_for.min(BEACON_PERIOD_MIN);
+        let is_settled = word.age.min(unchanged_for) > own_beacon_period(members).mul_f64(1.25);
+        matches!(self.state, Some(State::Alive | State::Suspect)) && !is_recent && !is_settled
+    }
+}
+
+/// What a member said last, in a beacon or a confirmation.
 #[derive(Clone, Debug)]
 pub struct LastWord {
     /// How long ago it came.

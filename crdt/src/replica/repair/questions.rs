@@ -35,7 +35,7 @@ impl Sessions<'_> {
         step: &mut Step<'_>,
         key: AuthorKey,
         asked: Asked,
-        request: &Request,
+        request: &impl minicbor::Encode<()>,
     ) {
         let Some(peer) = self.state.peers.get_mut(&key) else { return };
         self.state.questions += 1;

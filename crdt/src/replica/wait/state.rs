@@ -27,6 +27,10 @@ pub(in crate::replica) struct Waiter {
     pub(super) missing: BTreeSet<AuthorKey>,
     /// Peers that were asked, and from when on they may be asked again.
     pub(super) asked: BTreeMap<AuthorKey, Moment>,
+    /// When the request by gossip is repeated; absent before the first.
+    pub(super) poll_at: Option<Moment>,
+    /// Members that have answered, with yes or no.
+    pub(super) acknowledged: BTreeSet<AuthorKey>,
 }
 
 /// What happens once enough others hold what is waited for.
@@ -58,6 +62,8 @@ impl Waiter {
             confirmed: None,
             missing: BTreeSet::new(),
             asked: BTreeMap::new(),
+            poll_at: None,
+            acknowledged: BTreeSet::new(),
         }
     }
 
@@ -110,9 +116,28 @@ impl Waiter {
 
 /// The waiters a question was asked for.
 pub(in crate::replica) struct Question {
+    pub(super) space: SpaceId,
     pub(super) everything: Vec<RequestTicket>,
     /// The fingerprint of everything, as it was asked about.
     pub(super) items: u64,
     /// One for each document asked about.
     pub(super) documents: Vec<RequestTicket>,
+}
+
+impl Question {
+    /// Applies a member's answer. It is asked again about documents that it says nothing about.
+    pub(super) fn credit(&self, waiters: &mut [Waiter], member: AuthorKey, held: &[bool]) {
+        let Some((everything, documents)) = held.split_first() else { return };
+        let everything = self.everything.iter().map(|ticket| (ticket, everything));
+        let answers: BTreeMap<&RequestTicket, &bool> =
+            everything.chain(self.documents.iter().zip(documents)).collect();
+        for waiter in waiters {
+            let Some(holds) = answers.get(&waiter.ticket) else { continue };
+            waiter.acknowledged.insert(member);
+            if **holds {
+                waiter.holders.insert(member);
+                waiter.confirmed = Some(self.items);
+            }
+        }
+    }
 }

@@ -19,14 +19,14 @@ impl Mesh {
     /// Hands a node one input and gives what it did about it.
     pub fn give(&mut self, index: usize, input: Input) -> Vec<String> {
         let before = self.nodes[index].effects.len();
-        self.nodes[index].inbox.push(input);
+        self.nodes[index].inbox.push(input.into());
         self.step(index);
         self.nodes[index].effects[before..].to_vec()
     }
 
     /// Puts an input into a node's inbox for its next step.
     pub fn send_now(&mut self, index: usize, input: Input) {
-        self.nodes[index].inbox.push(input);
+        self.nodes[index].inbox.push(input.into());
     }
 
     /// Hands a node a question of a peer, read and checked as the shell does it.
@@ -50,7 +50,7 @@ impl Mesh {
             let (space, frame) = self.nodes[to].replica.screener().screen_gossip(*topic, payload);
             self.sequence += 1;
             let token = MessageToken(self.sequence);
-            self.nodes[to].inbox.push(Input::Gossip { from, token, space, frame });
+            self.nodes[to].inbox.push(Input::Gossip { from, token, space, frame }.into());
         }
         self.step(to);
     }
@@ -74,7 +74,7 @@ impl Mesh {
     pub fn request(&mut self, index: usize, request: LocalRequest) -> Result<Reply, Refusal> {
         self.tickets += 1;
         let ticket = self.tickets;
-        self.nodes[index].inbox.push(Input::Local { ticket: RequestTicket(ticket), request });
+        self.nodes[index].inbox.push(Input::Local { ticket: RequestTicket(ticket), request }.into());
         self.step(index);
         self.nodes[index].replies.remove(&ticket).expect("answered in the same step")
     }
@@ -85,7 +85,7 @@ impl Mesh {
         for request in requests {
             self.tickets += 1;
             let ticket = RequestTicket(self.tickets);
-            self.nodes[index].inbox.push(Input::Local { ticket, request });
+            self.nodes[index].inbox.push(Input::Local { ticket, request }.into());
         }
         self.step(index);
         let replies = &mut self.nodes[index].replies;
@@ -101,7 +101,7 @@ impl Mesh {
     ) -> Result<Reply, Refusal> {
         self.tickets += 1;
         let ticket = self.tickets;
-        self.nodes[index].inbox.push(Input::Local { ticket: RequestTicket(ticket), request });
+        self.nodes[index].inbox.push(Input::Local { ticket: RequestTicket(ticket), request }.into());
         self.step(index);
         self.run(time);
         self.nodes[index].replies.remove(&ticket).expect("answered in time")

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use starling_crdt::charter::{Label, VerifiedStatement};
 use starling_crdt::id::{AuthorKey, SpaceId, StatementId, StoreId, Topic};
 use starling_crdt::identity::Identity;
-use starling_crdt::replica::{Effect, Input, Options, Refusal, Replica, Reply};
+use starling_crdt::replica::{Effect, Event, Options, Refusal, Replica, Reply};
 use starling_crdt::seal::EpochKey;
 use starling_crdt::store::tables::{SpaceIndex, walk_prefix};
 use starling_crdt::store::{MemoryStore, Store, StoreRead, Table, WriteBatch};
@@ -26,7 +26,7 @@ pub struct Node {
     pub(super) store: Failing,
     pub(super) seed: u8,
     pub(super) starts: u8,
-    pub(super) inbox: Vec<Input>,
+    pub(super) inbox: Vec<Event>,
 }
 
 /// What a node said in exchanges: questions and answers.

@@ -57,5 +57,6 @@ fn read_host(text: &str) -> Result<Protocol<'_>, AddressError> {
     if name.len() > 253 || last_is_number || !name.split('.').all(label) {
         return Err(AddressError::BadHost { host: text.to_owned() });
     }
-    Ok(Protocol::Dns(name.into()))
+    // A final dot stays: without it the resolver's search list applies.
+    Ok(Protocol::Dns(text.into()))
 }

@@ -20,7 +20,6 @@ use libp2p::{Multiaddr, PeerId};
 use super::keep_what_fits;
 use super::registrations::Registrations;
 use crate::network::address;
-use crate::network::limits::DISCOVERED_ADDRESSES_MAX;
 
 type Kademlia = kad::Behaviour<Registrations>;
 
@@ -83,8 +82,8 @@ impl Asking {
 
 /// Those of a neighbour's addresses that others may be told: loopback only where there is nothing else.
 fn worth_telling(told: &[Multiaddr]) -> Vec<Multiaddr> {
-    let told = told.iter().take(DISCOVERED_ADDRESSES_MAX);
-    let usable = told.filter(|address| address::usable(address).is_some()).map(address::without_peer);
+    let told = address::best(told);
+    let usable = told.iter().map(address::without_peer);
     let (loopback, mut addresses): (Vec<_>, Vec<_>) = usable.partition(address::is_loopback);
     if addresses.is_empty() {
         addresses = loopback;

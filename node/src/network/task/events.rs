@@ -6,11 +6,11 @@ use libp2p::core::ConnectedPoint;
 use libp2p::gossipsub::{self, MessageAcceptance, MessageId, TopicHash};
 use libp2p::kad::{self, GetProvidersOk, QueryResult};
 use libp2p::swarm::{ConnectionId, ListenError, SwarmEvent};
-use libp2p::{Multiaddr, PeerId, identify, mdns, ping};
+use libp2p::{Multiaddr, PeerId, identify, mdns, ping, relay};
 use starling_crdt::id::{AuthorKey, Topic};
 use tokio::time::Instant;
 
-use super::SwarmTask;
+use super::{Link, SwarmTask};
 use crate::network::behaviour::{PROTOCOL, ProtocolsEvent};
 use crate::network::command::MessageToken;
 use crate::network::directory::{Asked, DIRECTORY_PROTOCOL};
@@ -35,6 +35,7 @@ impl SwarmTask {
             SwarmEvent::Behaviour(event) => self.protocol_happened(event),
             SwarmEvent::ConnectionEstablished { peer_id, connection_id, endpoint, .. } => {
                 self.connected(&peer_id, connection_id, &endpoint);
+                self.reach_next();
             }
             SwarmEvent::ConnectionClosed { peer_id, connection_id, cause, .. } => {
                 let by = if cause.is_some() { ClosedBy::Peer } else { ClosedBy::ThisNode };
@@ -44,21 +45,30 @@ impl SwarmTask {
                 if let Some(event) = self.dials.failed(&mut self.swarm, connection_id, error) {
                     self.outbox.insist(event);
                 }
+                self.reach_next();
             }
             SwarmEvent::IncomingConnectionError { send_back_addr, error, peer_id, .. } => {
                 if matches!(error, ListenError::Denied { .. }) {
                     self.counters.connections_refused.increment();
                     self.refused(peer_id, &send_back_addr);
                 }
-                tracing::debug!(event = "connection_failed", from = %send_back_addr, error = explain(&error), "no connection came about");
+                tracing::debug!(event = "connection_failed", from = %send_back_addr, error = explain(&error), "an inbound connection failed");
+            }
+            // Relayed addresses are announced in heartbeats. In identify they would displace the direct ones.
+            SwarmEvent::ExternalAddrConfirmed { address } if address::is_relayed(&address) => {
+                self.swarm.remove_external_address(&address);
             }
             SwarmEvent::NewListenAddr { address, .. } => {
+                self.choose_addresses();
                 self.outbox.insist(Event::Listening { address: address.to_string() });
             }
             SwarmEvent::ExpiredListenAddr { address, .. } => {
+                self.choose_addresses();
                 self.outbox.insist(Event::ListenEnded { address: address.to_string() });
             }
-            SwarmEvent::ListenerClosed { addresses, reason: Err(error), .. } => {
+            SwarmEvent::ListenerClosed { listener_id, addresses, reason } => {
+                self.relays.on_closed(listener_id, Instant::now());
+                let Err(error) = reason else { return };
                 for address in addresses {
                     let (address, reason) = (address.to_string(), explain(&error));
                     self.outbox.insist(Event::ListenFailed { address, reason });
@@ -98,10 +108,18 @@ impl SwarmTask {
         };
         self.liveness.connected(connection, Instant::now());
         self.introductions.connected(connection);
+        let relayed = endpoint.is_relayed();
+        let address = address::without_peer(match endpoint {
+            ConnectedPoint::Listener { local_addr, .. } if relayed => local_addr,
+            _ => endpoint.get_remote_address(),
+        });
+        if given.is_some() {
+            self.relays.on_dialled(*peer, address.clone());
+        }
         let connections = self.up.entry(author).or_default();
-        connections.push(connection);
+        connections.push(Link { id: connection, relayed });
         if connections.len() == 1 {
-            let address = address::without_peer(endpoint.get_remote_address()).to_string();
+            let address = address.to_string();
             let inbound = endpoint.is_listener();
             self.outbox.insist(Event::PeerUp { peer: author, address, inbound });
         }
@@ -113,6 +131,9 @@ impl SwarmTask {
     /// A connection was refused. Who is connected does not dial again: whoever goes on doing so does not know
     /// of the connections that stand, so it is another process with the same key.
     fn refused(&mut self, peer: Option<PeerId>, from: &Multiaddr) {
+        if peer.is_some_and(|peer| self.relays.on_refused(&peer)) {
+            return;
+        }
         let peer = peer.as_ref().and_then(peer::author_key);
         if let Some(peer) = peer.filter(|peer| self.up.contains_key(peer))
             && self.doubled.again(peer, Instant::now())
@@ -124,7 +145,8 @@ impl SwarmTask {
 
     /// gossipsub keeps its stream on a peer's first connection and, when that closes, does not
     /// move to another before something else happens there; what it sends until then is lost. So a
-    /// peer that loses its first connection is disconnected altogether and starts afresh.
+    /// peer that loses its first connection is disconnected altogether and starts afresh. So is one that
+    /// resets another working connection, if the timeout is long: it has probably restarted.
     fn disconnected(&mut self, peer_id: &PeerId, connection: ConnectionId, by: ClosedBy) {
         let was_useless = self.liveness.closed(connection);
         self.introductions.closed(connection);
@@ -136,16 +158,19 @@ impl SwarmTask {
         let Some(connections) = self.up.get_mut(&peer) else {
             return;
         };
-        let first = connections.first() == Some(&connection);
-        connections.retain(|other| *other != connection);
+        let place = connections.iter().filter(|link| !link.relayed).position(|link| link.id == connection);
+        let was_reset = self.canaries.is_some() && by == ClosedBy::Peer && !was_useless;
+        let ends_all = place.is_some_and(|place| place == 0 || was_reset);
+        connections.retain(|link| link.id != connection);
         if connections.is_empty() {
             self.up.remove(&peer);
+            self.relays.on_disconnected(peer_id);
             self.unjudged.forget(&peer);
             self.outbox.insist(Event::PeerDown { peer });
             if was_useless && by == ClosedBy::Peer && self.closed_to_us.again(peer, Instant::now()) {
                 self.outbox.mention(Event::TurnedAway { peer });
             }
-        } else if first {
+        } else if ends_all {
             // An error means that the rest is closing already.
             let _ = self.swarm.disconnect_peer_id(*peer_id);
         }
@@ -158,6 +183,10 @@ impl SwarmTask {
             ProtocolsEvent::Identify(identify::Event::Received { connection_id, peer_id, info }) => {
                 self.identified(&peer_id, connection_id, info);
             }
+            ProtocolsEvent::Identify(identify::Event::Error { peer_id, error, .. }) => {
+                tracing::debug!(event = "identify_failed", peer = %peer_id, error = explain(&error), "cannot identify a peer");
+            }
+            ProtocolsEvent::Nat(event) => self.nat_happened(event),
             ProtocolsEvent::Ping(event) => self.pinged(event),
             ProtocolsEvent::Mdns(mdns::Event::Discovered(found)) => self.found_nearby(found),
             ProtocolsEvent::Directory(Asked::Kademlia(event)) => self.directory_happened(*event),
@@ -275,11 +304,17 @@ impl SwarmTask {
         }
         if info.protocol_version != PROTOCOL {
             let protocol = shown(&info.protocol_version);
-            tracing::info!(event = "incompatible_peer", %peer, protocol, "disconnecting what is no Starling node of this version");
+            tracing::info!(event = "incompatible_peer", %peer, protocol, "disconnecting a peer with an incompatible protocol");
             self.outbox.mention(Event::Offence { peer, offence: Offence::ForeignProtocol { protocol } });
             // An error means that it is gone already.
             let _ = self.swarm.disconnect_peer_id(*peer_id);
             return;
+        }
+        if info.protocols.contains(&relay::HOP_PROTOCOL_NAME) {
+            self.relays.on_offer(peer_id, Instant::now());
+        }
+        if let (Some(canaries), Some(dialled)) = (&mut self.canaries, self.relays.address(peer_id)) {
+            canaries.plan(peer, dialled, &info.listen_addrs, Instant::now());
         }
         if info.protocols.contains(&DIRECTORY_PROTOCOL) {
             self.swarm.behaviour_mut().directory.learn(peer_id, &info.listen_addrs);
@@ -305,7 +340,7 @@ impl SwarmTask {
 
     fn discovered(&mut self, peer: AuthorKey, addresses: Vec<Multiaddr>, how: Discovery) {
         let of_peer = |address: &address::PeerAddress| address.peer.is_none_or(|named| named == peer);
-        let addresses = addresses
+        let addresses = address::best(&addresses)
             .iter()
             .take(DISCOVERED_ADDRESSES_MAX)
             .filter_map(address::usable)

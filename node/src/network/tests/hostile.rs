@@ -14,9 +14,11 @@ use super::raw::{Raw, RawEvent, raw};
 use crate::metrics::Registry;
 use crate::network::behaviour::{Protocols, ProtocolsEvent};
 use crate::network::gossip::{Followed, topic_hash};
+use crate::network::members::Members;
+use crate::network::nat::Nat;
 use crate::network::task::keypair;
 use crate::network::transport::transport;
-use crate::network::{Command, Event, Offence, RequestFailure, TrafficByPeer, peer};
+use crate::network::{Command, Event, Offence, RequestFailure, peer};
 
 fn peer_of(protocol: &'static str) -> Swarm<Raw> {
     let _inside = RUNTIME.enter();
@@ -115,11 +117,12 @@ fn steered(seed: u8, topic: Topic) -> Swarm<Protocols> {
     let keypair = keypair(&settings.identity_seed).expect("a key");
     let followed = Followed::default();
     followed.insert(topic_hash(&topic));
-    let mut protocols = Protocols::new(&keypair, &settings, followed).expect("sets up");
-    let subscribed = protocols.gossip.subscribe(&IdentTopic::new(topic.to_string()));
+    let members = Members::default();
+    let (nat, circuits) = Nat::new(keypair.public().to_peer_id(), &settings, &members);
+    let mut protocols = Protocols::new(&keypair, &settings, followed, members, nat).expect("sets up");
+    let subscribed = protocols.gossip.inner.subscribe(&IdentTopic::new(topic.to_string()));
     subscribed.expect("subscribes");
-    let transport =
-        transport(&keypair, &mut Registry::default(), &TrafficByPeer::default()).expect("sets up");
+    let transport = transport(&keypair, &mut Registry::default(), &settings, circuits).expect("sets up");
     let local = keypair.public().to_peer_id();
     Swarm::new(transport, protocols, local, Config::with_tokio_executor())
 }
@@ -149,6 +152,7 @@ async fn connect_twice(swarm: &mut Swarm<Protocols>, node: &mut Node, topic: Top
             .addresses(vec![address.clone()])
             .build();
         connections.push(options.connection_id());
+        swarm.behaviour_mut().places.permit(options.connection_id());
         swarm.dial(options).expect("dials");
         // With its ping a connection's beginnings are over: from now on only gossip stirs it.
         let connection = connections[connections.len() - 1];

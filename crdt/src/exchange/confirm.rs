@@ -1,0 +1,155 @@
+//! The signed messages of confirmation over several hops: a request that is gossiped, and its acknowledgements.
+
+use std::ops::Deref;
+
+use minicbor::bytes::ByteVec;
+use minicbor::{Decode, Decoder, Encode};
+
+use super::DocumentHeads;
+use crate::bounded::decode_list;
+use crate::codec::{self, Signable};
+use crate::id::{AuthorKey, SpaceId};
+use crate::identity::{Identity, Signature, verify};
+use crate::presence::{BeaconError, Progress, ShortKey};
+
+/// Documents in one request. Further ones wait for the next.
+pub(crate) const REQUEST_DOCUMENTS_MAX: usize = 64;
+/// Longest body of an acknowledgement, with room for fields of newer versions.
+pub(crate) const ACK_BYTES_MAX: usize = 1_024;
+
+/// Asks members whether they hold some changes durably.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[cbor(map)]
+pub struct ConfirmRequest {
+    /// The author's heartbeat counter and a serial number. The pair rises with every request, across restarts too.
+    #[n(0)]
+    pub(crate) number: (u64, u64),
+    /// Who is to answer.
+    #[n(1)]
+    pub(crate) targets: Vec<ShortKey>,
+    #[cbor(n(2), decode_with = "decode_documents")]
+    pub(crate) documents: Vec<DocumentHeads>,
+    /// The fingerprint of the author's items, if it asks about the whole space.
+    #[n(3)]
+    pub(crate) items: Option<u64>,
+}
+
+fn decode_documents<C>(
+    d: &mut Decoder<'_>,
+    ctx: &mut C,
+) -> Result<Vec<DocumentHeads>, minicbor::decode::Error> {
+    decode_list(d, ctx, REQUEST_DOCUMENTS_MAX, "documents")
+}
+
+/// A member's answer to a [`ConfirmRequest`].
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[cbor(map)]
+pub struct Ack {
+    /// The author of the request.
+    #[n(0)]
+    pub(crate) to: AuthorKey,
+    /// The digest of the request, so that the answer cannot be used for another one.
+    #[cbor(n(1), with = "minicbor::bytes")]
+    pub(crate) request: [u8; 32],
+    /// Whether the whole space is held, then each document in order.
+    #[n(2)]
+    pub(crate) held: Vec<bool>,
+    #[n(3)]
+    pub(crate) progress: Progress,
+}
+
+/// A message that can be signed.
+pub trait Body: Encode<()> + for<'b> Decode<'b, ()> {
+    /// Separates its signatures from all others.
+    const DOMAIN: &'static str;
+}
+
+impl Body for ConfirmRequest {
+    const DOMAIN: &'static str = "starling/confirm-request";
+}
+
+impl Body for Ack {
+    const DOMAIN: &'static str = "starling/confirm-ack";
+}
+
+/// A signed message as it travels. The body is signed as bytes, so newer versions can add fields to it.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub(crate) struct Envelope {
+    #[n(0)]
+    author: AuthorKey,
+    #[n(1)]
+    pub(crate) body: ByteVec,
+    #[n(2)]
+    signature: Signature,
+}
+
+/// A message whose signature was checked or just made.
+#[derive(Clone, Debug)]
+pub struct Signed<T> {
+    envelope: Envelope,
+    digest: [u8; 32],
+    body: T,
+}
+
+fn signable<T: Body>(space: SpaceId, author: AuthorKey, body: &[u8]) -> Signable {
+    Signable::new(T::DOMAIN).bytes(&space.0).bytes(&author.0).bytes(body)
+}
+
+impl<T: Body> Signed<T> {
+    pub(crate) fn sign(identity: &Identity, space: SpaceId, body: T) -> Self {
+        let (author, bytes) = (identity.key(), codec::encode(&body));
+        let signable = signable::<T>(space, author, &bytes);
+        let envelope = Envelope { author, body: bytes.into(), signature: identity.sign(&signable) };
+        Self { envelope, digest: signable.hash(), body }
+    }
+
+    /// It can fail in the same ways as a heartbeat, with the same consequences for the sender.
+    pub(crate) fn verify(space: SpaceId, envelope: Envelope) -> Result<Self, BeaconError> {
+        let signable = signable::<T>(space, envelope.author, &envelope.body);
+        verify(envelope.author, &signable, &envelope.signature)?;
+        Ok(Self { body: codec::decode(&envelope.body, T::DOMAIN)?, digest: signable.hash(), envelope })
+    }
+
+    pub(crate) fn author(&self) -> AuthorKey {
+        self.envelope.author
+    }
+
+    pub(crate) fn digest(&self) -> [u8; 32] {
+        self.digest
+    }
+
+    pub(crate) fn into_envelope(self) -> Envelope {
+        self.envelope
+    }
+}
+
+impl<T> Deref for Signed<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.body
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_signature_covers_the_space_the_author_the_kind_and_the_body() {
+        let (space, other) = (SpaceId([1; 32]), Identity::from_seed(&[2; 32]).key());
+        let progress = Progress { fingerprint: 1, documents: 1, changes: 1 };
+        let ack = Ack { to: other, request: [3; 32], held: vec![false], progress };
+        let sent = Signed::sign(&Identity::from_seed(&[1; 32]), space, ack.clone()).into_envelope();
+        assert_eq!(*Signed::<Ack>::verify(space, sent.clone()).unwrap(), ack);
+        let body = codec::encode(&Ack { held: vec![true], ..ack }).into();
+        for refused in [
+            Signed::<Ack>::verify(SpaceId([2; 32]), sent.clone()).err(),
+            Signed::<Ack>::verify(space, Envelope { author: other, ..sent.clone() }).err(),
+            Signed::<Ack>::verify(space, Envelope { body, ..sent.clone() }).err(),
+            Signed::<ConfirmRequest>::verify(space, sent).err(),
+        ] {
+            assert!(matches!(refused, Some(BeaconError::Signature(_))), "{refused:?}");
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! Notices: one-way exchange requests, answered with `Done`.
+//!
+//! They share their numbering with [`super::Request`]. A 0.1 node refuses them as unsupported, without a penalty.
+
+use minicbor::bytes::ByteVec;
+use minicbor::{Decode, Decoder, Encode};
+
+use super::confirm::Envelope;
+use crate::bounded::decode_list;
+use crate::id::SpaceId;
+use crate::presence::{Liveness, View};
+
+/// Signed items in one notice. As many of the longest heartbeats fit into a frame.
+pub(crate) const NOTICE_ITEMS_MAX: usize = 128;
+
+#[derive(Clone, PartialEq, Debug, Encode, Decode)]
+pub(crate) enum Notice {
+    /// Acknowledgements on their way to whoever asked, each with the hops it has made.
+    #[n(16)]
+    Acks {
+        #[n(0)]
+        space: SpaceId,
+        #[cbor(n(1), decode_with = "decode_items")]
+        acks: Vec<(Envelope, u8)>,
+    },
+    /// What the sender knows about the members.
+    #[n(17)]
+    View {
+        #[n(0)]
+        space: SpaceId,
+        #[n(1)]
+        view: View,
+    },
+    /// Heartbeats that the receiver's view lacked, each with its age in milliseconds and the sender's opinion.
+    #[n(18)]
+    Heartbeats {
+        #[n(0)]
+        space: SpaceId,
+        #[cbor(n(1), decode_with = "decode_items")]
+        heartbeats: Vec<(ByteVec, u64, Liveness)>,
+    },
+    /// Whether the sender could do without this connection.
+    #[n(19)]
+    WellConnected(#[n(0)] bool),
+}
+
+fn decode_items<'b, C, T: Decode<'b, C>>(
+    d: &mut Decoder<'b>,
+    ctx: &mut C,
+) -> Result<Vec<T>, minicbor::decode::Error> {
+    decode_list(d, ctx, NOTICE_ITEMS_MAX, "items in a notice")
+}

@@ -1,0 +1,56 @@
+//! What confirmations tell about members, and how a silent member is made to show itself.
+
+use std::time::Duration;
+
+use super::{Presence, Progress, Reason, State, StateChange};
+use crate::id::AuthorKey;
+use crate::limits::BEACON_LOST_MAX;
+use crate::time::Moment;
+
+/// How long a member may leave requests unanswered before it is suspected: the longest connection timeout, so that a
+/// neighbour of the member normally reports it first.
+const UNANSWERED_MAX: Duration = Duration::from_secs(30);
+
+impl Presence {
+    /// A member has said what it holds.
+    pub(crate) fn on_progress(&mut self, now: Moment, author: AuthorKey, progress: Progress) {
+        if let Some(seen) = self.members.get_mut(&author) {
+            (seen.confirmed, seen.unanswered_since) = (Some((progress, now)), None);
+        }
+    }
+
+    /// A member has not acknowledged a request for a while. It may run 0.1, or be behind a node that does; its
+    /// heartbeat then serves as the acknowledgement.
+    pub(crate) fn on_unanswered(&mut self, now: Moment, author: AuthorKey) -> Option<StateChange> {
+        let seen = self.members.get_mut(&author)?;
+        let since = *seen.unanswered_since.get_or_insert(now);
+        if now.since(since) >= UNANSWERED_MAX && seen.state == State::Alive {
+            return self.challenge(now, author, Reason::Silent);
+        }
+        self.prompt(now, author);
+        None
+    }
+
+    /// Suspects a member and reports it lost. It is only prompted if it is connected, or if the report would not fit
+    /// into the next heartbeat and leave it too little time to answer.
+    pub(super) fn challenge(
+        &mut self,
+        now: Moment,
+        author: AuthorKey,
+        reason: Reason,
+    ) -> Option<StateChange> {
+        let losses = self.voice.lost.values().filter(|counter| **counter > 0).count();
+        if self.is_connected(author) || losses >= BEACON_LOST_MAX {
+            self.prompt(now, author);
+            return None;
+        }
+        let counter = self.member(author)?.counter();
+        self.voice.report(author, counter, now);
+        self.enter(author, now, State::Suspect, reason)
+    }
+
+    /// Asks a member for a heartbeat. Every version answers a loss report with counter 0, and none believes it.
+    fn prompt(&mut self, now: Moment, author: AuthorKey) {
+        self.voice.report(author, 0, now);
+    }
+}

@@ -1,0 +1,180 @@
+//! Anti-entropy for membership: neighbours compare what they know about each member.
+//!
+//! The higher heartbeat counter wins. If the counters are equal and only one side believes the member is up, that
+//! side reports it lost, as in SWIM (Das, Gupta and Motivala, 2002): a live member answers with a heartbeat, which
+//! corrects everybody. A neighbour's word alone never makes a live member away.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use minicbor::{Decode, Decoder, Encode};
+
+use super::{BEACONS_MISSED, Presence, Reason, Seen, Sighting, State, StateChange, VerifiedBeacon};
+use crate::bounded::decode_list;
+use crate::id::AuthorKey;
+use crate::time::Moment;
+
+/// Members in one view. Further ones are kept current by their heartbeats alone.
+const ENTRIES_MAX: usize = 4_096;
+/// After a restart, how long a former neighbour stays alive on the word of others. Nobody else may have been in a
+/// position to see it fail.
+const FORMER_NEIGHBOUR_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The first eight bytes of a member's key.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Encode, Decode)]
+#[cbor(transparent)]
+pub(crate) struct ShortKey(#[n(0)] u64);
+
+impl From<AuthorKey> for ShortKey {
+    fn from(key: AuthorKey) -> Self {
+        Self(u64::from_be_bytes(std::array::from_fn(|n| key.0[n])))
+    }
+}
+
+/// A node's opinion of a member.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
+#[cbor(index_only)]
+pub(crate) enum Liveness {
+    #[n(0)]
+    Unknown,
+    #[n(1)]
+    Up,
+    #[n(2)]
+    Down,
+}
+
+/// A member, the counter of its latest heartbeat, and the opinion of it.
+type Entry = (ShortKey, u64, Liveness);
+
+/// What one node knows about the members of a space.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub struct View {
+    #[cbor(n(0), decode_with = "decode_entries")]
+    entries: Vec<Entry>,
+    /// A reply gets no view in return.
+    #[n(1)]
+    is_reply: bool,
+}
+
+fn decode_entries<C>(d: &mut Decoder<'_>, ctx: &mut C) -> Result<Vec<Entry>, minicbor::decode::Error> {
+    decode_list(d, ctx, ENTRIES_MAX, "members in a view")
+}
+
+/// A member's heartbeat, passed on later by a neighbour.
+#[derive(Clone, Debug)]
+pub struct Hearsay {
+    pub(crate) beacon: VerifiedBeacon,
+    pub(crate) age: Duration,
+    pub(crate) liveness: Liveness,
+}
+
+/// The result of comparing views.
+#[derive(Default)]
+pub(crate) struct Merged {
+    pub(crate) changes: Vec<StateChange>,
+    /// Heartbeats that the neighbour lacks.
+    pub(crate) newer: Vec<Hearsay>,
+    /// This node's view, if either side can learn from sending it.
+    pub(crate) reply: Option<View>,
+}
+
+fn liveness(seen: &Sighting) -> Liveness {
+    match (seen.state, seen.reason) {
+        (State::Alive, _) => Liveness::Up,
+        (State::Suspect, _) | (_, Reason::NeverHeard) => Liveness::Unknown,
+        (State::Away | State::Left, _) => Liveness::Down,
+    }
+}
+
+impl Presence {
+    pub(crate) fn view(&self) -> View {
+        let others = self.members().map(|(key, seen)| (key.into(), seen.counter(), liveness(seen)));
+        let own = std::iter::once((self.own.into(), self.voice.counter, Liveness::Up));
+        View { entries: own.chain(others).take(ENTRIES_MAX).collect(), is_reply: false }
+    }
+
+    /// Compares a neighbour's view with this node's.
+    pub(crate) fn merge(&mut self, now: Moment, from: AuthorKey, view: &View) -> Merged {
+        let theirs: BTreeMap<_, _> =
+            view.entries.iter().map(|&(key, counter, said)| (key, (counter, said))).collect();
+        if theirs.get(&self.own.into()).is_some_and(|(counter, _)| *counter < self.voice.counter) {
+            self.voice.repeat(now);
+        }
+        let (mut merged, mut differs) = (Merged::default(), false);
+        for author in self.members.keys().copied().collect::<Vec<_>>() {
+            let Some((&(counter, said), seen)) = theirs.get(&author.into()).zip(self.member(author)) else {
+                continue;
+            };
+            if counter > seen.counter() {
+                differs = true;
+            } else if counter == seen.counter() {
+                differs |= said != liveness(seen);
+                merged.changes.extend(self.weigh(now, from, author, said));
+            } else if let Some((beacon, heard)) = seen.beacon.clone().zip(seen.heard) {
+                merged.newer.push(Hearsay { beacon, age: heard.age(now), liveness: liveness(seen) });
+            }
+        }
+        merged.reply = (differs && !view.is_reply).then(|| View { is_reply: true, ..self.view() });
+        merged
+    }
+
+    /// Takes in a heartbeat that this node has missed. The losses that it reports are out of date and ignored.
+    pub(crate) fn on_hearsay(
+        &mut self,
+        now: Moment,
+        from: AuthorKey,
+        hearsay: Hearsay,
+    ) -> Option<StateChange> {
+        let Hearsay { beacon, age, liveness } = hearsay;
+        let (author, leaving) = (beacon.author, beacon.leaving);
+        let seen = self.members.get_mut(&author)?;
+        if beacon.space != self.space || beacon.counter <= seen.counter() {
+            return None;
+        }
+        seen.take_beacon(beacon, Seen { at: now, before: age });
+        seen.second_hand = true;
+        let is_gone = matches!(seen.state, State::Away | State::Left);
+        self.news.insert(author);
+        match liveness {
+            _ if self.is_connected(author) && !is_gone => None,
+            _ if leaving => self.enter(author, now, State::Left, Reason::Farewell),
+            Liveness::Up => self.believe_up(now, author),
+            _ if is_gone => self.enter(author, now, State::Away, Reason::ReportedLost(from)),
+            said => self.weigh(now, from, author, said),
+        }
+    }
+
+    /// Weighs the opinion of a neighbour that has the same heartbeat as this node.
+    fn weigh(
+        &mut self,
+        now: Moment,
+        from: AuthorKey,
+        author: AuthorKey,
+        said: Liveness,
+    ) -> Option<StateChange> {
+        let seen = self.member(author)?;
+        let reason = Reason::ReportedLost(from);
+        match (seen.state, seen.reason, said) {
+            (State::Suspect, Reason::Remembered, Liveness::Up) => self.believe_up(now, author),
+            (State::Suspect, Reason::Remembered, Liveness::Down) => {
+                self.enter(author, now, State::Away, reason)
+            }
+            (State::Alive, _, Liveness::Down) => self.challenge(now, author, reason),
+            _ => None,
+        }
+    }
+
+    fn believe_up(&mut self, now: Moment, author: AuthorKey) -> Option<StateChange> {
+        if self.is_connected(author) {
+            return self.enter(author, now, State::Alive, Reason::Connected);
+        }
+        let change = self.enter(author, now, State::Alive, Reason::Heard);
+        let seen = self.members.get_mut(&author)?;
+        let age = seen.heard.map_or(Duration::ZERO, |heard| heard.age(now));
+        let left = (seen.period() * BEACONS_MISSED).saturating_sub(age).max(seen.period());
+        seen.deadline =
+            Some(now + if seen.former_neighbour { left.min(FORMER_NEIGHBOUR_TIMEOUT) } else { left });
+        self.deadlines.meet(author, seen);
+        change
+    }
+}

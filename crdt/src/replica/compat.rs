@@ -1,0 +1,16 @@
+//! The replica's entry point of 0.1.
+
+use super::{Action, Effect, Event, Input, Replica};
+use crate::store::{Store, StoreError};
+use crate::time::Now;
+
+impl<S: Store> Replica<S> {
+    /// Like [`Self::advance`], with the inputs and effects of 0.1 only.
+    ///
+    /// # Errors
+    /// [`StoreError`] as for [`Self::advance`].
+    pub fn step(&mut self, now: Now, inputs: Vec<Input>) -> Result<Vec<Effect>, StoreError> {
+        let actions = self.advance(now, inputs.into_iter().map(Event::from).collect())?;
+        Ok(actions.into_iter().filter_map(Action::into_effect).collect())
+    }
+}

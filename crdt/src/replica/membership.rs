@@ -1,0 +1,72 @@
+//! Exchanges views of the membership with neighbours, so that states are right soon after a heal or a restart.
+
+pub(super) mod schedule;
+
+use super::core::Core;
+use super::step::Step;
+use crate::connect::AddressSource;
+use crate::exchange::notice::{NOTICE_ITEMS_MAX, Notice};
+use crate::id::{AuthorKey, SpaceId};
+use crate::presence::{Hearsay, State, StateChange, View};
+
+impl Core {
+    pub(super) fn send_views(&mut self, step: &Step<'_>) {
+        for space in self.spaces.values_mut() {
+            let due = space.views.take_due(step.now.monotonic, &mut self.rng, &space.presence);
+            if let Some(peer) = due.filter(|peer| space.charter.is_member(*peer)) {
+                self.notices.push(peer, Notice::View { space: space.id, view: space.presence.view() });
+            }
+        }
+    }
+
+    pub(super) fn take_view(&mut self, step: &mut Step<'_>, space: SpaceId, peer: AuthorKey, view: &View) {
+        let Some(held) = self.spaces.get_mut(&space) else { return };
+        let merged = held.presence.merge(step.now.monotonic, peer, view);
+        self.notices.drop_heartbeats(peer, space);
+        for page in merged.newer.chunks(NOTICE_ITEMS_MAX) {
+            let heartbeats = page.iter().map(|Hearsay { beacon, age, liveness }| {
+                (beacon.to_bytes().into(), u64::try_from(age.as_millis()).unwrap_or(u64::MAX), *liveness)
+            });
+            self.notices.push(peer, Notice::Heartbeats { space, heartbeats: heartbeats.collect() });
+        }
+        if let Some(view) = merged.reply {
+            self.notices.push(peer, Notice::View { space, view });
+        }
+        self.corrected(step, space, peer, merged.changes);
+    }
+
+    pub(super) fn take_hearsay(
+        &mut self,
+        step: &mut Step<'_>,
+        space: SpaceId,
+        peer: AuthorKey,
+        heard: Vec<Hearsay>,
+    ) {
+        let Some(held) = self.spaces.get_mut(&space) else { return };
+        let (now, mut changes) = (step.now.monotonic, Vec::new());
+        for hearsay in heard {
+            let author = hearsay.beacon.author;
+            changes.extend(held.presence.on_hearsay(now, peer, hearsay));
+            if let Some(latest) = held.presence.member(author).and_then(|seen| seen.beacon.as_ref()) {
+                self.connect.on_addresses(
+                    now,
+                    &mut self.rng,
+                    author,
+                    &latest.facts.addresses,
+                    AddressSource::Beacon,
+                );
+            }
+        }
+        self.corrected(step, space, peer, changes);
+    }
+
+    fn corrected(&mut self, step: &mut Step<'_>, space: SpaceId, by: AuthorKey, changes: Vec<StateChange>) {
+        // A suspicion spreads in this node's next heartbeat.
+        if changes.iter().any(|change| change.to != State::Suspect)
+            && let Some(held) = self.spaces.get_mut(&space)
+        {
+            held.views.spread(step.now.monotonic, by);
+        }
+        self.member_changes(step, space, changes);
+    }
+}

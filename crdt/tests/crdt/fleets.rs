@@ -1,0 +1,176 @@
+//! Confirmation and membership in fleets whose members are not all neighbours.
+
+use std::time::Duration;
+
+use starling_crdt::id::SpaceId;
+use starling_crdt::presence::State;
+use starling_crdt::replica::{Input, LocalRequest, MemberReport, Nodes, Reply, RequestTicket, Waited};
+use starling_testkit::mesh::Mesh;
+use starling_testkit::mesh::failing::How;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// A space in which only some pairs can connect, idle for so long that heartbeats are minutes apart.
+fn fleet(mut mesh: Mesh, linked: impl Fn(usize, usize) -> bool) -> (Mesh, SpaceId) {
+    let pairs = (0..mesh.nodes.len()).flat_map(|b| (0..b).map(move |a| (a, b)));
+    mesh.cut = pairs.filter(|(a, b)| !linked(*a, *b)).collect();
+    let space = mesh.shared_space();
+    mesh.run(400 * SECOND);
+    assert_all_alive(&mut mesh, space);
+    (mesh, space)
+}
+
+fn star(size: u8) -> (Mesh, SpaceId) {
+    fleet(Mesh::new(size, 1), |a, _| a == 0)
+}
+
+fn chain(size: u8) -> (Mesh, SpaceId) {
+    fleet(Mesh::new(size, 2), |a, b| a + 1 == b)
+}
+
+fn others(mesh: &mut Mesh, index: usize, space: SpaceId) -> Vec<MemberReport> {
+    match mesh.request(index, LocalRequest::Members { space }) {
+        Ok(Reply::Members(members)) => members.into_iter().filter(|member| !member.this_node).collect(),
+        other => panic!("{other:?}"),
+    }
+}
+
+fn count(mesh: &mut Mesh, index: usize, space: SpaceId, state: State) -> usize {
+    others(mesh, index, space).iter().filter(|member| member.state == Some(state)).count()
+}
+
+#[track_caller]
+fn assert_all_alive(mesh: &mut Mesh, space: SpaceId) {
+    for index in 0..mesh.nodes.len() {
+        assert_eq!(count(mesh, index, space, State::Alive), mesh.nodes.len() - 1, "at node {index}");
+    }
+}
+
+fn wait(space: SpaceId, name: &str, timeout: Duration) -> LocalRequest {
+    LocalRequest::Wait { space, document: Some(name.parse().unwrap()), nodes: Nodes::All, timeout }
+}
+
+fn confirmed_write(mesh: &mut Mesh, index: usize, space: SpaceId, timeout: Duration) -> Waited {
+    mesh.put(index, space, "doc", &format!(r#"{{"at": {}}}"#, mesh.now));
+    match mesh.request_later(index, wait(space, "doc", timeout), timeout) {
+        Ok(Reply::Waited(waited)) => waited,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_write_is_confirmed_over_many_hops_and_updates_the_lag() {
+    let (mut mesh, space) = chain(7);
+    assert_eq!(confirmed_write(&mut mesh, 0, space, SECOND / 2).holders.len(), 6);
+    for member in others(&mut mesh, 0, space) {
+        assert!(member.last_word.is_some_and(|word| word.in_sync && word.changes == 1));
+    }
+    // The far end has not asked, so it does not know how the others stand.
+    let unasked = others(&mut mesh, 6, space);
+    let writer = unasked.iter().find(|member| member.member.key == mesh.nodes[0].key).unwrap();
+    assert!(writer.is_stale(SECOND / 2, 7));
+}
+
+#[test]
+fn concurrent_waits_share_one_request() {
+    let (mut mesh, space) = star(8);
+    (0..50).for_each(|n| drop(mesh.put(1, space, &n.to_string(), "{}")));
+    mesh.run(SECOND);
+    let published = mesh.published.len();
+    for n in 0..50 {
+        mesh.send_now(
+            1,
+            Input::Local { ticket: RequestTicket(1_000 + n), request: wait(space, &n.to_string(), SECOND) },
+        );
+    }
+    mesh.step(1);
+    mesh.run(SECOND / 10);
+    let replies = mesh.nodes[1].replies.values();
+    assert_eq!(
+        replies.filter(|reply| matches!(reply, Ok(Reply::Waited(waited)) if waited.satisfied)).count(),
+        50
+    );
+    assert_eq!(mesh.published.len() - published, 1);
+}
+
+#[test]
+fn lost_requests_are_repeated() {
+    let (mut mesh, space) = star(8);
+    mesh.gossip_loss = 10;
+    for leaf in 1..8 {
+        assert_eq!(confirmed_write(&mut mesh, leaf, space, 5 * SECOND).holders.len(), 7);
+    }
+}
+
+#[test]
+fn a_remote_member_does_not_acknowledge_what_may_not_be_durable() {
+    let (mut mesh, space) = star(3);
+    mesh.nodes[2].store_now(How::Keeps);
+    assert_eq!(confirmed_write(&mut mesh, 1, space, 5 * SECOND).missing, [mesh.nodes[2].key]);
+}
+
+#[test]
+fn a_hub_on_the_first_release_blames_nobody_and_heartbeats_confirm() {
+    let mut mesh = Mesh::new(8, 3);
+    mesh.released.insert(0);
+    let (mut mesh, space) = fleet(mesh, |a, _| a == 0);
+    assert_eq!(confirmed_write(&mut mesh, 1, space, 3 * SECOND).holders.len(), 7);
+    assert!(!mesh.nodes[0].effects.iter().any(|effect| effect.starts_with("Offence")));
+}
+
+#[test]
+fn everybody_is_alive_soon_after_a_short_or_a_long_partition() {
+    let (mut mesh, space) = chain(8);
+    for seconds in [20, 2_000] {
+        mesh.partition(&[3], &[4]);
+        mesh.run(seconds * SECOND);
+        assert!(count(&mut mesh, 0, space, State::Away) > 0);
+        mesh.cut.remove(&(3, 4));
+        mesh.connect(3, 4);
+        mesh.run(4 * SECOND);
+        assert_all_alive(&mut mesh, space);
+    }
+}
+
+#[test]
+fn a_returning_leaf_learns_who_failed_meanwhile() {
+    let (mut mesh, space) = star(8);
+    mesh.partition(&[0], &[1, 2]);
+    mesh.run(20 * SECOND);
+    mesh.cut.remove(&(0, 1));
+    mesh.connect(0, 1);
+    mesh.run(10 * SECOND);
+    for index in [0, 1, 3] {
+        assert_eq!([State::Alive, State::Away].map(|state| count(&mut mesh, index, space, state)), [6, 1]);
+    }
+}
+
+#[test]
+fn a_restarted_leaf_and_the_others_see_each_other_at_once() {
+    let (mut mesh, space) = star(8);
+    mesh.farewell(1);
+    mesh.restart(1);
+    mesh.run(SECOND);
+    mesh.connect(1, 0);
+    mesh.run(2 * SECOND);
+    assert_all_alive(&mut mesh, space);
+}
+
+#[test]
+fn a_leaf_that_failed_while_the_hub_was_down_is_reported() {
+    let (mut mesh, space) = star(8);
+    mesh.farewell(0);
+    mesh.restart(0);
+    mesh.partition(&[0], &[1]);
+    mesh.connect_all();
+    mesh.run(45 * SECOND);
+    assert_eq!([State::Alive, State::Away].map(|state| count(&mut mesh, 2, space, state)), [6, 1]);
+}
+
+#[test]
+fn a_hub_reports_more_losses_than_fit_into_one_heartbeat() {
+    let (mut mesh, space) = star(20);
+    mesh.partition(&[0], &(2..20).collect::<Vec<_>>());
+    mesh.run(7 * SECOND);
+    assert_eq!(count(&mut mesh, 1, space, State::Away), 18);
+}

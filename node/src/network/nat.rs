@@ -1,0 +1,77 @@
+//! The libp2p protocols for NAT traversal: circuit relay v2, AutoNAT and DCUtR.
+//!
+//! Every listening node relays between members, within the limits below. Only members are used as relays or asked
+//! to dial back, so no outside server is contacted. Replication does not depend on any of this: it flows over the
+//! connections that nodes behind NAT open themselves.
+
+use std::time::{Duration, Instant};
+
+use libp2p::swarm::NetworkBehaviour;
+use libp2p::{Multiaddr, PeerId, autonat, dcutr, relay};
+use starling_crdt::limits::COMPARISONS_MAX;
+
+use super::NetworkConfig;
+use super::members::Members;
+
+/// Circuits through this node. Further ones are refused.
+const CIRCUITS_MAX: usize = 256;
+/// A circuit is closed after this time.
+const CIRCUIT_TIME_MAX: Duration = Duration::from_secs(300);
+/// A circuit is closed after this many bytes.
+const CIRCUIT_BYTES_MAX: u64 = 64 * 1024 * 1024;
+/// Time between AutoNAT probes until the result is stable. After that libp2p probes every 15 minutes.
+const PROBE_RETRY: Duration = Duration::from_secs(15);
+
+/// The protocols.
+#[derive(NetworkBehaviour)]
+pub(super) struct Nat {
+    pub(super) server: relay::Behaviour,
+    pub(super) client: relay::client::Behaviour,
+    pub(super) autonat: autonat::Behaviour,
+    pub(super) dcutr: dcutr::Behaviour,
+}
+
+impl Nat {
+    /// The protocols, and the transport that carries relayed connections.
+    pub(super) fn new(
+        local: PeerId,
+        config: &NetworkConfig,
+        members: &Members,
+    ) -> (Self, relay::client::Transport) {
+        let limits = relay::Config {
+            max_reservations: config.connections.total as usize,
+            reservation_rate_limiters: vec![members_only(members.clone())],
+            max_circuits: CIRCUITS_MAX,
+            max_circuits_per_peer: COMPARISONS_MAX,
+            max_circuit_duration: CIRCUIT_TIME_MAX,
+            max_circuit_bytes: CIRCUIT_BYTES_MAX,
+            circuit_src_rate_limiters: vec![members_only(members.clone())],
+            ..relay::Config::default()
+        };
+        let mut server = relay::Behaviour::new(local, limits);
+        server.set_status(Some(if config.listen.is_empty() {
+            relay::Status::Disable
+        } else {
+            relay::Status::Enable
+        }));
+        let probes = autonat::Config {
+            boot_delay: Duration::from_secs(3),
+            retry_interval: PROBE_RETRY,
+            throttle_server_period: 2 * PROBE_RETRY,
+            use_connected: false,
+            // Addresses are tried one after another, and two silent ones fit into the timeout of a probe.
+            max_peer_addresses: 2,
+            // A hub may be on a private network.
+            only_global_ips: false,
+            ..autonat::Config::default()
+        };
+        let (transport, client) = relay::client::new(local);
+        let autonat = autonat::Behaviour::new(local, probes);
+        (Self { server, client, autonat, dcutr: dcutr::Behaviour::new(local) }, transport)
+    }
+}
+
+/// libp2p's relay has no access list, but asks its rate limiters about every request.
+fn members_only(members: Members) -> Box<dyn relay::RateLimiter> {
+    Box::new(move |peer: PeerId, _: &Multiaddr, _: Instant| members.contains(&peer))
+}

@@ -1,0 +1,173 @@
+//! The relays of this node, and whether it needs them.
+//!
+//! A member that this node has dialled is reachable, so this node reserves a slot there. An unused slot costs one
+//! request an hour. The relayed addresses are announced only after AutoNAT has found this node unreachable.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use libp2p::autonat::{OutboundProbeError, OutboundProbeEvent, ResponseError};
+use libp2p::core::transport::ListenerId;
+use libp2p::multiaddr::Protocol;
+use libp2p::{Multiaddr, PeerId, Swarm};
+use tokio::time::Instant;
+
+use super::address;
+use super::behaviour::Protocols;
+use super::members::Members;
+
+/// Relays that are announced, probed and dialled through. With two, one may fail.
+const RELAYS_USED: usize = 2;
+/// Delay after a refused reservation. The relay may not know yet that this node has joined.
+const RESERVE_RETRY: Duration = Duration::from_secs(2);
+/// The delay doubles at most this often.
+const RESERVE_DOUBLINGS_MAX: u32 = 7;
+
+/// See the module. There is at most one entry for each connection.
+pub(super) struct Relays {
+    members: Members,
+    dialled: BTreeMap<PeerId, Relay>,
+    /// False if the operator has said where this node can be reached.
+    may_probe: bool,
+    probed: BTreeSet<PeerId>,
+    /// Who was asked to dial back and has not arrived yet.
+    awaited: BTreeSet<PeerId>,
+    unreachable_from: BTreeSet<PeerId>,
+}
+
+struct Relay {
+    address: Multiaddr,
+    slot: Slot,
+    refusals: u32,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Slot {
+    NotOffered,
+    Due(Instant),
+    Requested(ListenerId),
+    Reserved(ListenerId),
+}
+
+impl Relay {
+    fn circuit(&self, peer: PeerId) -> Multiaddr {
+        self.address.clone().with(Protocol::P2p(peer)).with(Protocol::P2pCircuit)
+    }
+}
+
+impl Relays {
+    pub(super) fn new(members: Members, advertised: &[Multiaddr]) -> Self {
+        Self {
+            members,
+            dialled: BTreeMap::new(),
+            may_probe: advertised.is_empty(),
+            probed: BTreeSet::new(),
+            awaited: BTreeSet::new(),
+            unreachable_from: BTreeSet::new(),
+        }
+    }
+
+    /// This node has opened a direct connection.
+    pub(super) fn on_dialled(&mut self, peer: PeerId, address: Multiaddr) {
+        self.dialled.entry(peer).or_insert(Relay { address, slot: Slot::NotOffered, refusals: 0 });
+    }
+
+    /// Where this node dialled a connected peer.
+    pub(super) fn address(&self, peer: &PeerId) -> Option<&Multiaddr> {
+        self.dialled.get(peer).map(|relay| &relay.address)
+    }
+
+    /// The peer speaks the relay protocol.
+    pub(super) fn on_offer(&mut self, peer: &PeerId, now: Instant) {
+        if let Some(relay) = self.dialled.get_mut(peer).filter(|relay| relay.slot == Slot::NotOffered) {
+            relay.slot = Slot::Due(now);
+        }
+    }
+
+    pub(super) fn on_reserved(&mut self, peer: &PeerId) {
+        if let Some(relay) = self.dialled.get_mut(peer)
+            && let Slot::Requested(listener) = relay.slot
+        {
+            (relay.slot, relay.refusals) = (Slot::Reserved(listener), 0);
+        }
+    }
+
+    /// A listener has closed, which is how a refused or expired reservation shows.
+    pub(super) fn on_closed(&mut self, listener: ListenerId, now: Instant) {
+        let slots = [Slot::Requested(listener), Slot::Reserved(listener)];
+        for relay in self.dialled.values_mut().filter(|relay| slots.contains(&relay.slot)) {
+            relay.slot = Slot::Due(now + RESERVE_RETRY * (1 << relay.refusals));
+            relay.refusals = RESERVE_DOUBLINGS_MAX.min(relay.refusals + 1);
+        }
+    }
+
+    pub(super) fn on_disconnected(&mut self, peer: &PeerId) {
+        self.dialled.remove(peer);
+        self.awaited.remove(peer);
+    }
+
+    /// A peer's connection was refused; returns whether it was an awaited dial-back. The peer reports that as a
+    /// failure, but it shows that this node is reachable.
+    pub(super) fn on_refused(&mut self, peer: &PeerId) -> bool {
+        self.unreachable_from.remove(peer);
+        self.awaited.remove(peer)
+    }
+
+    pub(super) fn on_probe(&mut self, event: &OutboundProbeEvent) {
+        match event {
+            OutboundProbeEvent::Request { peer, .. } => {
+                self.awaited.insert(*peer);
+            }
+            OutboundProbeEvent::Response { peer, .. } => {
+                self.awaited.remove(peer);
+                self.unreachable_from.remove(peer);
+            }
+            OutboundProbeEvent::Error {
+                peer,
+                error: OutboundProbeError::Response(ResponseError::DialError),
+                ..
+            } => {
+                self.unreachable_from.extend(peer.filter(|peer| self.awaited.remove(peer)));
+            }
+            OutboundProbeEvent::Error { .. } => {}
+        }
+    }
+
+    /// Makes the reservations that are due, and tells AutoNAT whom to ask.
+    pub(super) fn maintain(&mut self, swarm: &mut Swarm<Protocols>, now: Instant) {
+        for (peer, relay) in &mut self.dialled {
+            if matches!(relay.slot, Slot::Due(at) if at <= now) && self.members.contains(peer) {
+                relay.slot = swarm.listen_on(relay.circuit(*peer)).map_or(Slot::NotOffered, Slot::Requested);
+            }
+        }
+        let remote = self.used().filter(|(_, relay)| self.may_probe && !address::is_loopback(&relay.address));
+        let probed: BTreeSet<PeerId> = remote.map(|(peer, _)| peer).collect();
+        let autonat = &mut swarm.behaviour_mut().nat.autonat;
+        self.probed.difference(&probed).for_each(|peer| autonat.remove_server(peer));
+        probed.difference(&self.probed).for_each(|peer| autonat.add_server(*peer, None));
+        self.probed = probed;
+        self.unreachable_from.retain(|peer| self.members.contains(peer));
+    }
+
+    /// Addresses that lead through this node's relays, to any member with a slot there.
+    pub(super) fn circuits(&self) -> impl Iterator<Item = String> {
+        self.used().map(|(peer, relay)| relay.circuit(peer).to_string())
+    }
+
+    /// The relayed addresses to announce.
+    pub(super) fn announced(&self) -> BTreeSet<String> {
+        let is_behind_nat = self.used().any(|(peer, _)| self.unreachable_from.contains(&peer));
+        self.circuits().filter(|_| is_behind_nat).collect()
+    }
+
+    /// Relays at public addresses come first: the others may be behind the same NAT.
+    fn used(&self) -> impl Iterator<Item = (PeerId, &Relay)> {
+        let reserved = self
+            .dialled
+            .iter()
+            .filter(|(peer, relay)| matches!(relay.slot, Slot::Reserved(_)) && self.members.contains(peer));
+        let mut reserved: Vec<_> = reserved.map(|(peer, relay)| (*peer, relay)).collect();
+        reserved.sort_by_key(|(_, relay)| address::scope(&relay.address));
+        reserved.into_iter().take(RELAYS_USED)
+    }
+}

@@ -1,0 +1,94 @@
+//! How this node can be reached, and how it reaches members behind NAT.
+
+use libp2p::{Multiaddr, PeerId, autonat, dcutr, relay};
+use starling_crdt::id::AuthorKey;
+use starling_crdt::limits::{ADDRESSES_MAX, COMPARISONS_MAX};
+use tokio::time::Instant;
+
+use super::SwarmTask;
+use crate::network::event::Event;
+use crate::network::nat::NatEvent;
+use crate::network::{address, canary};
+
+/// Dials through relays under way at once. libp2p drops requests beyond ten on one connection.
+const RELAYED_DIALS_MAX: usize = 8;
+
+impl SwarmTask {
+    /// Chooses the addresses that identify announces: the advertised ones, or the best of those listened on.
+    pub(super) fn choose_addresses(&mut self) {
+        let mut chosen = self.advertised.clone();
+        if chosen.is_empty() {
+            chosen = address::best(self.swarm.listeners());
+        }
+        chosen.truncate(ADDRESSES_MAX);
+        let before: Vec<Multiaddr> = self.swarm.external_addresses().cloned().collect();
+        if before.len() == chosen.len() && chosen.iter().all(|address| before.contains(address)) {
+            return;
+        }
+        for address in before.iter().filter(|address| !chosen.contains(address)) {
+            self.swarm.remove_external_address(address);
+        }
+        for address in chosen {
+            self.swarm.add_external_address(address);
+        }
+        let peers: Vec<PeerId> = self.swarm.connected_peers().copied().collect();
+        self.swarm.behaviour_mut().identify.push(peers);
+    }
+
+    /// Keeps the relays and canaries, and tells the driver when the relayed addresses change.
+    pub(super) fn maintain_reachability(&mut self) {
+        let now = Instant::now();
+        self.relays.maintain(&mut self.swarm, now);
+        let announced = self.relays.announced();
+        for address in self.announced.difference(&announced).cloned() {
+            self.outbox.insist(Event::ListenEnded { address });
+        }
+        for address in announced.difference(&self.announced).cloned() {
+            self.outbox.insist(Event::Listening { address });
+        }
+        self.announced = announced;
+        while let Some((peer, address)) = self.canaries.as_mut().and_then(|canaries| canaries.take_due(now)) {
+            if self.up.len() <= canary::PEERS_MAX && self.up.get(&peer).is_some_and(|links| links.len() == 1)
+            {
+                self.dials.begin_unreported(&mut self.swarm, peer, vec![address.to_string()]);
+            }
+        }
+    }
+
+    /// Queues a dial to a member by every route. The core repeats the request, so one over the limit is dropped.
+    pub(super) fn reach(&mut self, peer: AuthorKey, addresses: Vec<String>) {
+        if self.to_reach.len() < COMPARISONS_MAX && !self.dials.unreported().any(|other| other == peer) {
+            self.to_reach.insert(peer, addresses);
+        }
+        self.reach_next();
+    }
+
+    pub(super) fn reach_next(&mut self) {
+        while self.dials.unreported().count() < RELAYED_DIALS_MAX
+            && let Some((peer, mut addresses)) = self.to_reach.pop_first()
+        {
+            if self.up.contains_key(&peer) {
+                continue;
+            }
+            if !addresses.iter().any(|text| address::relayed(text).is_some()) {
+                addresses.extend(self.relays.circuits());
+            }
+            self.dials.begin_unreported(&mut self.swarm, peer, addresses);
+        }
+    }
+
+    pub(super) fn nat_happened(&mut self, event: NatEvent) {
+        match event {
+            NatEvent::Client(relay::client::Event::ReservationReqAccepted { relay_peer_id, .. }) => {
+                self.relays.on_reserved(&relay_peer_id);
+            }
+            NatEvent::Autonat(autonat::Event::OutboundProbe(probe)) => self.relays.on_probe(&probe),
+            NatEvent::Dcutr(dcutr::Event { remote_peer_id: peer, result }) => {
+                let error = result.err().map(|error| error.to_string());
+                tracing::debug!(event = "hole_punch", %peer, error, "finished an attempt to connect directly");
+            }
+            NatEvent::Server(detail) => tracing::debug!(event = "relay", ?detail, "relay activity"),
+            NatEvent::Client(_) | NatEvent::Autonat(_) => {}
+        }
+    }
+}
