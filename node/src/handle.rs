@@ -114,6 +114,11 @@ impl NodeHandle {
         self.traffic.read(peer)
     }
 
+    /// The time since a document of the space last changed.
+    pub(crate) fn unchanged_for(&self, space: SpaceId) -> std::time::Duration {
+        self.shared.unchanged_for(space)
+    }
+
     /// Where the network counts them.
     pub(crate) fn traffic(&self) -> &TrafficByPeer {
         &self.traffic

@@ -18,7 +18,8 @@ use crate::output::{Colour, Output};
 
 /// Show which changes differ between this node and others.
 ///
-/// Uses existing connections and fetches no data. Replication continues meanwhile, so a difference may be
+/// Works with any live member, through a relay if necessary, and fetches no data.
+/// Replication continues meanwhile, so a difference may be
 /// temporary. Exits with 8 if documents or membership differ, and with 7 if no difference was found but a
 /// node was unreachable.
 #[derive(Debug, Args)]

@@ -29,7 +29,10 @@ Reasons, shown in parentheses:
   silent           its heartbeats stopped
   farewell         it announced that it was stopping or leaving
   remembered       last seen before this node restarted
-  never_heard      no heartbeat has ever arrived";
+  never_heard      no heartbeat has ever arrived
+
+IN SYNC is `unknown` if the member may have caught up since it last reported.
+`starling wait` asks all members and updates it.";
 
 /// List members with their status and last-seen time.
 #[derive(Debug, Args)]
@@ -86,7 +89,8 @@ fn row(member: &Member, out: &Output) -> Vec<String> {
         Some(prefix) => format!("{} of {prefix}", member.role),
         None => member.role.to_string(),
     };
-    let in_sync = member.in_sync.map_or("", |in_sync| if in_sync { "yes" } else { "no" });
+    let unknown = if member.age_ms.is_some() { out.wording("unknown", "") } else { "" };
+    let in_sync = member.in_sync.map_or(unknown, |in_sync| if in_sync { "yes" } else { "no" });
     let state = match &member.reason {
         Some(reason) => format!("{} ({reason})", member.state),
         None => member.state.to_string(),

@@ -140,7 +140,7 @@ fn print_lag(status: &Status, out: &mut Output) -> io::Result<()> {
             space.map_or(lag.space.as_str(), |space| space.name.as_str()),
             lag.in_sync,
             counted(lag.others, "other member"),
-            out.wording("in sync at the last heartbeat", "held the same when last heard"),
+            out.wording("known to be in sync", "held the same when last heard"),
         );
         for (distance, way) in [(&lag.behind, "behind"), (&lag.ahead, "ahead")] {
             if let Some(Distance { name, changes, age_ms }) = distance {

@@ -3,6 +3,7 @@
 mod draw;
 mod event;
 mod feed;
+mod roster;
 mod state;
 #[cfg(test)]
 mod tests;

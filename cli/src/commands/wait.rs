@@ -8,7 +8,7 @@ use starling_api::ExitCode as Exit;
 use starling_api::member::{Nodes, Wait, Waited};
 
 use crate::args::{Global, duration};
-use crate::commands::write::unconfirmed;
+use crate::commands::write::{note_left_out, unconfirmed};
 use crate::connect::Session;
 use crate::failure::Outcome;
 use crate::output::Output;
@@ -46,6 +46,7 @@ pub(crate) async fn run(global: &Global, args: WaitArgs, out: &mut Output) -> Ou
     };
     print(&waited, out)?;
     if waited.satisfied {
+        note_left_out(&waited.not_waited_for);
         return Ok(Exit::Done);
     }
     out.flush()?;

@@ -52,7 +52,11 @@ pub(crate) fn end(out: &mut Output, document: &str, written: &Written) -> Outcom
     print(out, document, written)?;
     match &written.confirmed {
         Some(confirmed) if !confirmed.satisfied => Err(too_few(confirmed)),
-        _ => Ok(Exit::Done),
+        Some(confirmed) => {
+            note_left_out(&confirmed.not_waited_for);
+            Ok(Exit::Done)
+        }
+        None => Ok(Exit::Done),
     }
 }
 
@@ -74,11 +78,15 @@ fn print(out: &mut Output, document: &str, written: &Written) -> std::io::Result
             [] => out.line("no other node to wait for")?,
             holders => out.line(&format!("confirmed by {}", names(holders)))?,
         }
-        if !confirmed.not_waited_for.is_empty() {
-            out.line(&format!("away, not waited for: {}", names(&confirmed.not_waited_for)))?;
-        }
     }
     Ok(())
+}
+
+/// Names on stderr the members that a successful confirmation did not wait for.
+pub(crate) fn note_left_out(members: &[Holder]) {
+    if !members.is_empty() {
+        note(&format!("away, not waited for: {}", names(members)));
+    }
 }
 
 fn too_few(confirmed: &Confirmed) -> Failure {
@@ -134,9 +142,7 @@ pub(crate) async fn confirm_all(session: &Session, space: &str, args: ConfirmArg
     // The first holder is this node.
     let holders: Vec<Holder> = waited.holders.into_iter().skip(1).collect();
     if waited.satisfied {
-        if !waited.not_waited_for.is_empty() {
-            note(&format!("away, not waited for: {}", names(&waited.not_waited_for)));
-        }
+        note_left_out(&waited.not_waited_for);
         return Ok(());
     }
     Err(too_few(&Confirmed {

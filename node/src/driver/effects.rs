@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
+use std::time::{Duration, Instant};
 
 use starling_crdt::address::Address;
 use starling_crdt::budget::Offence;
@@ -27,6 +28,8 @@ struct Names {
     dials: BTreeMap<DialTarget, Vec<String>>,
     listening: Vec<String>,
     relayed: Vec<String>,
+    /// When a document of each space last changed.
+    changed: BTreeMap<SpaceId, Instant>,
 }
 
 impl Names {
@@ -87,6 +90,10 @@ impl Outlet {
                 Effect::Changed(change) => changes.push(change),
                 effect => others.push(effect),
             }
+        }
+        if !changes.is_empty() {
+            let now = Instant::now();
+            self.shared.names().changed.extend(changes.iter().map(|change| (change.space, now)));
         }
         self.inbox.reply(replies);
         if in_doubt {
@@ -364,6 +371,11 @@ impl Intake {
 }
 
 impl Shared {
+    /// The time since a document of the space last changed; unlimited if none has since the start.
+    pub(crate) fn unchanged_for(&self, space: SpaceId) -> Duration {
+        self.names().changed.get(&space).map_or(Duration::MAX, Instant::elapsed)
+    }
+
     /// The addresses listened on, those that other hosts can reach first.
     pub(crate) fn listening(&self) -> Vec<String> {
         let mut listening = self.names().listening.clone();

@@ -31,7 +31,11 @@ impl Service {
             listen: node.listening(),
             spaces: core.spaces.iter().map(report::space).collect(),
             peers: core.peers as u64,
-            lag: picture.spaces.iter().filter_map(report::lag).collect(),
+            lag: picture
+                .spaces
+                .iter()
+                .filter_map(|space| report::lag(space, node.handle.unchanged_for(space.report.id)))
+                .collect(),
             store: StoreStatus {
                 bytes,
                 room: picture.room,

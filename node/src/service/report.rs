@@ -123,9 +123,19 @@ pub(super) fn member(report: &MemberReport) -> Member {
     }
 }
 
+/// The members of a space that has not changed for so long. A lag that rests on stale news is left out as unknown.
+pub(super) fn members(reports: &[MemberReport], unchanged_for: Duration) -> Vec<Member> {
+    let current = |report: &MemberReport| match report.is_stale(unchanged_for, reports.len()) {
+        true => Member { in_sync: None, documents_behind: None, changes_behind: None, ..member(report) },
+        false => member(report),
+    };
+    reports.iter().map(current).collect()
+}
+
 /// How far the nodes of a space are apart; nothing where there is no other.
-pub(super) fn lag(space: &SpacePicture) -> Option<Lag> {
-    let others: Vec<Member> = space.members.iter().filter(|report| !report.this_node).map(member).collect();
+pub(super) fn lag(space: &SpacePicture, unchanged_for: Duration) -> Option<Lag> {
+    let mut others = members(&space.members, unchanged_for);
+    others.retain(|member| member.state != MemberState::Own);
     let own = space.report.changes;
     let distance = |member: &Member| {
         let distance = |changes| Distance {
@@ -137,7 +147,8 @@ pub(super) fn lag(space: &SpacePicture) -> Option<Lag> {
             .changes
             .map(|changes| (distance(own.saturating_sub(changes)), distance(changes.saturating_sub(own))))
     };
-    let (behind, ahead): (Vec<_>, Vec<_>) = others.iter().filter_map(distance).unzip();
+    let (behind, ahead): (Vec<_>, Vec<_>) =
+        others.iter().filter(|member| member.in_sync.is_some()).filter_map(distance).unzip();
     let furthest =
         |all: Vec<Distance>| all.into_iter().filter(|one| one.changes > 0).max_by_key(|one| one.changes);
     (!others.is_empty()).then(|| Lag {

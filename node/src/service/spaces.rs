@@ -98,7 +98,7 @@ impl Service {
     /// The members of a space, ordered by name.
     pub async fn members(&self, space: &str) -> Result<MemberList, ServiceError> {
         let (node, space) = self.authorize_space(Role::Reader, space, Part::Summary)?;
-        let mut items: Vec<_> = node.members(space).await?.iter().map(report::member).collect();
+        let mut items = report::members(&node.members(space).await?, node.handle.unchanged_for(space));
         items.sort_by(|a, b| (&a.name, &a.key).cmp(&(&b.name, &b.key)));
         Ok(MemberList { items })
     }

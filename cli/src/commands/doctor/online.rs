@@ -92,9 +92,17 @@ fn others(list: &MemberList) -> impl Iterator<Item = &Member> {
     list.items.iter().filter(|member| member.state != MemberState::Own)
 }
 
+/// Whether a live member announces a relay, which it does after finding that it cannot be dialled.
+fn is_behind_nat(member: &Member) -> bool {
+    member.state == MemberState::Alive
+        && member.addresses.iter().any(|address| address.ends_with("/p2p-circuit"))
+}
+
 /// The degree of the mesh against what can be had.
 fn connections(spaces: &[(&Space, MemberList)], peers: &PeerList) -> Check {
-    let here = |member: &&Member| matches!(member.state, MemberState::Alive | MemberState::Suspect);
+    let here = |member: &&Member| {
+        matches!(member.state, MemberState::Alive | MemberState::Suspect) && !is_behind_nat(member)
+    };
     let keys = |filter: fn(&&Member) -> bool| -> BTreeSet<&str> {
         spaces
             .iter()
@@ -115,7 +123,12 @@ fn connections(spaces: &[(&Space, MemberList)], peers: &PeerList) -> Check {
         Some(peer) => check.mended_by(format!("starling peers unblock {}", peer.peer_id)),
         None => check,
     };
-    let text = format!("{connected} of {} connected{beside}", counted(all.len() as u64, "other member"));
+    let indirect = match keys(|member| is_behind_nat(member) && !member.connected).len() {
+        0 => String::new(),
+        count => format!("; {count} behind NAT, reached through other members"),
+    };
+    let text =
+        format!("{connected} of {} connected{indirect}{beside}", counted(all.len() as u64, "other member"));
     if all.is_empty() {
         return PEERS.ok(format!("{connected} connected; this node's spaces have no other members{beside}"));
     }
@@ -159,8 +172,14 @@ fn members(space: &Space, list: &MemberList) -> Vec<Check> {
         );
     }
     if checks.is_empty() && others(list).next().is_some() {
-        checks
-            .push(MEMBERS.ok(format!("{}: no member is away, and all live members are in sync", space.name)));
+        let is_unknown = |member: &&Member| member.state == MemberState::Alive && member.in_sync.is_none();
+        let sync = match others(list).filter(is_unknown).count() {
+            0 => "all live members are in sync".to_owned(),
+            count => {
+                format!("none is known to be out of sync ({count} not heard from since the last change)")
+            }
+        };
+        checks.push(MEMBERS.ok(format!("{}: no member is away, and {sync}", space.name)));
     }
     checks
 }
@@ -199,7 +218,7 @@ pub(super) fn unconnected(spaces: &[(&Space, MemberList)], peers: &PeerList) -> 
     let connected = |key: &str| peers.items.iter().any(|peer| peer.connected && peer.key == key);
     let mut seen = BTreeSet::new();
     let mut targets = Vec::new();
-    for member in spaces.iter().flat_map(|(_, list)| others(list)) {
+    for member in spaces.iter().flat_map(|(_, list)| others(list)).filter(|member| !is_behind_nat(member)) {
         // Who said farewell is not expected to answer.
         if connected(&member.key) || member.state == MemberState::Left || !seen.insert(member.key.as_str()) {
             continue;
@@ -283,6 +302,19 @@ mod tests {
         assert_eq!(connections(&shared, &connected).state, State::Ok);
         let stranger = connections(&shared, &PeerList { items: vec![peer("of another space")] });
         assert_eq!(stranger.state, State::Failed, "{stranger:?}");
+    }
+
+    #[test]
+    fn members_behind_nat_are_neither_missed_nor_probed() {
+        let joined = space(JoinState::Joined, Some(Role::Writer));
+        let addresses = ["/dns/hub/tcp/1/p2p/hub/p2p-circuit", "/ip4/192.168.1.2/tcp/1"].map(str::to_owned);
+        let shop =
+            |n| Member { addresses: addresses.to_vec(), ..member(&format!("s{n}"), MemberState::Alive) };
+        let fleet = [(&joined, list((0..29).map(shop).chain([member("hub", MemberState::Alive)]).collect()))];
+        let peers = PeerList { items: vec![peer("hub")] };
+        let check = connections(&fleet, &peers);
+        assert!(check.state == State::Ok && check.message.contains("29 behind NAT"), "{check:?}");
+        assert_eq!(unconnected(&fleet, &peers), []);
     }
 
     #[test]

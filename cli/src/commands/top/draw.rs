@@ -24,6 +24,9 @@ const ALL_PANES: (u16, u16) = (72, 18);
 /// Columns from which on the mesh has room for bytes.
 const MESH_WITH_BYTES: u16 = 52;
 
+/// Lines that the border and heading of a table take.
+const TABLE_FRAME_LINES: u16 = 3;
+
 /// Colours, where they are wanted.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Palette {
@@ -124,11 +127,12 @@ fn keys(state: &State) -> &'static str {
 }
 
 fn all(frame: &mut Frame<'_>, area: Rect, state: &State, palette: Palette) {
-    let halves = [Constraint::Fill(2), Constraint::Fill(3)];
-    let [above, below] = Layout::vertical(halves).areas(area);
-    let columns = [Constraint::Fill(3), Constraint::Fill(2)];
-    let [members, throughput] = Layout::horizontal(columns).areas(above);
-    let [documents, others] = Layout::horizontal(columns).areas(below);
+    let [left, right] = Layout::horizontal([Constraint::Fill(3), Constraint::Fill(2)]).areas(area);
+    let [throughput, others] = Layout::vertical([Constraint::Fill(2), Constraint::Fill(3)]).areas(right);
+    // A large fleet takes room from the documents.
+    let wanted = u16::try_from(state.members.len()).unwrap_or(u16::MAX).saturating_add(TABLE_FRAME_LINES);
+    let height = wanted.min(area.height - area.height / 4).max(throughput.height);
+    let [members, documents] = Layout::vertical([Constraint::Length(height), Constraint::Min(0)]).areas(left);
     let [peers, offences] = Layout::vertical([Constraint::Fill(1), Constraint::Fill(1)]).areas(others);
     let places = [
         (Pane::Members, members),
@@ -221,7 +225,7 @@ fn members(frame: &mut Frame<'_>, area: Rect, state: &State, palette: Palette) {
         ("lag", Constraint::Length(12)),
         ("heard ago", Constraint::Length(11)),
     ];
-    let title = counted(state.members.len() as u64, "member");
+    let title = super::roster::summary(&state.members);
     Grid { which: Pane::Members, title, columns, rows }.draw(frame, area, state);
 }
 
@@ -230,6 +234,7 @@ fn lag(member: &Member, held: Option<u64>) -> Cow<'static, str> {
     match (member.in_sync, member.changes, held) {
         _ if member.state == MemberState::Own => "".into(),
         (Some(true), ..) => "in sync".into(),
+        (None, Some(_), _) => "unknown".into(),
         (_, Some(theirs), Some(ours)) if theirs < ours => format!("{} behind", ours - theirs).into(),
         (_, Some(theirs), Some(ours)) if theirs > ours => format!("{} ahead", theirs - ours).into(),
         (Some(false), ..) => "differs".into(),

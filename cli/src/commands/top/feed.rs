@@ -8,6 +8,7 @@ use std::time::Duration;
 use starling_api::Client;
 use starling_api::client::ClientError;
 use starling_api::document::WatchQuery;
+use starling_api::member::{Member, MemberState, Nodes, Wait};
 use starling_api::past::HistoryQuery;
 use tokio::sync::{mpsc, watch};
 
@@ -16,6 +17,9 @@ use crate::backoff::{Growth, random};
 
 /// Time between two questions.
 const ASK_PERIOD: Duration = Duration::from_secs(1);
+
+/// Time between two requests to members whose lag is unknown.
+const REFRESH_PERIOD: Duration = Duration::from_secs(10);
 
 /// Pauses while the node does not answer.
 const RETRY: Growth = Growth { first: Duration::from_millis(200), most: Duration::from_secs(5) };
@@ -33,7 +37,12 @@ pub(super) async fn run(
     to: mpsc::Sender<Event>,
     wanted: watch::Receiver<Wanted>,
 ) {
-    futures::join!(ask(client, space, &to), listen(client, space, &to), look(client, space, &to, wanted));
+    futures::join!(
+        ask(client, space, &to),
+        listen(client, space, &to),
+        look(client, space, &to, wanted),
+        refresh_lag(client, space)
+    );
 }
 
 async fn tell(to: &mpsc::Sender<Event>, event: Event) {
@@ -69,6 +78,18 @@ async fn once(client: &Client, space: &str, to: &mpsc::Sender<Event>) -> Result<
     let figures = Figures::read(&client.metrics().await?);
     tell(to, Event::Figures { figures }).await;
     Ok(())
+}
+
+/// Has the node ask its members what they hold, because heartbeats are minutes apart in a large fleet.
+async fn refresh_lag(client: &Client, space: &str) {
+    let is_unknown = |member: &Member| member.state == MemberState::Alive && member.in_sync.is_none();
+    loop {
+        if client.members(space).await.is_ok_and(|list| list.items.iter().any(is_unknown)) {
+            // Answers update the lag even if they come after the timeout, and `ask` reports a failing node.
+            let _ = client.wait(space, &Wait { doc: None, nodes: Nodes::All, timeout_ms: 200 }).await;
+        }
+        tokio::time::sleep(REFRESH_PERIOD).await;
+    }
 }
 
 /// Passes changes on; what happens while the node is away is not made up for.

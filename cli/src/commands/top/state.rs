@@ -137,7 +137,7 @@ impl State {
         match event {
             Event::Tick { now_ms } => self.cool(now_ms),
             Event::Status { status } => self.status = Some(status),
-            Event::Members { list } => self.members = list.items,
+            Event::Members { list } => self.members = super::roster::sorted(list.items),
             Event::Peers { list } => self.peers = list.items,
             Event::Figures { figures } => self.count(figures),
             Event::Change { change } => self.heat(change.name, change.author, change.deleted),

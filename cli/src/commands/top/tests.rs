@@ -194,3 +194,17 @@ fn what_is_kept_is_bounded_and_cools() {
     assert_eq!((state.past.len(), state.offences.len()), (240, 64));
     assert!(state.hot.is_empty(), "nothing changed for long");
 }
+
+#[test]
+fn of_fifty_members_those_in_trouble_come_first_and_are_counted() {
+    let member = |n| {
+        let state = if n == 47 { "away" } else { "alive" };
+        serde_json::json!({"name": format!("shop{n}"), "key": "k", "role": "writer", "state": state, "changes": 1})
+    };
+    let items: Vec<_> = (1..=50).rev().map(member).collect();
+    let list = serde_json::from_value(serde_json::json!({ "items": items })).expect("members");
+    let shown = text(&drawn(&played(&[RECORDED]).after(Event::Members { list }), SIZES[0], false));
+    let places = ["50 members, 1 away", "shop47", "shop1 ", "shop2 ", "shop12 "].map(|part| shown.find(part));
+    assert!(places[0].is_some() && places.is_sorted(), "{shown}");
+    assert!(shown.contains("unknown") && !shown.contains("behind"), "{shown}");
+}
