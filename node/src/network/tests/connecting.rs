@@ -183,7 +183,8 @@ fn a_peer_tells_where_it_can_be_reached() {
         _ => None,
     });
     assert_eq!(agent, settings.agent);
-    for expected in [b.address.as_str(), "/dns/starling.example/udp/4711/quic-v1"] {
+    assert!(!addresses.contains(&b.address), "advertised addresses replace those listened on");
+    for expected in ["/dns/starling.example/tcp/4711", "/dns/starling.example/udp/4711/quic-v1"] {
         assert!(addresses.iter().any(|address| address == expected), "{expected} in {addresses:?}");
     }
     a.wait("round trip", |event| matches!(event, Event::RoundTrip { .. }).then_some(()));

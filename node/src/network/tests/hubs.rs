@@ -7,7 +7,7 @@ use starling_crdt::id::{AuthorKey, Topic};
 
 use super::node::{DEADLINE, Node, RUNTIME, TCP, config, connect, eventually, follow};
 use crate::network::address::peer_id_text;
-use crate::network::{Command, Discovery, Event, Verdict};
+use crate::network::{Command, Event, Verdict};
 
 const TOPIC: Topic = Topic([8; 32]);
 
@@ -93,17 +93,4 @@ fn a_hub_gives_a_non_member_neither_a_slot_nor_a_circuit() {
     let refusals =
         RUNTIME.block_on(async { tokio::time::timeout(DEADLINE, refusals).await }).expect("in time");
     assert!(refusals.iter().all(|why| why.contains("ResourceLimitExceeded")), "{refusals:?}");
-}
-
-#[test]
-fn identify_announces_only_the_advertised_address() {
-    let mut proxied = config(250, &[TCP]);
-    proxied.advertise = vec!["/dns/hub.example/tcp/1".to_owned()];
-    let (mut hub, mut leaf) = (Node::with(&proxied, 1_000).expect("the network starts"), Node::new(251, TCP));
-    connect(&mut leaf, &mut hub);
-    let announced = leaf.wait("identify", |event| match event {
-        Event::Discovered { addresses, how: Discovery::Identify { .. }, .. } => Some(addresses.clone()),
-        _ => None,
-    });
-    assert_eq!(announced, proxied.advertise);
 }
