@@ -2,8 +2,9 @@
 
 Usage: upgrade.py OLD_BINARY NEW_BINARY
 
-Every request comes from the old CLI. No acknowledged write may be lost, and no
-node may record a protocol violation against another.
+The procedures come from docs/upgrading.md. Every other request comes from
+the old CLI. No acknowledged write may be lost, and no node may record a protocol
+violation against another.
 """
 
 import json
@@ -19,6 +20,7 @@ from pathlib import Path
 from typing import Any
 
 TIMEOUT_SECONDS = 60
+GUIDE = Path(__file__).resolve().parents[2] / "docs/upgrading.md"
 NODES = 4
 WRITES_PER_STAGE = 10
 
@@ -60,9 +62,12 @@ class Node:
         self.acknowledged = 0
         self._directory = directory
         self._cli = cli
+        self._installed = cli
+        directory.mkdir(mode=0o700)
+        (directory / "starling.toml").write_text("mdns = false\n")
         self._process: subprocess.Popen[bytes] | None = None
         # Held across a restart, so that every write has a definite outcome.
-        self._serving = threading.Lock()
+        self._serving = threading.RLock()
         with socket.create_server(("127.0.0.1", 0)) as probe:
             self._listen = f"/ip4/127.0.0.1/tcp/{probe.getsockname()[1]}"
 
@@ -96,6 +101,40 @@ class Node:
             (self._process.kill if kill else self._process.terminate)()
             self._process.wait(TIMEOUT_SECONDS)
 
+    def follow(self, heading: str, old: str, new: str, *, kill: bool = False) -> None:
+        """Runs a procedure of the guide, standing in for `install` and systemd."""
+        section = GUIDE.read_text().split(f"\n## {heading}\n")[1]
+        script = section.split("```sh\n")[1].split("```")[0]
+        backup = Path(f"{self._directory}.backup")
+        script = script.replace("/root/before-upgrade.backup", str(backup))
+        script = script.replace("/var/lib/starling", str(self._directory))
+        if "starling backup" in script:
+            backup.unlink(missing_ok=True)
+        with self._serving:
+            for line in script.splitlines():
+                match line.removeprefix("sudo ").split():
+                    case ["install", "-m", "755", source, "/usr/local/bin/starling"]:
+                        self._installed = {"starling-old": old, "starling-new": new}[
+                            source
+                        ]
+                    case ["systemctl", "start" | "restart", "starling"]:
+                        self.restart(self._installed, kill=kill)
+                    case ["systemctl", "stop", "starling"]:
+                        self.stop(kill=kill)
+                    case ["starling", *args]:
+                        program = [self._installed, f"--data-dir={self._directory}"]
+                        subprocess.check_output(program + args, timeout=120)
+                    case ["mv" | "cp", _, _] as command:
+                        subprocess.check_call(command)
+                    case _:
+                        raise ValueError(f"{heading}: cannot run {line!r}")
+            if "starling restore" in script:
+                until("its own writes return", self._has_own_writes)
+
+    def _has_own_writes(self) -> bool:
+        found = self._run("export").stdout or "{}"
+        return bool(json.loads(found).get(self.name) == {"n": self.acknowledged})
+
     def write_until(self, done: threading.Event) -> None:
         while not done.wait(0.05):
             with self._serving:
@@ -107,12 +146,12 @@ class Node:
 
 def check_stage(name: str, fleet: list[Node], writers: list[Future[None]]) -> None:
     """Waits for more writes, then checks that every node replicates to every other."""
-    goal = max(node.acknowledged for node in fleet) + WRITES_PER_STAGE
+    goals = {node: node.acknowledged + WRITES_PER_STAGE for node in fleet}
 
     def progressed() -> bool:
         for writer in filter(Future.done, writers):
             writer.result()
-        return all(node.acknowledged >= goal for node in fleet)
+        return all(node.acknowledged >= goal for node, goal in goals.items())
 
     until("writes continue", progressed)
     for node in fleet:
@@ -128,11 +167,12 @@ def upgrade(fleet: list[Node], old: str, new: str) -> None:
         writers = [pool.submit(node.write_until, done) for node in fleet]
         try:
             check_stage("released fleet", fleet, writers)
-            for stage, binary in [("canary", new), ("rollback of the canary", old)]:
-                fleet[-1].restart(binary)
-                check_stage(stage, fleet, writers)
+            for rollback in ["Roll back a host", "Roll back from the backup"]:
+                for procedure in ["Upgrade a host", rollback]:
+                    fleet[-1].follow(procedure, old, new)
+                    check_stage(f"canary: {procedure}", fleet, writers)
             for index, node in enumerate(fleet):
-                node.restart(new, kill=index % 2 == 1)
+                node.follow("Upgrade a host", old, new, kill=index % 2 == 1)
                 check_stage(f"{node.name} upgraded", fleet, writers)
         finally:
             done.set()
