@@ -1,9 +1,9 @@
 //! File names and disk usage of a data directory.
 
 use std::{
-    fs::{self, File},
+    fs::{self, DirBuilder, File},
     io::{self, Write as _},
-    os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _},
+    os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _},
     path::Path,
 };
 
@@ -11,6 +11,18 @@ use std::{
 pub const STORE_FILE: &str = "store.redb";
 /// Unit in which the system counts the blocks of a file, whatever the file system's own is.
 const BLOCK_BYTES: u64 = 512;
+
+/// Creates a directory and its missing parents with mode 0700, and makes each new entry durable.
+pub(crate) fn create(directory: &Path) -> io::Result<()> {
+    let directory = std::path::absolute(directory)?;
+    let missing = directory.ancestors().take_while(|path| !path.exists()).count();
+    DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
+    directory.ancestors().skip(1).take(missing).try_for_each(|parent| match File::open(parent) {
+        // A directory that can be written but not read cannot be synced.
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
+        opened => opened?.sync_all(),
+    })
+}
 
 /// What a file takes of the disk: less than its length where it has holes, as a store's has.
 #[must_use]

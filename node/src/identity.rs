@@ -6,9 +6,9 @@
 //! with the public key.
 
 use std::{
-    fs::{self, DirBuilder, File, OpenOptions, Permissions},
+    fs::{self, File, OpenOptions, Permissions},
     io::{self, Read as _, Write as _},
-    os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _},
+    os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _},
     path::{Path, PathBuf},
 };
 
@@ -105,11 +105,7 @@ pub fn load_or_make(data_dir: &Path) -> Result<Identity, IdentityError> {
     if let Some(identity) = load(data_dir)? {
         return Ok(identity);
     }
-    DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(data_dir)
-        .map_err(failed("create the data directory", data_dir))?;
+    crate::data_dir::create(data_dir).map_err(failed("create the data directory", data_dir))?;
     make(data_dir)?;
     // Whoever made the file, what stands in it counts: a later start finds nothing else.
     load(data_dir)?

@@ -1,5 +1,6 @@
 //! One node, put together: identity, store, replica, network, HTTP, and their end.
 
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -122,9 +123,7 @@ fn random<const N: usize>() -> Result<[u8; N], StartError> {
 }
 
 fn make_data_dir(path: &Path) -> Result<(), StartError> {
-    use std::os::unix::fs::DirBuilderExt;
-    let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
-    made.map_err(|source| StartError::DataDir { path: path.to_owned(), source })
+    crate::data_dir::create(path).map_err(|source| StartError::DataDir { path: path.to_owned(), source })
 }
 
 /// What `--join` names: tickets to join with, and addresses to dial.
@@ -199,12 +198,21 @@ impl NodeBuilder {
         let clock = Clock::start();
         let store =
             RedbStore::open(&config.data_dir.join(STORE_FILE), StoreOptions::create(StoreId(random()?)))?;
+        if self.api_socket {
+            match http.bind_socket().await {
+                // XFS needs free blocks even to create a socket.
+                Err(ListenError::Socket { source, .. })
+                    if matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
+                        && store.release_reserve() =>
+                {
+                    http.bind_socket().await?;
+                }
+                bound => bound?,
+            }
+        }
         store.keep_reserve();
         let metrics = Metrics::new();
         let store = TimedStore::new(store, metrics.clone());
-        if self.api_socket {
-            http.bind_socket().await?;
-        }
         let seed = author.seed();
         let options = Options {
             name: label(config.name.as_str()),

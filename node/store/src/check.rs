@@ -14,6 +14,7 @@ use redb::StorageBackend;
 use starling_crdt::store::StoreError;
 
 use crate::fault::Refusal;
+use crate::header::has_magic;
 use crate::pages::{
     Checksum, Commit, Header, LEVELS_MAX, Link, PAGE_BYTES, Page, Regions, TableShape, Widths,
 };
@@ -46,7 +47,14 @@ pub(crate) fn look(
     start: u64,
     identity: &str,
 ) -> Result<Option<Looked>, Refusal> {
-    let Some(header) = Header::read(backend, start).map_err(Refusal::Disk)? else { return Ok(None) };
+    let Some(header) = Header::read(backend, start).map_err(Refusal::Disk)? else {
+        // redb might open it, and then no page would have been checked.
+        if has_magic(backend, start).map_err(Refusal::Disk)? {
+            let why = "its redb header is corrupt or has an unsupported format";
+            return Err(StoreError::Corrupt(why.to_owned()).into());
+        }
+        return Ok(None);
+    };
     let mut damage = None;
     for commit in &header.commits {
         match Walk::over(backend, start, header.regions, identity).map_err(Refusal::Disk)?.commit(commit) {

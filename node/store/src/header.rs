@@ -12,6 +12,15 @@ const REDB_MAGIC_BYTES: usize = 9;
 /// A file larger than this was more than created: redb starts with less than 2 MiB.
 const CREATION_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
+/// Whether a header with redb's magic number lies at `start`.
+pub(crate) fn has_magic(backend: &dyn StorageBackend, start: u64) -> IoResult<bool> {
+    let mut magic = [0; REDB_MAGIC_BYTES];
+    if backend.len()?.saturating_sub(start) >= REDB_HEADER_BYTES as u64 {
+        backend.read(start, &mut magic)?;
+    }
+    Ok(magic == *REDB_MAGIC)
+}
+
 /// Whether the bytes from `start` on are those of redb pages whose creation a crash cut short: no magic number yet,
 /// which is written last, and nothing after the header.
 pub(crate) fn creation_was_interrupted(backend: &dyn StorageBackend, start: u64) -> IoResult<bool> {

@@ -7,7 +7,7 @@
 
 use std::fmt;
 use std::fs::File;
-use std::io::{Error as IoError, ErrorKind, Result as IoResult, Write};
+use std::io::{Error as IoError, ErrorKind, Result as IoResult};
 use std::num::NonZeroU64;
 use std::ops::Bound;
 use std::os::unix::fs::FileExt;
@@ -20,11 +20,11 @@ use crate::backend::LossyBackend;
 use crate::image::{BLOCK_BYTES, Image};
 use crate::layout::Layout;
 use crate::pace::Pace;
-use crate::reserve::Reserve;
+use crate::reserve::{self, Reserve};
 
 /// Room a disk that was full must offer before a commit is tried again, in bytes. Too small and a
 /// commit fails half way and costs another repair; too large and a small disk never recovers.
-const ROOM_BYTES: usize = 4 * 1024 * 1024;
+const ROOM_BYTES: u64 = 4 * 1024 * 1024;
 
 /// Bytes that may be written beside a medium that refuses writes: opening touches the header and a
 /// few pages of redb's own bookkeeping. Past it the write fails.
@@ -91,10 +91,7 @@ impl Medium {
         };
         let mut path = on_file.path.clone().into_os_string();
         path.push(".room");
-        let tried = File::create(&path).and_then(|mut file| {
-            file.write_all(&vec![0; ROOM_BYTES])?;
-            file.sync_data()
-        });
+        let tried = File::create(&path).and_then(|mut file| reserve::fill(&mut file, ROOM_BYTES));
         let removed = std::fs::remove_file(&path);
         tried.is_ok() && removed.is_ok()
     }

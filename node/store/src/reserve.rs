@@ -7,13 +7,14 @@
 //!
 //! A simulated disk sets room aside as well; beside any other backend there is none.
 
-use std::fs::{File, OpenOptions};
+use std::fs::{File, Metadata, OpenOptions};
 use std::io::{Result as IoResult, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
+use twox_hash::XxHash3_128;
 
 use crate::backend::LossyBackend;
 
@@ -60,7 +61,7 @@ fn place(store: &Path) -> PathBuf {
 
 fn keep(store: &Path) {
     let path = place(store);
-    if path.metadata().is_ok_and(|known| known.len() >= RESERVE_BYTES) {
+    if path.metadata().is_ok_and(|known| allocated(&known) >= RESERVE_BYTES) {
         return;
     }
     let mut bytes = RESERVE_BYTES;
@@ -74,20 +75,27 @@ fn keep(store: &Path) {
 fn make(path: &Path, bytes: u64) -> IoResult<()> {
     let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
     match fallocate(&file, FallocateFlags::empty(), 0, bytes) {
-        Err(Errno::OPNOTSUPP | Errno::NOSYS) => write_zeros(&mut file, bytes),
-        done => Ok(done?),
+        Ok(()) if allocated(&file.metadata()?) >= bytes => Ok(()),
+        // ZFS reports success but leaves the file sparse.
+        Ok(()) | Err(Errno::OPNOTSUPP | Errno::NOSYS) => fill(&mut file, bytes),
+        Err(error) => Err(error.into()),
     }
 }
 
-fn write_zeros(file: &mut File, bytes: u64) -> IoResult<()> {
-    file.write_all(&vec![0; usize::try_from(bytes).unwrap_or(0)])?;
+fn allocated(file: &Metadata) -> u64 {
+    file.blocks().saturating_mul(512)
+}
+
+/// Durably writes incompressible data: zeros would take no space on a compressing file system.
+pub(crate) fn fill(file: &mut File, bytes: u64) -> IoResult<()> {
+    let words: Vec<_> =
+        (0..bytes / 16).map(|index| XxHash3_128::oneshot(&index.to_le_bytes()).to_le_bytes()).collect();
+    file.write_all(words.as_flattened())?;
     file.sync_data()
 }
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::MetadataExt;
-
     use super::*;
 
     #[test]
@@ -103,5 +111,22 @@ mod tests {
             assert!(known.blocks() * 512 >= RESERVE_BYTES, "{} blocks", known.blocks());
         }
         assert!(reserve.give() && !place(&store).exists());
+    }
+
+    #[test]
+    fn a_sparse_reserve_is_replaced() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = directory.path().join("store.redb");
+        File::create(place(&store)).unwrap().set_len(RESERVE_BYTES).unwrap();
+        keep(&store);
+        assert!(allocated(&place(&store).metadata().unwrap()) >= RESERVE_BYTES);
+    }
+
+    #[test]
+    fn filler_does_not_repeat() {
+        let mut file = tempfile::NamedTempFile::new().unwrap();
+        fill(file.as_file_mut(), 8_192).unwrap();
+        let bytes = std::fs::read(file.path()).unwrap();
+        assert_eq!(std::collections::BTreeSet::from_iter(bytes.chunks(8)).len(), 1_024);
     }
 }

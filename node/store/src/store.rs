@@ -8,7 +8,6 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use redb::StorageBackend;
 use redb::backends::FileBackend;
-use rustix::fs::OFlags;
 use starling_crdt::id::StoreId;
 use starling_crdt::store::{KeyRange, Row, Store, StoreError, StoreRead, Table, WriteBatch};
 
@@ -102,7 +101,7 @@ impl RedbStore {
         // The last process may have ended after a sync that failed.
         medium.distrust_cache();
         let generation = Generation::check(&medium, how)
-            .and_then(|()| Generation::open(&medium, how))
+            .and_then(|()| open_or_view(&medium, how))
             .map_err(|refusal| OpenError::at(place, refusal))?;
         Ok(Self {
             shared: Arc::new(Shared::new(medium, how, generation)),
@@ -152,6 +151,11 @@ impl RedbStore {
         self.shared.medium.reserve.keep();
     }
 
+    /// Frees the reserved disk space. Returns whether there was any.
+    pub fn release_reserve(&self) -> bool {
+        self.shared.medium.reserve.give()
+    }
+
     /// Makes the file as small as what it holds, and closes the store. Readers must be gone. Takes what was set
     /// aside.
     ///
@@ -162,6 +166,9 @@ impl RedbStore {
         // A reader that replaces a broken handle must not open the store again behind this.
         let _writing = shared.writing.lock().unwrap_or_else(PoisonError::into_inner);
         shared.medium.reserve.give();
+        if let Some(view) = Some(shared.current()?).filter(|generation| generation.is_view()) {
+            shared.recover(&view)?;
+        }
         let mut current = self.shared.current.write().unwrap_or_else(PoisonError::into_inner);
         let taken = current.take().map(Arc::try_unwrap);
         drop(current);
@@ -190,6 +197,23 @@ impl RedbStore {
             let _ = self.shared.recover(&generation);
         })
     }
+}
+
+/// Opening writes, and on a copy-on-write file system even an overwrite needs free space. If there is none, the
+/// store starts as a read-only view, and each commit tries again to open it for writing.
+fn open_or_view(medium: &Arc<Medium>, how: How) -> Result<Generation, Refusal> {
+    Generation::open(medium, how).or_else(|refusal| {
+        let is_full = match &refusal {
+            Refusal::Store(error) => *error == StoreError::Full,
+            Refusal::Disk(error) => crate::fault::io_error(error) == StoreError::Full,
+            _ => false,
+        };
+        if !is_full {
+            return Err(refusal);
+        }
+        medium.distrust_cache();
+        Generation::view(medium, how).map_err(|_| refusal)
+    })
 }
 
 fn refused(refusal: Refusal) -> StoreError {
@@ -224,8 +248,8 @@ fn open_file(path: &Path, when_missing: WhenMissing, place: &str) -> Result<File
 /// Opens the file of a store once more, for the log alone: what is written through it is durable when the
 /// write returns. Locks belong to the other opening and stay with it.
 fn open_log(path: &Path, file: &File) -> Result<File, IoError> {
-    let flags = OFlags::DSYNC.bits().cast_signed();
-    let log = OpenOptions::new().write(true).custom_flags(flags).open(path)?;
+    // rustix's `OFlags::DSYNC` is `O_SYNC`, which also waits for the file's timestamps.
+    let log = OpenOptions::new().write(true).custom_flags(libc::O_DSYNC).open(path)?;
     let place = |file: &File| file.metadata().map(|metadata| (metadata.dev(), metadata.ino()));
     if place(&log)? == place(file)? {
         Ok(log)
@@ -384,5 +408,18 @@ impl Drop for RedbStore {
         // A reader that replaces a broken handle must not open the store again behind this.
         let _writing = self.shared.writing.lock().unwrap_or_else(PoisonError::into_inner);
         self.shared.replace(None);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_wal_syncs_data_but_not_timestamps() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let wal = open_log(file.path(), file.as_file()).unwrap();
+        let flags = rustix::fs::fcntl_getfl(&wal).unwrap().bits().cast_signed();
+        assert_eq!(flags & libc::O_SYNC, libc::O_DSYNC);
     }
 }

@@ -9,8 +9,8 @@ use std::process::Command;
 use redb::{Database, TableDefinition};
 use sha2::{Digest, Sha256};
 use starling_crdt::id::StoreId;
-use starling_crdt::store::{KeyRange, Store, StoreRead, Table, WriteBatch};
-use starling_store::backend::{Loss, LossyBackend};
+use starling_crdt::store::{KeyRange, Store, StoreError, StoreRead, Table, WriteBatch};
+use starling_store::backend::{Loss, LossyBackend, Operation};
 use starling_store::{OpenError, RedbStore, SCHEMA_VERSION, StoreOptions, Takeover};
 
 fn options() -> StoreOptions {
@@ -418,4 +418,44 @@ fn try_everything(bytes: &[u8]) -> bool {
         well &= store.commit(&batch).is_ok();
     }
     well
+}
+
+#[test]
+fn a_store_opens_on_a_full_disk_that_refuses_overwrites() {
+    let row = |key: u8| {
+        let mut batch = WriteBatch::default();
+        batch.put(Table::Meta, vec![key], vec![key]);
+        batch
+    };
+    let disk = LossyBackend::new();
+    let mut store = RedbStore::with_backend(disk.clone(), options()).unwrap();
+    store.commit(&row(1)).unwrap();
+    let killed = disk.contents();
+    drop(store);
+    for bytes in [killed, disk.contents()] {
+        let disk = LossyBackend::holding(&bytes);
+        disk.fail(Operation::Write, std::io::ErrorKind::StorageFull);
+        let mut store = RedbStore::with_backend(disk.clone(), options()).unwrap();
+        assert_eq!(store.snapshot().unwrap().value(Table::Meta, &[1]), Ok(Some(vec![1])));
+        assert_eq!(store.commit(&row(2)), Err(StoreError::Full));
+        disk.heal();
+        store.commit(&row(3)).unwrap();
+        let reopened = RedbStore::with_backend(LossyBackend::holding(&disk.contents()), options()).unwrap();
+        let rows = reopened.rows(Table::Meta, KeyRange::ALL, 9).unwrap();
+        assert_eq!(rows, [(vec![1], vec![1]), (vec![3], vec![3])]);
+    }
+}
+
+#[test]
+fn an_unknown_redb_format_is_refused_untouched() {
+    let disk = LossyBackend::new();
+    drop(RedbStore::with_backend(disk.clone(), options()).unwrap());
+    let mut bytes = disk.contents();
+    let header = bytes.chunks(4_096).position(|page| page.starts_with(b"redb\x1a")).unwrap() * 4_096;
+    // The format number of the first commit slot.
+    bytes[header + 64] += 1;
+    let disk = LossyBackend::holding(&bytes);
+    let error = RedbStore::with_backend(disk.clone(), options()).err().unwrap();
+    assert!(error.to_string().contains("unsupported format"), "{error}");
+    assert!(disk.contents() == bytes);
 }
