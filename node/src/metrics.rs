@@ -109,6 +109,7 @@ struct Figures {
     http_requests: Family<Served, Counter>,
     warnings: Family<Code, Gauge>,
     store_faults: Counter,
+    log_lines_dropped: Counter,
     store_faulted: Lately<()>,
     store_fault_told: Lately<()>,
     built_bytes: Gauge,
@@ -183,6 +184,7 @@ impl Metrics {
             http_requests: registered!("http_requests", Family::default()),
             warnings: registered!("warnings", Family::default()),
             store_faults: registered!("store_faults", Counter::default()),
+            log_lines_dropped: registered!("log_lines_dropped", Counter::default()),
             store_faulted: Lately::default(),
             store_fault_told: Lately::default(),
             built_bytes: registered!("documents_built_bytes", Gauge::default()),
@@ -367,6 +369,7 @@ impl Metrics {
     /// Every figure, as OpenMetrics text.
     #[must_use]
     pub fn render(&self) -> String {
+        self.0.log_lines_dropped.inner().fetch_max(crate::telemetry::dropped_lines(), Ordering::Relaxed);
         let mut out = String::new();
         self.register(|registry| text::encode(&mut out, registry))
             .expect("writing to a string does not fail");

@@ -5,12 +5,26 @@
 //! outlives the one who could stop it.
 
 use std::io;
+use std::time::Duration;
 
 use tokio::{
     signal::unix::{SignalKind, signal},
     sync::watch,
     task::JoinHandle,
 };
+
+/// How long a process may take to print its last output after its node has stopped.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Ends the process with `code` in three seconds, unless it ends first. Call this once the node has stopped, so
+/// that a write to an unread standard output or error cannot keep the process alive.
+pub fn exit_soon(code: i32) {
+    // Without the thread, the process still ends as soon as its output is read.
+    let _ = std::thread::Builder::new().name("exit".to_owned()).spawn(move || {
+        std::thread::sleep(EXIT_TIMEOUT);
+        std::process::exit(code);
+    });
+}
 
 /// Asks everybody to stop.
 #[derive(Clone, Debug)]
@@ -34,18 +48,24 @@ impl ShutdownTrigger {
     }
 
     /// Asks everybody to stop at the first SIGTERM or SIGINT (Ctrl-C). The handlers stand when this
-    /// returns; the task it gives back ends with the first signal.
+    /// returns; the task it gives back ends with the first of these. SIGHUP is logged and ignored.
     ///
     /// # Errors
     /// When the operating system takes no handler.
     pub fn on_signals(self) -> io::Result<JoinHandle<()>> {
         let mut terminate = signal(SignalKind::terminate())?;
         let mut interrupt = signal(SignalKind::interrupt())?;
+        let mut hangup = signal(SignalKind::hangup())?;
         Ok(tokio::spawn(async move {
-            let name = tokio::select! {
-                _ = terminate.recv() => "SIGTERM",
-                _ = interrupt.recv() => "SIGINT",
-                () = self.0.closed() => return,
+            let name = loop {
+                tokio::select! {
+                    _ = terminate.recv() => break "SIGTERM",
+                    _ = interrupt.recv() => break "SIGINT",
+                    Some(()) = hangup.recv() => {
+                        tracing::info!(event = "signal_ignored", "SIGHUP ignored; restart to apply new settings");
+                    }
+                    () = self.0.closed() => return,
+                }
             };
             tracing::info!(event = "signal", signal = name, "stopping");
             self.request();

@@ -1,6 +1,10 @@
 //! Log lines: one subscriber for the process, on standard error, whose filter can change at run time.
 
+mod queue;
+
 use std::io::{self, IsTerminal as _};
+use std::sync::Arc;
+use std::time::Duration;
 
 use tracing::{Subscriber, level_filters::LevelFilter};
 use tracing_subscriber::{
@@ -9,6 +13,11 @@ use tracing_subscriber::{
 };
 
 use crate::config::LogFormat;
+use queue::LogQueue;
+pub(crate) use queue::dropped_lines;
+
+/// How long a process that is ending waits for its log reader.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why the log is not as asked; the filter in force stays.
 #[derive(Debug, thiserror::Error)]
@@ -59,15 +68,48 @@ impl LogLevel {
     }
 }
 
-/// Installs the log of this process.
+/// Waits up to a second for queued log lines when it is dropped. Keep it until the process ends.
+#[derive(Debug)]
+#[must_use]
+pub struct LogGuard(Option<Arc<LogQueue>>);
+
+impl Drop for LogGuard {
+    fn drop(&mut self) {
+        if let Some(queue) = &self.0 {
+            queue.drain(DRAIN_TIMEOUT);
+        }
+    }
+}
+
+/// Installs a log that never blocks its callers. If the reader of standard error falls 1 MiB behind, lines are
+/// dropped and counted in `starling_log_lines_dropped`.
+///
+/// # Errors
+/// See [`TelemetryError`].
+pub fn install_non_blocking(filter: &str, format: LogFormat) -> Result<(LogLevel, LogGuard), TelemetryError> {
+    match LogQueue::start(io::stderr()) {
+        Ok(queue) => Ok((install_with(filter, format, Arc::clone(&queue))?, LogGuard(Some(queue)))),
+        // A process that cannot start a thread cannot run a node either, and needs a log to report that.
+        Err(_) => Ok((install(filter, format)?, LogGuard(None))),
+    }
+}
+
+/// Installs a log that writes synchronously. Prefer [`install_non_blocking`] in a process that runs a node.
 ///
 /// # Errors
 /// See [`TelemetryError`].
 pub fn install(filter: &str, format: LogFormat) -> Result<LogLevel, TelemetryError> {
+    install_with(filter, format, io::stderr)
+}
+
+fn install_with<W>(filter: &str, format: LogFormat, writer: W) -> Result<LogLevel, TelemetryError>
+where
+    W: for<'a> fmt::MakeWriter<'a> + Send + Sync + 'static,
+{
     let (filter, handle) = reload::Layer::new(parse(filter)?);
     let colour =
         io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
-    let lines = lines(format, colour, io::stderr);
+    let lines = lines(format, colour, writer);
     Registry::default().with(filter).with(lines).try_init().map_err(|_| TelemetryError::AlreadyInstalled)?;
     Ok(LogLevel(handle))
 }

@@ -14,7 +14,7 @@ use starling_node::config::{
     ByteSize, ConfigError, ConfigOverrides, Explained, Extras, HttpAddress, LogFormat, NodeName, Profile,
 };
 use starling_node::identity::IdentityError;
-use starling_node::node::{Node, StartError};
+use starling_node::node::{Node, NodeDied, StartError};
 use starling_node::shutdown::{self, ShutdownTrigger};
 use starling_node::telemetry::{self, LogLevel};
 use starling_store::OpenError;
@@ -150,11 +150,15 @@ pub(crate) fn run(global: &Global, args: UpArgs, out: &mut Output) -> Outcome {
     let explained = config::usable(global, &args.settings)?;
     let config = &explained.config;
     let failed = |error: &dyn Error| Failure::failed("the node cannot start").caused_by(error);
-    let level = telemetry::install(&config.log_level, config.log_format).map_err(|error| failed(&error))?;
+    let (level, _log) = telemetry::install_non_blocking(&config.log_level, config.log_format)
+        .map_err(|error| failed(&error))?;
     let runtime = starling_node::runtime().map_err(|error| failed(&error))?;
     let outcome = runtime.block_on(serve(&explained, level, args.exit_with_parent, out));
     // The node has ended in order by now; what may still hang, such as a disk, is not waited for.
     runtime.shutdown_background();
+    if let Err(failure) = &outcome {
+        shutdown::exit_soon(failure.exit().number().into());
+    }
     outcome
 }
 
@@ -175,6 +179,12 @@ async fn serve(explained: &Explained, level: LogLevel, exit_with_parent: bool, o
         http: node.http_address().map(|address| format!("{scheme}://{address}")),
         mdns: config.mdns,
     };
+    // A separate task, because printing blocks this one while nobody reads the output.
+    let running = tokio::spawn(async move {
+        let ended = node.run(shutdown).await;
+        shutdown::exit_soon(ended.map_or(Exit::Failed, |()| Exit::Done).number().into());
+        ended
+    });
     let tell = async {
         if announce(&client, &whereabouts, out).await.is_ok() {
             advise_when_alone(&client).await;
@@ -182,7 +192,7 @@ async fn serve(explained: &Explained, level: LogLevel, exit_with_parent: bool, o
         std::future::pending::<()>().await;
     };
     let ended = tokio::select! {
-        ended = node.run(shutdown) => ended,
+        ended = running => ended.unwrap_or(Err(NodeDied)),
         () = tell => Ok(()),
     };
     drop(trigger);

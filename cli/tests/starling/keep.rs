@@ -79,7 +79,9 @@ fn a_running_node_logs_by_the_filter_it_is_given() {
     assert_eq!(node.run(&["log-level"]).expect(0).line(), "warn");
     assert_eq!(node.run(&["log-level", "info"]).expect(0).line(), "info");
     assert_eq!(node.run(&["--output", "json", "log-level"]).expect(0).json()["filter"], "info");
-    assert!(node.log().contains("log_level"), "the change itself is logged: {}", node.log());
+    crate::support::until("the change is logged", std::time::Duration::from_secs(30), || {
+        node.log().contains("log_level")
+    });
     let wrong = node.run(&["log-level", "a=b=c"]).expect(2);
     assert!(
         wrong.stderr.contains("invalid log filter") && wrong.stderr.contains("starling log-level"),

@@ -138,7 +138,11 @@ fn every_command_that_talks_to_a_node_uses_a_described_route() {
             command.current_dir(directory.path()).env_remove("VISUAL").env("EDITOR", "true");
             run_with_input(command, "{\"op\":\"put\",\"doc\":\"b\",\"value\":{}}\n");
         }
-        let asked = asked(&node, lines);
+        // The log is written asynchronously but in order, so this request marks the end of the command's.
+        ask(&node, "/healthz");
+        until("the log catches up", Duration::from_secs(30), || asked_for("/healthz"));
+        let mut asked = asked(&node, lines);
+        asked.retain(|asked| asked.route != "/healthz");
         // Most look for the space first, which alone is not what they are for.
         let did = asked.iter().any(|asked| asked.route != "/v1/spaces" || args[0] == "space");
         assert!(did, "{args:?} asked the node nothing");

@@ -13,7 +13,7 @@ use serde_json::Value;
 use starling_api::address::SOCKET_FILE;
 use starling_api::{Client, Code, NodeAddress};
 
-use crate::support::{Node, Ran};
+use crate::support::{Node, Ran, until};
 
 /// An answer that takes longer never comes.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(60);
@@ -62,9 +62,9 @@ impl Watched {
     /// Asserts that the node logs one refusal, with this code, and counts it while `ask` runs.
     #[track_caller]
     fn refused<T>(&self, what: &str, code: Code, ask: impl FnOnce() -> T) -> T {
-        let (before, logged) = (self.requests_with(code.status()), self.log().len());
+        let (before, logged) = (self.requests_with(code.status()), self.flushed_log().len());
         let told = ask();
-        let log = self.log();
+        let log = self.flushed_log();
         let lines = log[logged..].lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
         let refusals: Vec<_> = lines.filter(|line| line["event"] == "request_refused").collect();
         assert_eq!(refusals.len(), 1, "{what}: {}", &log[logged..]);
@@ -72,6 +72,15 @@ impl Watched {
         assert_eq!(refusals[0]["status"], code.status(), "{what}: {}", refusals[0]);
         assert_eq!(self.requests_with(code.status()), before + 1, "{what}: the figure of {}", code.status());
         told
+    }
+
+    /// The log, once it has caught up with a request made now. The node writes it asynchronously.
+    fn flushed_log(&self) -> String {
+        let markers = || self.log().matches("\"/healthz\"").count();
+        let before = markers();
+        self.exchange("GET /healthz", "content-length: 0", b"");
+        until("the log catches up", ANSWER_TIME_MAX, || markers() > before);
+        self.log()
     }
 
     /// How many requests were answered with a status, over all routes.
@@ -87,14 +96,20 @@ impl Watched {
             .sum()
     }
 
-    /// The status and the JSON body of the answer to one request, as written.
-    fn send(&self, line: &str, header: &str, body: &[u8]) -> (u16, Value) {
+    /// The raw response to one request, as written.
+    fn exchange(&self, line: &str, header: &str, body: &[u8]) -> String {
         let mut stream = UnixStream::connect(self.directory.join(SOCKET_FILE)).expect("the node listens");
         stream.set_read_timeout(Some(ANSWER_TIME_MAX)).expect("a timeout");
         let head = format!("{line} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n{header}\r\n\r\n");
         stream.write_all(&[head.as_bytes(), body].concat()).expect("the node reads");
         let mut answer = String::new();
         stream.read_to_string(&mut answer).expect("the node answers");
+        answer
+    }
+
+    /// The status and the JSON body of the answer to one request, as written.
+    fn send(&self, line: &str, header: &str, body: &[u8]) -> (u16, Value) {
+        let answer = self.exchange(line, header, body);
         let (head, body) = answer.split_once("\r\n\r\n").expect("a head and a body");
         let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status");
         (status, serde_json::from_str(body).unwrap_or_else(|error| panic!("{error}: {answer}")))

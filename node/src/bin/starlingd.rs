@@ -17,6 +17,7 @@ static GLOBAL: MiMalloc = MiMalloc;
 
 /// What other exit codes mean is said in SURFACE: 1 failed, 2 wrong usage or configuration.
 const USAGE: u8 = 2;
+const FAILED: u8 = 1;
 
 const HELP: &str = "\
 It is configured by STARLING_… variables, such as STARLING_DATA_DIR and STARLING_NAME, and by
@@ -42,7 +43,7 @@ fn main() -> ExitCode {
     }
     let explained = match explain() {
         Ok(explained) => explained,
-        Err(error) => return fail(&error, ExitCode::from(USAGE)),
+        Err(error) => return fail(&error, USAGE),
     };
     let faults = explained.faults();
     for fault in &faults {
@@ -59,26 +60,26 @@ fn explain() -> Result<Explained, ConfigError> {
 }
 
 fn run(config: &Config, extras: Extras) -> ExitCode {
-    let level = match telemetry::install(&config.log_level, config.log_format) {
-        Ok(level) => level,
-        Err(error) => return fail(&error, ExitCode::from(USAGE)),
+    let (level, _log) = match telemetry::install_non_blocking(&config.log_level, config.log_format) {
+        Ok(installed) => installed,
+        Err(error) => return fail(&error, USAGE),
     };
     let runtime = match starling_node::runtime() {
         Ok(runtime) => runtime,
-        Err(error) => return fail(&error, ExitCode::FAILURE),
+        Err(error) => return fail(&error, FAILED),
     };
     let ended = runtime.block_on(async {
         let (trigger, shutdown) = shutdown::channel();
         if let Err(error) = trigger.clone().on_signals() {
-            return fail(&error, ExitCode::FAILURE);
+            return fail(&error, FAILED);
         }
         let started = Node::builder(config.clone()).extras(extras).raise_file_limit().start().await;
         match started.inspect(|_| starling_node::notify_started()) {
             Ok(node) => match node.with_log_level(level).run(shutdown).await {
                 Ok(()) => ExitCode::SUCCESS,
-                Err(died) => fail(&died, ExitCode::FAILURE),
+                Err(died) => fail(&died, FAILED),
             },
-            Err(error) => fail(&error, ExitCode::FAILURE),
+            Err(error) => fail(&error, FAILED),
         }
     });
     // The node has ended in order; what may still hang, such as a disk, is not waited for.
@@ -86,12 +87,13 @@ fn run(config: &Config, extras: Extras) -> ExitCode {
     ended
 }
 
-fn fail(error: &dyn std::error::Error, exit: ExitCode) -> ExitCode {
+fn fail(error: &dyn std::error::Error, exit: u8) -> ExitCode {
+    shutdown::exit_soon(exit.into());
     eprintln!("starlingd: {error}");
     let mut source = error.source();
     while let Some(cause) = source {
         eprintln!("  because: {cause}");
         source = cause.source();
     }
-    exit
+    exit.into()
 }

@@ -79,6 +79,9 @@ pub(super) async fn watch_over(State(guard): State<Guard>, request: Request, nex
             }
             tracing::warn!(event = "request_failed", %method, route, status, micros, code = %problem.code, detail = problem.detail, "request failed");
         }
+        Some(problem) if status == 404 => {
+            tracing::debug!(event = "request_refused", %method, route, status, micros, code = %problem.code, detail = problem.detail, "request refused");
+        }
         Some(problem) => {
             tracing::info!(event = "request_refused", %method, route, status, micros, code = %problem.code, detail = problem.detail, "request refused");
         }

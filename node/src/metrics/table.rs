@@ -175,6 +175,9 @@ figures! {
     "starling_store_faults" Counter "faults" []
         "Failed store reads and writes",
         "above 0: check the disk and the log event `store_fault`";
+    "starling_log_lines_dropped" Counter "lines" []
+        "Log lines dropped because standard error was blocked or closed",
+        "rising: check the log collector, or lower the log level";
     "libp2p_bandwidth_bytes" Counter "bytes" ["protocols", "direction"]
         "Traffic on all peer connections, including protocol overhead",
         "-";

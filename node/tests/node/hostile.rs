@@ -48,6 +48,13 @@ impl<'v> Ordeal<'v> {
         self.victim.tells_once(&self.name, &self.told, self.before).await;
         let more = usize::from(self.told.offence.is_some() || self.told.event == "offence");
         if self.told.code.is_some() || self.told.offence.is_some() {
+            // The log is written asynchronously.
+            let logged = async {
+                while Self::offences(self.victim, &self.told) < self.offences + more {
+                    tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+                }
+            };
+            tokio::time::timeout(std::time::Duration::from_secs(30), logged).await.ok();
             let offences = Self::offences(self.victim, &self.told);
             assert_eq!(offences, self.offences + more, "{}: {}", self.name, self.victim.log());
         }
