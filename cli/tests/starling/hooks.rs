@@ -398,3 +398,16 @@ fn a_printed_watch_goes_on_where_it_ended_and_one_name_is_for_one_watch() {
     let other = place.node.run(&["watch", "v/", "--resume", "t", "--state-dir", &state]);
     assert_eq!(other.code, Some(9), "it runs: {}", other.stderr);
 }
+
+#[test]
+fn a_killed_watch_leaves_no_command_behind() {
+    let place = Place::new();
+    let state = place.path("state").display().to_string();
+    let command = "cat > /dev/null; trap '' TERM; sleep 120 & echo $$ > new; mv new group; wait";
+    let watch = place.watch(&["watch", "--resume", "t", "--state-dir", &state, "--exec", command]);
+    until("the watch begins", PATIENCE, || place.path("state/watch-t.json").exists());
+    place.put("a", 1);
+    until("the command runs", PATIENCE, || place.path("group").exists());
+    watch.signal("-KILL");
+    nothing_runs_of(&place.text("group"));
+}

@@ -80,15 +80,22 @@ impl Hook {
         };
         // A process that was not waited for keeps its number, so the group is the one meant.
         let group = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
+        let reaper = group.and_then(|group| spawn_reaper(group).ok());
         // An event holds texts only, and such a thing always has a JSON form.
         let json = serde_json::to_string(&run.event).unwrap_or_default() + "\n";
         let stdin = child.stdin.take();
         let cause = tokio::select! {
-            ended = wait(&mut child, stdin, json) => return ended,
+            ended = wait(&mut child, stdin, json) => ended,
             () = tokio::time::sleep(self.time_max) => Ending::TimedOut(self.time_max),
             () = stopped(stop) => Ending::Stopped,
         };
-        end(&mut child, group).await;
+        if let Some(mut reaper) = reaper {
+            // It fails only if the command has killed its own group.
+            let _ = reaper.kill().await;
+        }
+        if matches!(cause, Ending::TimedOut(_) | Ending::Stopped) {
+            end(&mut child, group).await;
+        }
         cause
     }
 
@@ -106,6 +113,20 @@ impl Hook {
         command.process_group(0).kill_on_drop(true).stdin(Stdio::piped()).stdout((self.stdout)());
         command.spawn()
     }
+}
+
+/// Adds a process to the command's group that ends the group if the watch dies, even by SIGKILL: its standard
+/// input is a pipe from the watch, which then closes. As a member, it keeps the group's ID from being reused.
+fn spawn_reaper(group: Pid) -> io::Result<Child> {
+    let script =
+        format!("trap '' TERM HUP; read -r _; kill -TERM 0; sleep {}; kill -KILL 0", GRACE.as_secs());
+    Command::new("/bin/sh")
+        .args(["-c", &script])
+        .process_group(group.as_raw_nonzero().get())
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn()
 }
 
 /// What the command finds in its environment; nothing means that the variable is not set.
