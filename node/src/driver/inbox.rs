@@ -34,6 +34,8 @@ struct State {
     remote: Lanes,
     precedence: Precedence,
     replies: BTreeMap<RequestTicket, ReplySender>,
+    /// Unanswered writes that were not part of a flood. Each gives its space precedence if it succeeds.
+    single_writes: BTreeMap<RequestTicket, SpaceId>,
     tickets: u64,
     /// How many wait for room.
     crowd: usize,
@@ -60,11 +62,26 @@ impl State {
         let (space, writes) = (request.space(), matches!(request, LocalRequest::Write(_)));
         self.local.push(space, Input::Local { ticket, request }, bytes, now);
         match space {
-            Some(space) if self.local.floods(space) => self.precedence.flooded(space),
-            Some(space) if writes => self.precedence.wrote(space, now),
+            Some(space) if self.local.floods(space) => {
+                self.single_writes.retain(|_, other| *other != space);
+                self.precedence.flooded(space);
+            }
+            Some(space) if writes => {
+                self.single_writes.insert(ticket, space);
+            }
             _ => {}
         }
         ticket
+    }
+
+    /// Records a request's outcome. A client whose writes are refused must not throttle other spaces.
+    fn answered(&mut self, ticket: RequestTicket, reply: &Result<Reply, Refusal>, now: Instant) {
+        let Some(space) = self.single_writes.remove(&ticket) else { return };
+        if reply.is_err() {
+            self.local.deactivate(space);
+        } else if !self.closed && !self.local.floods(space) {
+            self.precedence.wrote(space, now);
+        }
     }
 
     /// Up to `most` inputs whose turn it is at `now`, from both sides in turns.
@@ -189,6 +206,8 @@ impl Inbox {
             return;
         }
         let mut state = self.state();
+        let now = Instant::now();
+        replies.iter().for_each(|(ticket, reply)| state.answered(*ticket, reply, now));
         let waiting: Vec<_> =
             replies.into_iter().map(|(ticket, reply)| (state.replies.remove(&ticket), reply)).collect();
         drop(state);
@@ -201,7 +220,9 @@ impl Inbox {
 
     /// Tells everybody who waits that no reply will come.
     pub(crate) fn fail_waiting(&self) {
-        self.state().replies.clear();
+        let mut state = self.state();
+        state.replies.clear();
+        state.single_writes.clear();
     }
 
     /// Takes nothing in any more.
@@ -248,9 +269,14 @@ mod tests {
     const STEP: Duration = Duration::from_millis(1);
 
     fn write(state: &mut State, space: SpaceId, now: Instant) {
+        let ticket = submit(state, space, now);
+        state.answered(ticket, &Ok(Reply::Done), now);
+    }
+
+    fn submit(state: &mut State, space: SpaceId, now: Instant) -> RequestTicket {
         let (document, condition) = ("d".parse().unwrap(), Condition::default());
         let write = Write { space, document, edit: Edit::Remove, condition, request_id: None };
-        state.push(LocalRequest::Write(Box::new(write)), 0, oneshot::channel().0, now);
+        state.push(LocalRequest::Write(Box::new(write)), 0, oneshot::channel().0, now)
     }
 
     fn gossip(state: &mut State, space: SpaceId, now: Instant) {
@@ -372,5 +398,15 @@ mod tests {
         assert!(inbox.take(10, Duration::from_secs(60)).1);
         inbox.fail_waiting();
         assert!(replied.try_recv().is_err());
+    }
+
+    #[test]
+    fn a_refused_write_does_not_throttle_another_space() {
+        let (mut state, now) = (State::default(), Instant::now());
+        (0..FLOOD).for_each(|_| write(&mut state, FLOODED, now));
+        let ticket = submit(&mut state, OTHER, now);
+        assert_eq!(step(&mut state, now), [SHARE, 1]);
+        state.answered(ticket, &Err(Refusal::NotAllowed { action: "write" }), now);
+        assert_eq!(step(&mut state, now + STEP), [FLOOD - SHARE, 0]);
     }
 }

@@ -98,6 +98,13 @@ impl Lanes {
         self.lanes.get(&Some(space)).is_some_and(|lane| lane.floods)
     }
 
+    /// Stops keeping steps short for a space, unless it has inputs waiting.
+    pub(super) fn deactivate(&mut self, space: SpaceId) {
+        if !self.lanes.contains_key(&Some(space)) {
+            self.active.remove(&space);
+        }
+    }
+
     /// Begins a step at `now`.
     pub(super) fn round(&mut self, now: Instant, restraint: Restraint) -> Round {
         self.active.retain(|space, last| {
