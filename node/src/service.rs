@@ -12,6 +12,7 @@ mod batch;
 mod compare;
 mod confirm;
 mod documents;
+mod dot_segments;
 mod error;
 mod health;
 mod host;

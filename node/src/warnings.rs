@@ -11,9 +11,9 @@ use starling_api::{
     duration,
     status::Warning,
     warning::{
-        self, BEHIND, BUSY, CLOCK, DIVERGED, DOCUMENTS_MEMORY, FORK, LARGE_DOCUMENT, LOW_ROOM, MEMBERS_AWAY,
-        NO_PEERS, NO_ROOM, NOT_JOINED, OLD_VERSION, QUARANTINE, SAME_IDENTITY, SLOW_PEER, SLOW_WATCH,
-        SPACE_FILLING, SPACE_FULL, STORE_FAULT, TURNED_AWAY, VERSIONS,
+        self, BEHIND, BUSY, CLOCK, CLOCK_UNSET, DIVERGED, DOCUMENTS_MEMORY, FORK, LARGE_DOCUMENT, LOW_ROOM,
+        MEMBERS_AWAY, NO_PEERS, NO_ROOM, NOT_JOINED, OLD_VERSION, QUARANTINE, SAME_IDENTITY, SLOW_PEER,
+        SLOW_WATCH, SPACE_FILLING, SPACE_FULL, STORE_FAULT, TURNED_AWAY, UNSAFE_NAME, VERSIONS,
     },
 };
 use starling_crdt::{
@@ -22,6 +22,7 @@ use starling_crdt::{
     limits::DOCUMENT_OBJECTS_ADVISED,
     presence::State,
     replica::{LastWord, MemberReport, SpaceReport, Status},
+    time::WallTime,
     view::{Built, KeptOutCounts},
 };
 
@@ -42,6 +43,9 @@ const BEHIND_AFTER: Duration = Duration::from_secs(10);
 /// How far clocks may be apart. A beacon that repair brought is some seconds old and looks like that much.
 const CLOCK_OFFSET_MAX_MS: u64 = 30_000;
 
+/// 1 January 2020. A host without a clock battery starts earlier than this, usually in 1970.
+const PLAUSIBLE_TIME_MIN: WallTime = WallTime(1_577_836_800_000);
+
 /// How long a member is away before it is warned of: most are back by then.
 const AWAY_AFTER: Duration = Duration::from_secs(5 * 60);
 
@@ -58,6 +62,8 @@ pub(crate) struct SpacePicture {
     pub(crate) kept_out: KeptOutCounts,
     /// Documents of more objects than advised, each with its objects.
     pub(crate) large: BTreeMap<DocumentName, usize>,
+    /// Documents with a dot segment in their name, and their last authors.
+    pub(crate) unsafe_names: Vec<(DocumentName, AuthorKey)>,
 }
 
 /// Everything that warnings are judged by.
@@ -85,6 +91,8 @@ pub(crate) struct Picture {
     pub(crate) built: Built,
     /// Of this node's program.
     pub(crate) version: &'static str,
+    /// This host's wall clock.
+    pub(crate) time: WallTime,
 }
 
 impl Picture {
@@ -98,6 +106,7 @@ impl Picture {
         warnings.extend(self.same_identity());
         warnings.extend(self.doubled());
         warnings.extend(self.turned_away());
+        warnings.extend(self.clock_unset());
         warnings.extend(self.no_peers());
         warnings.extend(self.slow_peer());
         warnings.extend(self.slow_watch.filter(|ago| *ago <= TOLD_FOR).map(slow_watch));
@@ -105,6 +114,7 @@ impl Picture {
             warnings.extend(not_joined(&space.report));
             warnings.extend(filling(&space.report));
             warnings.extend(kept_out(space));
+            warnings.extend(self.unsafe_names(space));
             warnings.extend(behind(space));
             warnings.extend(away(space));
             warnings.extend(clocks(space));
@@ -164,6 +174,21 @@ impl Picture {
             duration::told(ago),
             mib(self.built.bytes as u64)
         ))
+    }
+
+    fn clock_unset(&self) -> Option<Warning> {
+        (self.time < PLAUSIBLE_TIME_MIN)
+            .then(|| CLOCK_UNSET.warn("this host's clock is set to a date before 2020"))
+    }
+
+    fn unsafe_names(&self, space: &SpacePicture) -> Option<Warning> {
+        let names =
+            space.unsafe_names.iter().map(|(name, author)| format!("{name:?} by {}", self.called(*author)));
+        Some(UNSAFE_NAME.warn(format!(
+            "unsafe document names in {:?}: {}",
+            space.report.name,
+            listed(names)?
+        )))
     }
 
     fn no_peers(&self) -> Option<Warning> {

@@ -62,6 +62,8 @@ pub(crate) async fn run(global: &Global, args: StatusArgs, out: &mut Output) -> 
         if out.is_terminal() {
             out.line("")?;
             out.line(&format!("members of {}", space.name))?;
+        } else {
+            out.fields([("members of", Some(format!("{} {:.12}", space.name, space.space)))])?;
         }
         members::print(&space.members, out)?;
     }

@@ -30,6 +30,9 @@ fn documents() -> BTreeMap<&'static str, Value> {
 fn node_with_documents(directory: &Path) -> Node {
     let node = Node::start(directory, &["--name", "one"]);
     node.run(&["space", "create", "shop"]).expect(0);
+    node.kill();
+    crate::hosts::write_unchecked(directory, "../../escape", "{}");
+    let node = Node::start(directory, &["--name", "one"]);
     for (name, value) in documents() {
         node.run(&["put", name, &value.to_string()]).expect(0);
     }

@@ -22,6 +22,7 @@ mod examples;
 mod export;
 mod group;
 mod hooks;
+mod hosts;
 mod import;
 mod inspecting;
 mod keep;

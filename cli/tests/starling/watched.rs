@@ -56,6 +56,7 @@ impl Watched {
         assert_eq!(status, code.status(), "{line}: {problem}");
         assert_eq!(problem["status"], code.status(), "{line}: {problem}");
         assert_eq!(problem["code"], code.name(), "{line}: {problem}");
+        assert_eq!(problem["type"], format!("urn:starling:problem:{code}"), "{line}: {problem}");
         assert!(problem["detail"].as_str().is_some_and(|detail| !detail.is_empty()), "{line}: {problem}");
     }
 

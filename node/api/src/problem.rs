@@ -204,7 +204,7 @@ impl Problem {
     #[must_use]
     pub fn new(code: Code, detail: impl Into<String>) -> Self {
         Self {
-            kind: None,
+            kind: Some(format!("urn:starling:problem:{}", code.name())),
             title: code.title().to_owned(),
             status: code.status(),
             detail: detail.into(),

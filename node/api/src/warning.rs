@@ -94,6 +94,16 @@ warnings! {
         "The author is malicious or its identity is running twice. Each node keeps the change it \
          received first, so nodes may disagree.",
         "starling forks";
+    UNSAFE_NAME "unsafe-name"
+        "A document's name has a `.` or `..` segment.",
+        "HTTP clients resolve such a name to a different path, so a script may change or delete the wrong \
+         document. Copy it to a new name if you need it, delete it with the CLI, and check its author.",
+        "starling rm DOC";
+    CLOCK_UNSET "clock-unset"
+        "This host's clock is set to a date before 2020.",
+        "QUIC connections may fail, because peers' certificates are not valid yet. TCP still works. Changes get \
+         wrong timestamps, and invite expiry is unreliable.",
+        "timedatectl set-ntp true";
     QUARANTINE "quarantine"
         "Some changes are quarantined.",
         "Quarantined changes are invalid or depend on an invalid change. Every node excludes them from \

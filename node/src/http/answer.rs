@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::{
     body::{Body, Bytes},
     extract::{FromRequest, FromRequestParts, Path, Query, Request},
-    http::{HeaderName, HeaderValue, StatusCode, header, request::Parts},
+    http::{HeaderName, HeaderValue, Method, StatusCode, header, request::Parts},
     response::{IntoResponse, Response},
 };
 use futures::StreamExt as _;
@@ -125,7 +125,14 @@ impl<S: Send + Sync> FromRequest<S> for Whole {
     type Rejection = ServiceError;
 
     async fn from_request(request: Request, _: &S) -> Result<Self, ServiceError> {
-        read_whole(request, BODY_BYTES_MAX, BODY_TIME_MAX).await.map(Self)
+        // RFC 9110, 14.5: a partial body must not be stored as if it were complete.
+        let is_partial =
+            request.method() == Method::PUT && request.headers().contains_key(header::CONTENT_RANGE);
+        let body = read_whole(request, BODY_BYTES_MAX, BODY_TIME_MAX).await?;
+        if is_partial {
+            return Err(refused(Code::BadRequest, "Content-Range is not supported; send the whole document"));
+        }
+        Ok(Self(body))
     }
 }
 

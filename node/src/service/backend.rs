@@ -34,6 +34,7 @@ use tokio::{
 use zeroize::Zeroizing;
 
 use super::{
+    dot_segments,
     error::{ServiceError, refused},
     host::Host,
     limits::{BATCHES_MAX, INSPECTIONS_MAX, SUBMIT_PAUSE, SUBMIT_TIME_MAX, WATCHERS_MAX},
@@ -64,6 +65,7 @@ pub(super) struct Shared {
     pub(super) watches: Slots,
     pub(super) batches: Slots,
     pub(super) inspections: Slots,
+    pub(super) unsafe_names: Arc<dot_segments::Scanner>,
     names: SpaceNames,
     turns: Turns,
 }
@@ -121,6 +123,7 @@ impl Backend {
             watches: Slots::new(WATCHERS_MAX, Code::TooManyWatchers, "watches"),
             batches: Slots::new(BATCHES_MAX, Code::Busy, "batches"),
             inspections: Slots::new(INSPECTIONS_MAX, Code::Busy, "verifications or backups"),
+            unsafe_names: Arc::default(),
             names: SpaceNames::default(),
             turns: Turns::default(),
         }))
@@ -165,6 +168,7 @@ impl Backend {
 
     /// Hands a write over in its turn, waiting so long at most while the node is busy.
     pub(super) async fn submit(&self, write: Write, patience: Duration) -> Result<Pending, ServiceError> {
+        dot_segments::check(self.reader(), &write)?;
         self.in_turn(patience, || LocalRequest::Write(Box::new(write.clone()))).await.map(Pending)
     }
 
@@ -191,6 +195,7 @@ impl Backend {
     }
 
     pub(super) async fn write(&self, write: Write) -> Result<Written, ServiceError> {
+        dot_segments::check(self.reader(), &write)?;
         let space = write.space;
         let reply = self.ask(LocalRequest::Write(Box::new(write))).await;
         match reply.map_err(|error| self.host.readiness.explain(space, error))? {

@@ -27,8 +27,13 @@ pub(super) async fn picture(node: &Backend) -> Result<Picture, ServiceError> {
     let spaces = reports.into_iter().map(|report| async move {
         let id = report.id;
         let large = node.large_documents(id, report.large.clone());
+        let scanner = node.unsafe_names.clone();
+        // A damaged document record must not hide the node's status.
+        let unsafe_names = node.aside(move |reader| scanner.scan(reader, id).unwrap_or_default()).await?;
         match tokio::try_join!(node.members(id), node.kept_out_counts(id), large) {
-            Ok((members, kept_out, large)) => Ok(Some(SpacePicture { report, members, kept_out, large })),
+            Ok((members, kept_out, large)) => {
+                Ok(Some(SpacePicture { report, members, kept_out, large, unsafe_names }))
+            }
             // It was left meanwhile.
             Err(ServiceError(problem)) if problem.code == Code::UnknownSpace => Ok(None),
             Err(refused) => Err(refused),
@@ -51,6 +56,7 @@ pub(super) async fn picture(node: &Backend) -> Result<Picture, ServiceError> {
         slow_watch: node.host.metrics.last_watch_behind(),
         built,
         version,
+        time: node.host.clock.now().wall,
     })
 }
 

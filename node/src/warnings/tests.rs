@@ -55,7 +55,13 @@ fn space(members: Vec<MemberReport>) -> SpacePicture {
         fingerprint: 0,
         large: BTreeMap::new(),
     };
-    SpacePicture { report, members, kept_out: KeptOutCounts::default(), large: BTreeMap::new() }
+    SpacePicture {
+        report,
+        members,
+        kept_out: KeptOutCounts::default(),
+        large: BTreeMap::new(),
+        unsafe_names: Vec::new(),
+    }
 }
 
 fn picture(spaces: Vec<SpacePicture>) -> Picture {
@@ -83,6 +89,7 @@ fn picture(spaces: Vec<SpacePicture>) -> Picture {
         slow_watch: None,
         built: Built { bytes: 3 << 20, ..Built::default() },
         version: "1.0.0",
+        time: PLAUSIBLE_TIME_MIN,
     }
 }
 
@@ -305,4 +312,9 @@ fn a_member_on_too_old_a_version_is_named_even_while_it_is_stopped() {
     ship.last_word.as_mut().expect("a heartbeat").version = "0.1.0".to_owned();
     let [warning] = picture(vec![space(vec![ship, member(3, "dock")])]).warnings().try_into().expect("one");
     assert!(warning.code == "old-version" && warning.message.ends_with(": ship (0.1.0)"), "{warning:?}");
+}
+
+#[test]
+fn a_clock_in_1970_is_reported_without_any_peer() {
+    assert_eq!(codes(&Picture { time: WallTime(100_000), ..picture(Vec::new()) }), ["clock-unset"]);
 }

@@ -1,0 +1,60 @@
+//! Document names with a `.` or `..` segment.
+//!
+//! HTTP clients remove such segments from a URL (RFC 3986, 5.2.4), so a request for `tmp/../config/web` reaches
+//! `config/web`. The service does not create these documents. Stored and replicated ones stay valid, because
+//! every version must accept the same changes; they raise a warning until they are deleted.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+
+use starling_api::{Code, Problem};
+use starling_crdt::document::Edit;
+use starling_crdt::id::{AuthorKey, DocumentName, SpaceId};
+use starling_crdt::replica::Write;
+use starling_crdt::view::{ReadFault, Reader};
+
+use super::ServiceError;
+
+/// Documents examined per scan, so that `status` stays fast. The next scan continues from there.
+const SCAN_DOCUMENTS_MAX: usize = 8_192;
+
+fn has_dot_segment(name: &DocumentName) -> bool {
+    name.as_str().split('/').any(|segment| matches!(segment, "." | ".."))
+}
+
+/// Refuses a write to such a name unless the document exists, or the write deletes it.
+pub(super) fn check(reader: &Reader, write: &Write) -> Result<(), ServiceError> {
+    if !has_dot_segment(&write.document) || matches!(write.edit, Edit::Remove) {
+        return Ok(());
+    }
+    match reader.document(write.space, &write.document) {
+        Ok(known) if !known.deleted => Ok(()),
+        Ok(_) | Err(ReadFault::UnknownDocument(_)) => {
+            let detail = format!("document name {:?} has a `.` or `..` segment", write.document);
+            let hint = "choose another name; HTTP clients would resolve this one to a different path";
+            Err(Problem::new(Code::BadDocumentName, detail).with_hint(hint).into())
+        }
+        Err(fault) => Err(fault.into()),
+    }
+}
+
+/// Finds such documents incrementally. Holds, for each space, the commit up to which there is none.
+#[derive(Default)]
+pub(super) struct Scanner(Mutex<BTreeMap<SpaceId, u64>>);
+
+impl Scanner {
+    /// The oldest such documents, each with its last author.
+    pub(super) fn scan(
+        &self,
+        reader: &Reader,
+        space: SpaceId,
+    ) -> Result<Vec<(DocumentName, AuthorKey)>, ReadFault> {
+        let cursors = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let since = cursors().get(&space).copied().unwrap_or(0);
+        let mut page = reader.changed_since(space, since, SCAN_DOCUMENTS_MAX)?;
+        page.documents.retain(|(name, known)| !known.deleted && has_dot_segment(name));
+        let clean = page.documents.first().map_or(page.reached, |(_, known)| known.commit.saturating_sub(1));
+        cursors().insert(space, clean);
+        Ok(page.documents.into_iter().map(|(name, known)| (name, known.author)).collect())
+    }
+}
