@@ -87,6 +87,9 @@ fn what_is_exported_is_what_is_read_back_running_or_stopped() {
     let elsewhere = tempfile::tempdir().expect("a directory");
     let other = Node::start(elsewhere.path(), &["--name", "two"]);
     other.run(&["space", "create", "copy"]).expect(0);
+    other.kill();
+    crate::hosts::write_unchecked(elsewhere.path(), "../../escape", "{}");
+    let other = Node::start(elsewhere.path(), &["--name", "two"]);
     run_with_input(other.command(&["batch"]), &lines.stdout).expect(0);
     assert_eq!(other.run(&["export"]).expect(0).stdout, whole.stdout);
     other.kill();

@@ -238,7 +238,7 @@ fn path_parameters(route: &str) -> impl Iterator<Item = Value> {
     names.map(|name| {
         let (name, description) = match name {
             "space" => ("space", "The space's name, ID, or an ID prefix of at least four digits."),
-            "*name" => ("name", "The document name. Slashes need no escaping."),
+            "*name" => ("name", "The document name. Slashes may be literal, but `%2F` is safer for untrusted names."),
             "id" => ("id", "The peer's name, key or PeerId, or a unique prefix of the key or PeerId."),
 "token" => ("token", "The token's name."),
 other => (other, "A part of the path."),
