@@ -200,6 +200,11 @@ impl DocumentName {
         Ok(Self(name))
     }
 
+    /// Whether a segment is `.` or `..`. Such a name is valid, but unsafe in a URL.
+    pub fn has_dot_segment(&self) -> bool {
+        self.0.split('/').any(|segment| matches!(segment, "." | ".."))
+    }
+
     /// The name as text.
     pub fn as_str(&self) -> &str {
         &self.0

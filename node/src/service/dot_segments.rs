@@ -18,13 +18,9 @@ use super::ServiceError;
 /// Documents examined per scan, so that `status` stays fast. The next scan continues from there.
 const SCAN_DOCUMENTS_MAX: usize = 8_192;
 
-fn has_dot_segment(name: &DocumentName) -> bool {
-    name.as_str().split('/').any(|segment| matches!(segment, "." | ".."))
-}
-
 /// Refuses a write to such a name unless the document exists, or the write deletes it.
 pub(super) fn check(reader: &Reader, write: &Write) -> Result<(), ServiceError> {
-    if !has_dot_segment(&write.document) || matches!(write.edit, Edit::Remove) {
+    if !write.document.has_dot_segment() || matches!(write.edit, Edit::Remove) {
         return Ok(());
     }
     match reader.document(write.space, &write.document) {
@@ -52,7 +48,7 @@ impl Scanner {
         let cursors = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let since = cursors().get(&space).copied().unwrap_or(0);
         let mut page = reader.changed_since(space, since, SCAN_DOCUMENTS_MAX)?;
-        page.documents.retain(|(name, known)| !known.deleted && has_dot_segment(name));
+        page.documents.retain(|(name, known)| !known.deleted && name.has_dot_segment());
         let clean = page.documents.first().map_or(page.reached, |(_, known)| known.commit.saturating_sub(1));
         cursors().insert(space, clean);
         Ok(page.documents.into_iter().map(|(name, known)| (name, known.author)).collect())
