@@ -300,7 +300,7 @@ mod tests {
         let json = serde_json::to_value(&problem).expect("json");
         assert_eq!(
             json,
-            serde_json::json!({"title": "no such space", "status": 404,
+            serde_json::json!({"type": "urn:starling:problem:unknown-space", "title": "no such space", "status": 404,
                 "detail": "no space matches \"x\"", "code": "unknown-space"})
         );
         let hinted = problem.with_hint("run `starling space list`").with_candidates(vec!["a".into()]);
