@@ -34,6 +34,7 @@ const EXAMPLES: &[&str] = &[
     "doctor hub.example.org:4710",
     "edit config/web",
     "export --format ndjson",
+    "export config/ --dir ./exported",
     "forks config/web --export fork.proof",
     "get config/web",
     "get config/web /replicas --at 24h",

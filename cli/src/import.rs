@@ -16,6 +16,7 @@ mod size;
 mod spans;
 pub(crate) mod steps;
 mod strict;
+mod syntax;
 mod toml;
 mod yaml;
 

@@ -25,13 +25,15 @@ pub(super) fn rows(text: String, key: &str, origin: Origin) -> Result<Parts<'sta
         let why = format!("too large: the line is longer than {} MiB", LINE_BYTES_MAX >> 20);
         return Err(origin.at(line + 1).fault(why));
     }
-    let header = Header::find(&text, key).ok_or_else(|| {
-        let first = text.trim_start().lines().next().unwrap_or_default();
-        origin.fault(format!(
+    let exact = Header::find(&text, &|cell| cell == key);
+    let header =
+        exact.or_else(|| Header::find(&text, &|cell| cell.eq_ignore_ascii_case(key))).ok_or_else(|| {
+            let first = text.trim_start().lines().next().unwrap_or_default();
+            origin.fault(format!(
             "no column `{key}` in the first {HEADER_ROWS_MAX} rows, with comma, semicolon, tab or `|` as the \
              separator; the file starts with `{first:.100}`"
         ))
-    })?;
+        })?;
     let mut seen = BTreeSet::new();
     if let Some(twice) = (0..header.cells.len()).find_map(|column| seen.replace(header.field(column))) {
         return Err(origin.fault(format!("the column `{twice}` appears twice; rename one")));
@@ -76,12 +78,12 @@ struct Header {
 }
 
 impl Header {
-    fn find(text: &str, key: &str) -> Option<Self> {
+    fn find(text: &str, matches: &dyn Fn(&str) -> bool) -> Option<Self> {
         let start = &text.as_bytes()[..text.len().min(LINE_BYTES_MAX)];
         let candidates = SEPARATORS.into_iter().flat_map(|separator| {
             let rows = parser(start, separator).into_records().take(HEADER_ROWS_MAX);
             rows.map_while(Result::ok).enumerate().filter_map(move |(row, cells)| {
-                let key_column = cells.iter().position(|cell| cell.trim() == key)?;
+                let key_column = cells.iter().position(|cell| matches(cell.trim()))?;
                 Some(Self { separator, row, cells, key_column })
             })
         });
@@ -107,14 +109,22 @@ impl Header {
         if row.iter().skip(columns).any(|cell| !cell.trim().is_empty()) {
             return Err(mismatch("quote cells that contain the separator"));
         }
-        let cell = |column| row.get(column).unwrap_or_default();
+        // Where the header has a space after the separator, it is layout in the rows too.
+        let cell = |column: usize| {
+            let cell = row.get(column).unwrap_or_default();
+            if self.cells[column].starts_with(' ') { cell.trim_start() } else { cell }
+        };
         let name = cell(self.key_column).trim().to_owned();
         if name.is_empty() {
             return Err(origin
                 .fault(format!("the row has no `{}` to name the document", self.field(self.key_column))));
         }
         let is_short = (row.len()..columns).any(|column| self.title(column).is_some());
-        let warning = is_short.then(|| mismatch("the missing ones are read as empty"));
+        let warning = is_short.then(|| mismatch("the missing ones are read as empty")).or_else(|| {
+            let is_total =
+                matches!(name.to_lowercase().as_str(), "total" | "subtotal" | "grand total" | "sum");
+            is_total.then(|| origin.fault(format!("`{name}` looks like a row of totals, but is imported")))
+        });
         let fields: Map<String, Value> = (0..columns)
             .filter(|column| self.title(*column).is_some() || !cell(*column).is_empty())
             .map(|column| (self.field(column), cell(column).into()))

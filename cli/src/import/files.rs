@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use clap::ValueEnum;
 use percent_encoding::percent_decode_str;
-use starling_api::text;
+use starling_api::text::{self, Utf8Reader};
 use starling_crdt::limits::DOCUMENT_NAME_BYTES_MAX;
 
 use super::{Fault, Naming, Origin, TEXT_BYTES_MAX};
@@ -115,12 +115,16 @@ impl Source {
     }
 
     pub(super) fn bytes(&self) -> Result<Vec<u8>, Fault> {
+        self.read_whole(self.open()?)
+    }
+
+    fn read_whole(&self, content: impl Read) -> Result<Vec<u8>, Fault> {
         let origin = Origin::of(&self.path);
         if !self.is_too_large() {
             // Growing the buffer would take several times the limit.
             let mut bytes =
                 Vec::with_capacity(self.length().map_or(TEXT_BYTES_MAX, |length| length as usize) + 1);
-            let read = self.open()?.take(TEXT_BYTES_MAX as u64 + 1).read_to_end(&mut bytes);
+            let read = content.take(TEXT_BYTES_MAX as u64 + 1).read_to_end(&mut bytes);
             if read.map_err(|error| origin.fault(error))? <= TEXT_BYTES_MAX {
                 return Ok(bytes);
             }
@@ -131,7 +135,9 @@ impl Source {
     }
 
     pub(super) fn text(&self) -> Result<String, Fault> {
-        text::decode(self.bytes()?).map_err(|error| Origin::of(&self.path).at(error.line).fault(error))
+        let origin = Origin::of(&self.path);
+        let utf8 = Utf8Reader::new(self.open()?).map_err(|error| origin.fault(error))?;
+        text::decode(self.read_whole(utf8)?).map_err(|error| origin.at(error.line).fault(error))
     }
 }
 

@@ -8,6 +8,7 @@ use starling_crdt::document::read_automerge_file;
 
 use super::files::{Place, Source};
 use super::size::FILE_VALUES_MAX;
+use super::syntax::likely_cause;
 use super::yaml::{self, Dialect};
 use super::{
     EXPORT_VALUES_MAX, Fault, FileFormat, Item, Items, Lines, Origin, Part, Parts, Record, Size, csv,
@@ -125,7 +126,8 @@ impl Reader {
         let Part { text, name, origin, warning } = part;
         warnings.extend(warning);
         if text.trim_start().starts_with('[') {
-            return Err(origin.fault(NOT_AN_OBJECT));
+            let advice = if source.format == FileFormat::Ndjson { " and --format json" } else { "" };
+            return Err(origin.fault(format!("{NOT_AN_OBJECT}{advice}")));
         }
         let size = Size::measure(&text, self.values_max(source, &text)).map_err(|why| origin.fault(why))?;
         let body = strict_json(&text).map_err(|error| {
@@ -186,7 +188,11 @@ fn json(source: &Source) -> Result<Part, Fault> {
         return Ok(Part::new(text, origin.at(1)));
     };
     let has_more = error.to_string().starts_with("trailing characters");
-    let advice = if has_more { "; for one record per line, use --format ndjson" } else { "" };
+    let advice = if has_more {
+        "; for one record per line, use --format ndjson"
+    } else {
+        likely_cause(&text, error.line())
+    };
     Err(origin.at(error.line()).fault(format!("invalid JSON: {error}{advice}")))
 }
 

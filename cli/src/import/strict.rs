@@ -9,6 +9,8 @@ use std::fmt;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
+use super::syntax::likely_cause;
+
 /// Why a text is no JSON to store, and the line it fails at, counted from 1.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{why}")]
@@ -21,7 +23,10 @@ pub(crate) struct StrictError {
 
 /// Parses one JSON value.
 pub(crate) fn strict_json(text: &str) -> Result<Value, StrictError> {
-    let refuse = |error: serde_json::Error| StrictError { line: error.line().max(1), why: error.to_string() };
+    let refuse = |error: serde_json::Error| StrictError {
+        line: error.line().max(1),
+        why: format!("{error}{}", likely_cause(text, error.line())),
+    };
     let mut deserializer = serde_json::Deserializer::from_str(text);
     let value = Strict.deserialize(&mut deserializer).map_err(refuse)?;
     deserializer.end().map_err(refuse)?;

@@ -129,6 +129,11 @@ fn faults_name_file_and_line_and_stop_nothing() {
         ("lines.json", "{}\n{}\n", "--format ndjson"),
         ("f.automerge", "{}", "invalid automerge file"),
         ("f.csv", "id\na\n", "--key-field"),
+        ("empty.json", "", "the input is empty"),
+        ("nan.json", "{\"a\": NaN}", "NaN cannot be stored"),
+        ("fenced.yaml", "```yaml\na: 1\n```", "code fence"),
+        ("pasted.toml", "a =\u{a0}1", "no-break space"),
+        ("cr.ndjson", "{\"op\":1}\r{}", "CR alone"),
         ("plain.txt", "x", "extension"),
     ];
     for (name, text, expected) in rows {
@@ -194,7 +199,8 @@ fn csv_is_read_as_spreadsheets_save_it() {
 fn a_broken_table_names_the_cause() {
     let directory = Directory::new();
     for (text, cause) in [
-        ("ID,a\n1,2\n", "no column `id`"),
+        ("name,a\n1,2\n", "no column `id`"),
+        ("id,a\nTotal,2\n", "row of totals"),
         ("id,a,a\n1,2,3\n", "`a` appears twice"),
         ("id,a\n\n1,2,50\n", ":3: expected 2 cells, found 3"),
         ("id,a\nTotal\n", ":2: expected 2 cells, found 1"),
@@ -204,4 +210,16 @@ fn a_broken_table_names_the_cause() {
         let (_, faults) = read(key("id"), "", &[directory.file("f.csv", text)]);
         assert!(matches!(&faults[..], [fault] if fault.contains(cause)), "{text}: {faults:?}");
     }
+}
+
+#[test]
+fn a_typed_table_may_have_capitals_and_spaces_after_commas() {
+    let (records, faults) = read(key("id"), "", &[Directory::new().file("f.csv", "ID, a,b\n1, x, y\n")]);
+    assert_eq!((pairs(&records), faults), (vec![("1", r#"{"ID":"1","a":"x","b":" y"}"#)], vec![]));
+}
+
+#[test]
+fn yaml_indented_with_no_break_spaces_gets_a_warning() {
+    let (_, faults) = read(Naming::PerFile, "", &[Directory::new().file("f.yaml", "a:\n\u{a0}b: 1\n")]);
+    assert!(matches!(&faults[..], [fault] if fault.contains(":2: a no-break space")), "{faults:?}");
 }

@@ -10,11 +10,15 @@ use granit_parser::{ErrorKind, Event, Parser, StrInput, Tag, options};
 use serde_json::Value;
 
 use super::size::{FILE_VALUES_MAX, NESTING_MAX, too_deep, too_many_values};
+use super::syntax::likely_cause;
 use super::{Fault, Naming, Origin, Part, spans};
 pub(super) use scalar::Dialect;
 
 /// Bytes that the anchors and aliases of one file may copy.
 const COPIED_BYTES_MAX: usize = 32 * 1024 * 1024;
+
+/// What remembering an anchor costs besides its value.
+const ANCHOR_BYTES: usize = 256;
 
 /// Longest scalar that is converted: the longest `$text` that a document can hold, in any script.
 const SCALAR_BYTES_MAX: usize = 4 * super::EXPORT_VALUES_MAX;
@@ -36,7 +40,15 @@ pub(super) fn documents(
         block_nesting_limit: NESTING_MAX,
         block_scalar_eof_without_line_feed: true,
     };
+    // Text copied from a web page parses with another structure than it shows.
+    let misleads = |line: &str| line.trim_ascii_start().starts_with('\u{a0}') || line.contains(":\u{a0}");
+    if text.contains('\u{a0}')
+        && let Some(line) = text.lines().position(misleads)
+    {
+        warnings.push(origin.at(line + 1).fault("a no-break space is read as text, not as a space"));
+    }
     let mut converter = Converter {
+        text,
         parser: Parser::new_from_str_with_options(text, options),
         dialect,
         at: origin.at(1),
@@ -71,6 +83,7 @@ pub(super) fn documents(
 }
 
 struct Converter<'a> {
+    text: &'a str,
     parser: Parser<'a, StrInput<'a>>,
     dialect: Dialect,
     /// Where the latest event starts.
@@ -99,7 +112,11 @@ impl<'a> Converter<'a> {
         let (event, span) = next.map_err(|error| {
             self.at.at(error.marker().line()).fault(match error.kind() {
                 ErrorKind::RecursionLimitExceeded => too_deep(),
-                _ => format!("invalid YAML: {}", error.info()),
+                _ => format!(
+                    "invalid YAML: {}{}",
+                    error.info(),
+                    likely_cause(self.text, error.marker().line())
+                ),
             })
         })?;
         self.at.line = Some(span.start.line());
@@ -131,7 +148,7 @@ impl<'a> Converter<'a> {
         }
         self.depth -= 1;
         if let Some(anchor) = event.anchor_id() {
-            self.charge(self.json.len() - start)?;
+            self.charge(ANCHOR_BYTES + self.json.len() - start)?;
             let written = event.scalar().map(|(text, _)| text.to_owned());
             self.anchors.insert(anchor, Anchored { json: self.json[start..].to_owned(), written });
         }
@@ -269,9 +286,10 @@ impl<'a> Converter<'a> {
     fn charge(&mut self, bytes: usize) -> Result<(), Fault> {
         self.copied += bytes;
         if self.copied > COPIED_BYTES_MAX {
-            return Err(self
-                .at
-                .fault(format!("too large: aliases expand to more than {} MiB", COPIED_BYTES_MAX >> 20)));
+            return Err(self.at.fault(format!(
+                "too large: anchors and aliases expand to more than {} MiB",
+                COPIED_BYTES_MAX >> 20
+            )));
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ use automerge::{AutoCommit, ObjType, ROOT};
 use serde_json::{Map, Value, json};
 use tempfile::TempDir;
 
-use crate::support::{Node, Ran, run_with_input};
+use crate::support::{Node, Ran, run, run_with_input};
 
 /// A node, and a working directory for its commands.
 struct Host {
@@ -120,6 +120,21 @@ fn every_command_reads_windows_encodings_and_hand_written_json() {
             host.run(command).expect(0);
             assert_eq!(&host.take(), documents, "{command}");
         }
+    }
+}
+
+#[test]
+fn configuration_and_scenarios_may_have_windows_encodings() {
+    let directory = tempfile::tempdir().unwrap();
+    let at = directory.path().to_str().unwrap();
+    for content in encodings("mdns = false\nname = \"till-7\"\n") {
+        fs::write(format!("{at}/starling.toml"), content).unwrap();
+        assert!(run(["--data-dir", at, "config", "show"]).expect(0).stdout.contains("till-7"));
+    }
+    let scenario = format!("{at}/scenario.toml");
+    for content in encodings(include_str!("../../../simulations/scenarios/cloned-disk.toml")) {
+        fs::write(&scenario, content).unwrap();
+        run(["sim", "lint", &scenario]).expect(0);
     }
 }
 
@@ -307,6 +322,9 @@ fn oversized_input_is_refused_within_256_mib() {
     for (name, text, cause) in [
         ("wide.json", format!("{{\"l\":[{}1]}}", "{\"x\":1,\"y\":1},".repeat(1_300_000)), "too large"),
         ("wide.toml", format!("l = [{}]", "{x=1},".repeat(1_300_000)), "too large"),
+        ("string.json", format!("{{\"a\":\"{}\"}}\r\n", "x".repeat(60_000_000)), "too large"),
+        ("string.toml", format!("a = '{}'", "x".repeat(30_000_000)), "too large"),
+        ("dotted.toml", "a.".repeat(4_000_000), "too large"),
         ("aliases.yaml", aliases, "too large"),
         ("deep.yaml", format!("a: {deep}"), "too deep"),
         ("deep.json", format!("{{\"a\":{deep}}}"), "too deep"),

@@ -37,6 +37,16 @@ pub fn decode(mut bytes: Vec<u8>) -> Result<String, TextError> {
             .expect("memory can be read, and the encoding is supported");
         bytes = utf8;
     }
+    // In place, because the text may be large.
+    if bytes.contains(&b'\r') {
+        bytes.dedup_by(|byte, previous| {
+            let is_crlf = (*previous, *byte) == (b'\r', b'\n');
+            if is_crlf {
+                *previous = b'\n';
+            }
+            is_crlf
+        });
+    }
     let mut text = String::from_utf8(bytes).map_err(|error| {
         let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
         TextError {
@@ -46,7 +56,7 @@ pub fn decode(mut bytes: Vec<u8>) -> Result<String, TextError> {
         }
     })?;
     text.drain(..text.len() - text.trim_start_matches('\u{feff}').len());
-    Ok(if text.contains('\r') { text.replace("\r\n", "\n") } else { text })
+    Ok(text)
 }
 
 /// Recognises common files that are mistaken for readable text.

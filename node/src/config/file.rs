@@ -82,16 +82,16 @@ impl ConfigFile {
             line,
             message: message.to_owned(),
         };
-        let text = std::str::from_utf8(&bytes)
-            .map_err(|error| wrong(line_of(&bytes, error.valid_up_to()), "this is not UTF-8"))?;
+        let text =
+            &starling_api::text::decode(bytes).map_err(|error| wrong(error.line, &error.to_string()))?;
         let malformed = |error: toml::de::Error| {
             let start = error.span().map_or(0, |span| span.start);
-            wrong(line_of(&bytes, start), error.message())
+            wrong(line_of(text.as_bytes(), start), error.message())
         };
         let mut table = DeTable::parse(text).map_err(malformed)?;
         let mut lines = BTreeMap::new();
         for key in table.get_ref().keys() {
-            let (line, name) = (line_of(&bytes, key.span().start), key.get_ref());
+            let (line, name) = (line_of(text.as_bytes(), key.span().start), key.get_ref());
             let known = keys().find(|known| *known == name.as_ref());
             lines.insert(known.ok_or_else(|| wrong(line, &unknown(name)))?, line);
         }
