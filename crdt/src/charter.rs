@@ -10,40 +10,49 @@
 //! [`VerifiedStatement`] exists only with checked signatures; statements without effect are never
 //! counted in fingerprints and never passed on; everything is bounded.
 //!
-//! Leaves out: revocation, succession and clearing, which are further kinds of statement. A kind
-//! this version does not know is refused by name, and what cites it waits.
+//! A statement in effect is authorised for good. Whether it also stands depends on the removals beside it, by the rules
+//! in `docs/charter-rules.md`. A kind this version does not know is refused by name, and what cites it waits.
 
+mod amendment;
+mod authority;
+mod capacity;
+mod draft;
 mod genesis;
 mod graph;
 mod invite;
 mod label;
 mod members;
 mod right;
+mod standing;
 mod statement;
+mod stored;
 mod ticket;
 mod verdict;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use amendment::{Accepted, Amendment, FrontierPart, Revoke, Succession};
+pub use draft::{Draft, Drafts};
 pub use genesis::{Genesis, GenesisError, Policy};
 pub use invite::{InviteState, JoinRefused, JoinRequest};
 pub use label::{Label, LabelError};
 pub use members::{Admitted, Member};
 pub use right::{Prefix, PrefixError, Right, Role, covers};
+pub use standing::{Cutoff, Warrant};
 pub use statement::{
     CloseInvite, Grant, Invite, Join, Statement, StatementBody, StatementError, VerifiedStatement,
 };
 pub use ticket::{Ticket, TicketError};
 pub use verdict::VoidReason;
 
+use authority::{Authorised, Authority, TitleId};
 use graph::Graph;
 pub(crate) use graph::causal_order;
-use members::Grounds;
 
 use crate::codec::Signable;
 use crate::id::{AuthorKey, DocumentName, SpaceId, StatementId};
 use crate::identity::{BadSignature, Identity};
-use crate::limits::{STATEMENT_TIPS_TOLD_MAX, STATEMENTS_JOINS_MAX, STATEMENTS_MAX, TIPS_MAX};
+use crate::limits::{STATEMENT_TIPS_TOLD_MAX, TIPS_MAX};
 use crate::time::WallTime;
 
 /// What became of a statement that was inserted.
@@ -104,7 +113,11 @@ pub struct Charter {
     genesis: Genesis,
     space: SpaceId,
     graph: Graph,
-    grounds: BTreeMap<AuthorKey, Vec<Grounds>>,
+    authority: Authority,
+    /// For each revocation and succession, the parts of its frontier, last first.
+    frontiers: BTreeMap<usize, Vec<usize>>,
+    /// Statements of each issuer beyond the ordinary bounds.
+    reserve_used: BTreeMap<AuthorKey, usize>,
     invites: BTreeMap<StatementId, InviteState>,
     joins: usize,
     fingerprint: u64,
@@ -115,10 +128,12 @@ impl Charter {
     pub fn new(genesis: Genesis) -> Self {
         let space = genesis.space_id();
         Self {
+            authority: Authority::new(genesis.founders()),
             genesis,
             space,
             graph: Graph::default(),
-            grounds: BTreeMap::new(),
+            frontiers: BTreeMap::new(),
+            reserve_used: BTreeMap::new(),
             invites: BTreeMap::new(),
             joins: 0,
             fingerprint: 0,
@@ -152,18 +167,18 @@ impl Charter {
             self.graph.wait(statement);
             return Ok(Inserted::Waiting { missing });
         }
-        self.room_for(&statement.body)?;
+        self.room_for(&statement)?;
         let (mut effective, mut void) = (Vec::new(), Vec::new());
         let mut ready = vec![statement];
         // Each round judges one statement and takes it from what waits, so it ends.
         while let Some(statement) = ready.pop() {
             let id = statement.id();
-            if self.room_for(&statement.body).is_err() {
+            if self.room_for(&statement).is_err() {
                 continue;
             }
             match self.judge(&statement) {
-                Ok(()) => {
-                    self.take_effect(statement);
+                Ok(authorised) => {
+                    self.take_effect(statement, authorised);
                     effective.push(id);
                 }
                 Err(reason) => {
@@ -174,15 +189,6 @@ impl Charter {
             ready.extend(self.graph.release(id));
         }
         Ok(Inserted::New { effective, void })
-    }
-
-    /// Whether a statement that `from` brings unasked may be taken in. Of who is no member nothing waits for what it
-    /// cites but one join of its own: anybody can sign what cites nothing known, and it would push out what waits
-    /// of members.
-    pub fn may_bring(&self, from: AuthorKey, statement: &Statement) -> bool {
-        self.is_member(from)
-            || self.graph.missing(&statement.tips).is_empty()
-            || (statement.is_join_of(from) && !self.graph.awaits_join(from))
     }
 
     /// Signs `body` as `issuer`, citing what this charter knows. The statement is not inserted.
@@ -201,6 +207,28 @@ impl Charter {
         Ok(statement)
     }
 
+    /// Prepares `body` for an issuer whose key is elsewhere, citing what this charter knows.
+    ///
+    /// # Errors
+    /// [`VoidReason`] if the statement would have no effect.
+    pub fn draft(&self, issuer: AuthorKey, time: WallTime, body: StatementBody) -> Result<Draft, VoidReason> {
+        let mut drafts = Drafts::new(self.space, issuer, self.citing(issuer, body.invite()), time);
+        drafts.push(body);
+        let draft = drafts.finish().remove(0);
+        self.judge(&draft.0.clone().for_trial())?;
+        Ok(draft)
+    }
+
+    /// A copy of this charter as it would be with `drafts` signed. It must not be stored or sent.
+    pub(crate) fn trial(&self, drafts: Vec<Draft>) -> Result<Self, VoidReason> {
+        let mut trial = self.clone();
+        for statement in drafts.into_iter().map(|draft| draft.0.for_trial()) {
+            let authorised = trial.judge(&statement)?;
+            trial.take_effect(statement, authorised);
+        }
+        Ok(trial)
+    }
+
     /// The statements in effect that no other in effect cites, sorted: what a new incarnation or
     /// statement cites. At most [`TIPS_MAX`]; of more, those that took effect here first.
     pub fn tips(&self) -> Vec<StatementId> {
@@ -215,8 +243,7 @@ impl Charter {
 
     /// What `author` may do by all statements known, without rights that others imply.
     pub fn rights_of(&self, author: AuthorKey) -> Vec<Right> {
-        let granted = self.grounds.get(&author).into_iter().flatten();
-        self.with_founding(author, granted.map(|grounds| grounds.right.clone()))
+        self.rights_by(self.authority.live(author))
     }
 
     /// What `author` may do by the closure of `tips`: what an incarnation that cites them may rest
@@ -226,7 +253,7 @@ impl Charter {
     /// [`MissingTips`] when some tips are not here, or are here without effect.
     pub fn rights_at(&self, author: AuthorKey, tips: &[StatementId]) -> Result<Vec<Right>, MissingTips> {
         let cited = self.cited(tips)?;
-        Ok(self.rights_within(author, &cited))
+        Ok(self.rights_by(&self.authority.live_within(self.authority.given(author), &cited)))
     }
 
     /// Whether `author` may read `document`.
@@ -244,9 +271,9 @@ impl Charter {
         covers(&self.rights_of(author), Role::Admin, None)
     }
 
-    /// Whether any statement in effect, or the genesis, admits `author`.
+    /// Whether `author` has any right. A removed key has none.
     pub fn is_member(&self, author: AuthorKey) -> bool {
-        self.genesis.is_founder(author) || self.grounds.contains_key(&author)
+        !self.authority.live(author).is_empty()
     }
 
     /// Order-independent sum over the statements in effect: equal sets give equal fingerprints. For
@@ -306,16 +333,14 @@ impl Charter {
         self.graph.wanted()
     }
 
-    /// Founders and everyone a statement in effect admitted, ordered by key.
+    /// Everyone who has a right, ordered by key.
     pub fn members(&self) -> impl Iterator<Item = Member> + '_ {
-        let admitted = self.grounds.keys().copied();
-        let keys: BTreeSet<AuthorKey> = self.genesis.founders().iter().copied().chain(admitted).collect();
-        keys.into_iter().filter_map(|key| self.member(key))
+        self.authority.keys().filter_map(|key| self.member(key))
     }
 
     /// One member.
     pub fn member(&self, key: AuthorKey) -> Option<Member> {
-        members::member(self, key)
+        members::member(self, key, self.authority.live(key))
     }
 
     /// All invites in effect, ordered by statement.
@@ -330,38 +355,30 @@ impl Charter {
 
     /// What to cite so that the rights of `author` and the invite spoken of are in the closure. One statement for each
     /// right will do: any member can have somebody's join take effect again and again.
-    fn citing(&self, author: AuthorKey, invite: Option<StatementId>) -> Vec<StatementId> {
-        let invite = invite.and_then(|invite| self.graph.position(invite));
-        let grounds_of =
-            |right: Right| self.grounds.get(&author)?.iter().find(|grounds| grounds.right == right);
-        let grounds = self.rights_of(author).into_iter().filter_map(grounds_of);
-        let needed = invite.into_iter().chain(grounds.map(|grounds| grounds.statement));
-        self.graph.tips(TIPS_MAX, &needed.collect::<Vec<_>>())
+    pub(crate) fn citing(
+        &self,
+        author: AuthorKey,
+        invites: impl IntoIterator<Item = StatementId>,
+    ) -> Vec<StatementId> {
+        let titles = self.authority.live(author).iter().map(|title| self.authority.title(*title));
+        let link_of = |right: Right| titles.clone().find(|title| title.right == right)?.links().next_back();
+        let links = self.rights_of(author).into_iter().filter_map(link_of);
+        let invites = invites.into_iter().filter_map(|invite| self.graph.position(invite));
+        self.graph.tips(TIPS_MAX, &invites.chain(links).collect::<Vec<_>>())
     }
 
     fn may(&self, author: AuthorKey, role: Role, document: &DocumentName) -> bool {
-        if self.genesis.is_founder(author) {
-            return true;
-        }
-        let grounds = self.grounds.get(&author).into_iter().flatten();
-        grounds.map(|grounds| &grounds.right).any(|right| right.allows(role, document))
+        self.authority
+            .live(author)
+            .iter()
+            .any(|title| self.authority.title(*title).right.allows(role, document))
     }
 
-    fn room_for(&self, body: &StatementBody) -> Result<(), InsertError> {
-        let held = self.graph.len();
-        let full = match body {
-            StatementBody::Join(_) => self.joins >= STATEMENTS_JOINS_MAX,
-            _ => held >= STATEMENTS_MAX,
-        };
-        if full || held >= STATEMENTS_MAX { Err(InsertError::Full(held)) } else { Ok(()) }
+    fn rights_by(&self, titles: &[TitleId]) -> Vec<Right> {
+        right::strongest(titles.iter().map(|title| self.authority.title(*title).right.clone()))
     }
 
-    fn with_founding(&self, author: AuthorKey, granted: impl Iterator<Item = Right>) -> Vec<Right> {
-        let founding = self.genesis.is_founder(author).then_some(Right::FOUNDER);
-        right::strongest(founding.into_iter().chain(granted))
-    }
-
-    fn take_effect(&mut self, statement: VerifiedStatement) {
+    fn take_effect(&mut self, statement: VerifiedStatement, authorised: Authorised) {
         let id = statement.id();
         let salted = Signable::new("starling/statement-fingerprint")
             .bytes(self.space.as_bytes())
@@ -370,9 +387,14 @@ impl Charter {
         let [a, b, c, d, e, f, g, h, ..] = salted;
         let term = u64::from_be_bytes([a, b, c, d, e, f, g, h]);
         self.fingerprint = self.fingerprint.wrapping_add(term);
-        let position = self.graph.push(statement);
-        members::apply(self, position);
+        self.charge(&statement);
+        let (position, revision) = (self.graph.push(statement), self.revision());
+        self.authority.push(&self.graph, authorised);
+        self.index_frontier(position);
         invite::apply(self, position);
+        if self.revision() != revision {
+            invite::review(self);
+        }
     }
 }
 

@@ -171,6 +171,20 @@ pub const STATEMENTS_WAITING_MAX: usize = 1_024;
 pub const STATEMENT_TIPS_TOLD_MAX: usize = 4_096;
 /// Statements without effect that are kept to be shown. Past it the oldest are forgotten.
 pub const STATEMENTS_VOID_MAX: usize = 256;
+/// Struck statements past which non-members can deliver no more statements of removed keys.
+pub const STATEMENTS_STRUCK_MAX: usize = 1_024;
+/// Statements of removals that each admin may add to a full charter.
+pub const STATEMENTS_RESERVE: usize = 4_096;
+/// Revocations, closes and successions in one space. Each one makes every node evaluate the charter again.
+pub const REMOVALS_MAX: usize = 2_048;
+/// Rival successions of one key. Two already retire it without a successor.
+pub const SUCCESSIONS_OF_KEY_MAX: usize = 4;
+/// **P** Keys in one title's chain. After that many rotations a member needs a new grant.
+pub const TITLE_KEYS_MAX: usize = 256;
+/// **P** Titles with the same right that support one record: the most senior, then the oldest.
+pub const SUPPORT_TITLES_MAX: usize = 16;
+/// **P** Entries in one part of a removal's frontier: at up to 44 bytes each they fit [`STATEMENT_BYTES_MAX`].
+pub const FRONTIER_PART_ENTRIES_MAX: usize = 224;
 /// Longest text of a ticket, in bytes, white space included: 64 founders and 16 addresses fit.
 pub const TICKET_TEXT_BYTES_MAX: usize = 16 * 1024;
 /// Longest encoded beacon, in bytes: addresses at their limit, everything else, and as much again

@@ -42,16 +42,31 @@ pub(super) enum Closure {
     /// All statements in effect: the common case of someone who knew what we know.
     All,
     /// One bit per position.
-    Some(Vec<u64>),
+    Some(Bits),
+}
+
+/// A set of positions.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Bits(Vec<u64>);
+
+impl Bits {
+    pub(super) fn contains(&self, position: usize) -> bool {
+        self.0.get(position / 64).is_some_and(|word| word >> (position % 64) & 1 == 1)
+    }
+
+    pub(super) fn insert(&mut self, position: usize) {
+        if self.0.len() <= position / 64 {
+            self.0.resize(position / 64 + 1, 0);
+        }
+        self.0[position / 64] |= 1 << (position % 64);
+    }
 }
 
 impl Closure {
     pub(super) fn contains(&self, position: usize) -> bool {
         match self {
             Closure::All => true,
-            Closure::Some(bits) => {
-                bits.get(position / 64).is_some_and(|word| word >> (position % 64) & 1 == 1)
-            }
+            Closure::Some(bits) => bits.contains(position),
         }
     }
 }
@@ -171,17 +186,27 @@ impl Graph {
         if self.tips.is_subset(&positions.iter().copied().collect()) {
             return Closure::All;
         }
-        let mut bits = vec![0_u64; self.entries.len().div_ceil(64)];
-        let mut open: Vec<usize> = positions.to_vec();
+        Closure::Some(self.reach(positions))
+    }
+
+    /// These positions and everything they cite.
+    pub(super) fn reach(&self, positions: &[usize]) -> Bits {
+        let (mut bits, mut open) = (Bits::default(), positions.to_vec());
         while let Some(position) = open.pop() {
-            let word = &mut bits[position / 64];
-            let bit = 1 << (position % 64);
-            if *word & bit == 0 {
-                *word |= bit;
-                open.extend(&self.entries[position].parents);
+            if !bits.contains(position) {
+                bits.insert(position);
+                open.extend(self.parents(position));
             }
         }
-        Closure::Some(bits)
+        bits
+    }
+
+    pub(super) fn parents(&self, position: usize) -> &[usize] {
+        &self.entries[position].parents
+    }
+
+    pub(super) fn waiting(&self) -> impl Iterator<Item = &VerifiedStatement> {
+        self.waiting.values().map(|waiting| &waiting.statement)
     }
 
     /// Which of these have not been judged: absent, or waiting themselves. What those wait for in turn is not

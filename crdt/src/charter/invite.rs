@@ -19,8 +19,7 @@ pub struct InviteState {
     invite: Invite,
     /// Position of each join, and who joined.
     joins: Vec<(usize, AuthorKey)>,
-    /// Position of each close.
-    closes: Vec<usize>,
+    closed: bool,
 }
 
 impl InviteState {
@@ -49,9 +48,9 @@ impl InviteState {
         self.joins.iter().map(|(_, member)| *member).collect()
     }
 
-    /// Whether a close is known here.
+    /// Whether it admits nobody any more: it was closed, or its issuer was removed.
     pub fn is_closed(&self) -> bool {
-        !self.closes.is_empty()
+        self.closed
     }
 
     /// Whether as many joined as may.
@@ -67,10 +66,6 @@ impl InviteState {
     /// Whether `wall` lies past its end.
     pub fn is_expired(&self, wall: WallTime) -> bool {
         self.invite.expires.is_some_and(|expires| wall >= expires)
-    }
-
-    pub(super) fn closed_within(&self, cited: &Closure) -> bool {
-        self.closes.iter().any(|position| cited.contains(*position))
     }
 
     /// Whether the joins within `cited` leave no room for `joiner`, who needs none if among them.
@@ -95,22 +90,24 @@ pub(super) fn apply(charter: &mut Charter, position: usize) {
                 time: statement.time,
                 invite: invite.clone(),
                 joins: Vec::new(),
-                closes: Vec::new(),
+                closed: charter.authority.invite_support(position, &Closure::All).is_empty(),
             };
             charter.invites.insert(state.statement, state);
         }
-        StatementBody::CloseInvite(close) => {
-            if let Some(state) = charter.invites.get_mut(&close.invite) {
-                state.closes.push(position);
-            }
-        }
         StatementBody::Join(join) => {
-            charter.joins += 1;
             if let Some(state) = charter.invites.get_mut(&join.invite) {
                 state.joins.push((position, join.member));
             }
         }
-        StatementBody::Grant(_) => {}
+        StatementBody::Grant(_) | StatementBody::CloseInvite(_) => {}
+    }
+}
+
+/// Updates which invites are closed, after a removal.
+pub(super) fn review(charter: &mut Charter) {
+    for (id, state) in &mut charter.invites {
+        let is_closed = |at| charter.authority.invite_support(at, &Closure::All).is_empty();
+        state.closed = charter.graph.position(*id).is_none_or(is_closed);
     }
 }
 
@@ -214,6 +211,14 @@ impl Charter {
         })
     }
 
+    /// Whether a removal keeps `member` from joining by this invite. Only a grant readmits such a key.
+    pub(crate) fn is_barred(&self, member: AuthorKey, invite: StatementId) -> bool {
+        self.invite(invite).is_some_and(|state| {
+            let Invite { role, prefix, .. } = state.invite();
+            self.authority.bars(member, &super::Right { role: *role, prefix: prefix.clone() })
+        })
+    }
+
     /// Checks a request as the member `witness`, whose clock shows `wall`, and returns what the
     /// witness is to issue: nothing if the asking node has what the invite gives.
     ///
@@ -245,7 +250,7 @@ impl Charter {
         if covers(&self.rights_of(join.member), *role, prefix.as_ref()) {
             return Ok(None);
         }
-        if state.is_closed() {
+        if state.is_closed() || self.is_barred(join.member, join.invite) {
             return Err(JoinRefused::Closed);
         }
         if state.is_expired(wall) {

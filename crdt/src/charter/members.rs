@@ -1,16 +1,9 @@
 //! Who belongs to a space, by which statements.
 
+use super::authority::TitleId;
 use super::{Charter, Label, Right, StatementBody};
 use crate::id::{AuthorKey, StatementId};
 use crate::time::WallTime;
-
-/// One statement that gives somebody a right.
-#[derive(Debug, Clone)]
-pub(super) struct Grounds {
-    /// Its position in the graph.
-    pub(super) statement: usize,
-    pub(super) right: Right,
-}
 
 /// How somebody became a member first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,6 +46,18 @@ pub struct Member {
 }
 
 impl Charter {
+    /// The keys that were admitted once and have no right left, sorted.
+    pub fn former_members(&self) -> impl Iterator<Item = Member> + '_ {
+        let removed = self.authority.keys().filter(|key| !self.is_member(*key));
+        removed.filter_map(|key| member(self, key, self.authority.given(key)))
+    }
+
+    /// `key` and the keys whose titles it inherited.
+    pub(crate) fn lineage(&self, key: AuthorKey) -> std::collections::BTreeSet<AuthorKey> {
+        let chains = self.authority.given(key).iter().flat_map(|title| &self.authority.title(*title).chain);
+        chains.map(|holder| holder.key).collect()
+    }
+
     /// Whom a statement in effect gives a right, if anybody.
     pub(crate) fn admitted_by(&self, statement: StatementId) -> Option<AuthorKey> {
         match &self.statement(statement)?.body {
@@ -63,36 +68,15 @@ impl Charter {
     }
 }
 
-/// Books what the statement at `position` gives.
-pub(super) fn apply(charter: &mut Charter, position: usize) {
-    let (member, right) = match &charter.graph.statement(position).body {
-        StatementBody::Grant(grant) => {
-            (grant.member, Right { role: grant.role, prefix: grant.prefix.clone() })
-        }
-        StatementBody::Join(join) => match charter.invites.get(&join.invite) {
-            Some(state) => {
-                let invite = state.invite();
-                (join.member, Right { role: invite.role, prefix: invite.prefix.clone() })
-            }
-            None => return,
-        },
-        StatementBody::Invite(_) | StatementBody::CloseInvite(_) => return,
-    };
-    let grounds = Grounds { statement: position, right };
-    charter.grounds.entry(member).or_default().push(grounds);
-}
-
-pub(super) fn member(charter: &Charter, key: AuthorKey) -> Option<Member> {
-    if !charter.is_member(key) {
-        return None;
-    }
-    let mut positions: Vec<usize> =
-        charter.grounds.get(&key).into_iter().flatten().map(|grounds| grounds.statement).collect();
-    positions.sort_by_key(|position| charter.graph.rank(*position));
-    let name = positions.iter().rev().find_map(|position| name_in(charter, *position));
-    let (admitted, since) = match positions.first() {
-        Some(first) if !charter.genesis.is_founder(key) => admission(charter, *first),
-        _ => (Admitted::Founder, charter.genesis.time()),
+/// Describes a key by these titles. A successor inherits its predecessor's name and admission.
+pub(super) fn member(charter: &Charter, key: AuthorKey, titles: &[TitleId]) -> Option<Member> {
+    let mut origins: Vec<Option<usize>> =
+        titles.iter().map(|title| charter.authority.title(*title).chain[0].link).collect();
+    origins.sort_by_key(|origin| origin.map(|position| charter.graph.rank(position)));
+    let name = origins.iter().rev().find_map(|origin| name_in(charter, (*origin)?));
+    let (admitted, since) = match origins.first()? {
+        Some(first) => admission(charter, *first),
+        None => (Admitted::Founder, charter.genesis.time()),
     };
     Some(Member { key, name, rights: charter.rights_of(key), admitted, since })
 }

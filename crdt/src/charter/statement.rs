@@ -5,7 +5,7 @@ use std::ops::Deref;
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Decoder, Encode};
 
-use super::{Label, Prefix, Role};
+use super::{Amendment, Label, Prefix, Role};
 use crate::bounded::decode_sorted;
 use crate::codec::{CodecError, Signable, decode, encode};
 use crate::id::{AuthorKey, SpaceId, StatementId};
@@ -124,6 +124,9 @@ pub enum StatementBody {
 }
 
 impl StatementBody {
+    /// Stands in for an [`Amendment`]: the close of an invite that cannot exist.
+    pub(super) const INERT: Self = Self::CloseInvite(CloseInvite { invite: StatementId([0; 32]) });
+
     /// Name of the kind, stable, for people and logs.
     pub fn kind(&self) -> &'static str {
         match self {
@@ -204,7 +207,7 @@ fn sign_right(signable: Signable, role: Role, prefix: &Option<Prefix>) -> Signab
 }
 
 /// An optional field is a number of fields, 0 or 1, and then that field.
-fn sign_option(signable: Signable, field: Option<&[u8]>) -> Signable {
+pub(super) fn sign_option(signable: Signable, field: Option<&[u8]>) -> Signable {
     match field {
         None => signable.number(0),
         Some(field) => signable.number(1).bytes(field),
@@ -310,12 +313,16 @@ impl Statement {
 
     /// The bytes that the issuer signs and whose hash names the statement.
     pub fn signable(&self) -> Signable {
+        self.body.sign_into(self.signable_head())
+    }
+
+    fn signable_head(&self) -> Signable {
         let head = Signable::new("starling/statement")
             .bytes(self.space.as_bytes())
             .bytes(self.issuer.as_bytes())
             .number(self.tips.len() as u64);
         let tips = self.tips.iter().fold(head, |signable, tip| signable.bytes(&tip.0));
-        self.body.sign_into(tips.number(self.time.0.cast_unsigned()))
+        tips.number(self.time.0.cast_unsigned())
     }
 
     /// Its name: the hash of what was signed.
@@ -325,28 +332,29 @@ impl Statement {
 
     /// The form in messages and stores.
     pub fn to_bytes(&self) -> Vec<u8> {
+        self.encode_with(self.body.number(), self.body.to_bytes())
+    }
+
+    fn encode_with(&self, kind: u32, body: Vec<u8>) -> Vec<u8> {
         encode(&Envelope {
             space: self.space,
             issuer: self.issuer,
             tips: self.tips.clone(),
             time: self.time,
-            kind: self.body.number(),
-            body: self.body.to_bytes().into(),
+            kind,
+            body: body.into(),
             signature: self.signature,
         })
     }
 
     /// Reads that form. Fields of newer versions are skipped; a newer kind is an error of its own.
+    /// That includes an [`Amendment`], which [`VerifiedStatement::from_bytes`] reads.
     ///
     /// # Errors
     /// [`StatementError`], except for signatures, which are not looked at.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, StatementError> {
-        if bytes.len() > STATEMENT_BYTES_MAX {
-            return Err(StatementError::TooLong(bytes.len()));
-        }
-        let Envelope { space, issuer, tips, time, kind, body, signature } = decode(bytes, "statement")?;
-        let body = StatementBody::from_bytes(kind, &body)?;
-        Ok(Self { space, issuer, tips, time, body, signature })
+        let Content { statement, amendment } = Content::from_bytes(bytes)?;
+        amendment.map_or(Ok(statement), |amendment| Err(StatementError::UnknownKind(amendment.number())))
     }
 
     /// Checks every signature: the issuer's, and those inside a join.
@@ -354,29 +362,98 @@ impl Statement {
     /// # Errors
     /// [`BadSignature`] when one does not match.
     pub fn verify(self) -> Result<VerifiedStatement, BadSignature> {
-        let signable = self.signable();
-        verify(self.issuer, &signable, &self.signature)?;
-        if let StatementBody::Join(join) = &self.body {
-            join.verify(self.space)?;
-        }
-        Ok(VerifiedStatement { id: StatementId(signable.hash()), statement: self })
+        Content { statement: self, amendment: None }.verify()
     }
 }
 
-/// A statement whose signatures were checked. There is no other way to make one.
+/// A statement of any kind. With an amendment, the body is [`StatementBody::INERT`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Content {
+    pub(super) statement: Statement,
+    pub(super) amendment: Option<Box<Amendment>>,
+}
+
+impl Content {
+    pub(super) fn from_bytes(bytes: &[u8]) -> Result<Self, StatementError> {
+        if bytes.len() > STATEMENT_BYTES_MAX {
+            return Err(StatementError::TooLong(bytes.len()));
+        }
+        let Envelope { space, issuer, tips, time, kind, body, signature } = decode(bytes, "statement")?;
+        let amendment = Amendment::from_bytes(kind, &body)?.map(Box::new);
+        let body =
+            if amendment.is_some() { StatementBody::INERT } else { StatementBody::from_bytes(kind, &body)? };
+        let content = Self { statement: Statement { space, issuer, tips, time, body, signature }, amendment };
+        // A sender can encode more tightly than this node, which must be able to read its own form back.
+        match content.amendment.as_ref().map(|_| content.to_bytes().len()) {
+            Some(stored) if stored > STATEMENT_BYTES_MAX => Err(StatementError::TooLong(stored)),
+            _ => Ok(content),
+        }
+    }
+
+    pub(super) fn to_bytes(&self) -> Vec<u8> {
+        match &self.amendment {
+            Some(amendment) => self.statement.encode_with(amendment.number(), amendment.to_bytes()),
+            None => self.statement.to_bytes(),
+        }
+    }
+
+    pub(super) fn signable(&self) -> Signable {
+        match &self.amendment {
+            Some(amendment) => amendment.sign_into(self.statement.signable_head()),
+            None => self.statement.signable(),
+        }
+    }
+
+    pub(super) fn verify(self) -> Result<VerifiedStatement, BadSignature> {
+        let (statement, signable) = (&self.statement, self.signable());
+        verify(statement.issuer, &signable, &statement.signature)?;
+        if let StatementBody::Join(join) = &statement.body {
+            join.verify(statement.space)?;
+        }
+        Ok(VerifiedStatement { id: StatementId(signable.hash()), content: self })
+    }
+
+    /// Skips the signature check. Only for a trial on a copy of the charter that is then discarded.
+    pub(super) fn for_trial(self) -> VerifiedStatement {
+        VerifiedStatement { id: StatementId(self.signable().hash()), content: self }
+    }
+}
+
+/// A statement whose signatures were checked.
+///
+/// Look at [`Self::amendment`] before `body`: for an amendment, `body` is the close of an all-zero invite, which has no
+/// effect.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct VerifiedStatement {
     id: StatementId,
-    statement: Statement,
+    content: Content,
 }
 
 impl VerifiedStatement {
+    /// What it says, if [`StatementBody`] does not list its kind.
+    #[must_use]
+    pub fn amendment(&self) -> Option<&Amendment> {
+        self.content.amendment.as_deref()
+    }
+
+    /// The form in messages and stores.
+    #[must_use]
+    pub fn to_bytes(&self) -> Vec<u8> {
+        self.content.to_bytes()
+    }
+
+    /// The bytes that the issuer signed.
+    #[must_use]
+    pub fn signable(&self) -> Signable {
+        self.content.signable()
+    }
+
     /// Reads and checks the form in messages and stores.
     ///
     /// # Errors
     /// [`StatementError`] when the form or a signature is wrong.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, StatementError> {
-        Ok(Statement::from_bytes(bytes)?.verify()?)
+        Ok(Content::from_bytes(bytes)?.verify()?)
     }
 
     /// Its name.
@@ -389,6 +466,6 @@ impl Deref for VerifiedStatement {
     type Target = Statement;
 
     fn deref(&self) -> &Statement {
-        &self.statement
+        &self.content.statement
     }
 }

@@ -1,18 +1,22 @@
 //! Whether a statement takes effect: decided by its closure alone.
 
+use super::authority::{Act, Authorised};
 use super::graph::Closure;
 use super::{
-    Charter, CloseInvite, Invite, Join, MissingTips, Prefix, Right, Role, Statement, StatementBody, covers,
+    Amendment, Charter, CloseInvite, Grant, Invite, InviteState, Join, MissingTips, Prefix, Revoke, Right,
+    Role, StatementBody, VerifiedStatement,
 };
 use crate::id::{AuthorKey, StatementId};
+use crate::limits::TITLE_KEYS_MAX;
 
 /// Why a statement has no effect. It never will have: what it cites is fixed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum VoidReason {
-    /// It cites a statement without effect, which no honest node does.
+    /// It cites a statement without effect, which no honest node does, or names an invalid frontier.
     #[error("it cites a statement that has no effect")]
     CitesVoid,
-    /// By what it cites, its issuer was no admin where it grants, invites or closes.
+    /// By what it cites, its issuer was no admin where it grants, invites, closes or revokes, or had no title to
+    /// pass to a new key.
     #[error("its issuer is not an admin according to the statements it cites")]
     NotAdmin,
     /// By what it cites there is no such invite.
@@ -52,20 +56,60 @@ impl VoidReason {
 }
 
 impl Charter {
-    /// The verdict on a statement all of whose tips were judged before.
-    pub(super) fn judge(&self, statement: &Statement) -> Result<(), VoidReason> {
+    /// The verdict on a statement all of whose tips were judged before (rule 1).
+    pub(super) fn judge(&self, statement: &VerifiedStatement) -> Result<Authorised, VoidReason> {
         let cited = self.cited(&statement.tips).map_err(|_| VoidReason::CitesVoid)?;
-        match &statement.body {
-            StatementBody::Grant(grant) => self.judge_admin(statement.issuer, grant.prefix.as_ref(), &cited),
-            StatementBody::Invite(Invite { prefix, .. }) => {
-                self.judge_admin(statement.issuer, prefix.as_ref(), &cited)
-            }
-            StatementBody::CloseInvite(CloseInvite { invite }) => {
-                let invite = self.invite_within(*invite, &cited)?;
-                self.judge_admin(statement.issuer, invite.invite().prefix.as_ref(), &cited)
-            }
-            StatementBody::Join(join) => self.judge_join(statement.issuer, join, &cited),
+        let issuer = statement.issuer;
+        if let Some(amendment) = statement.amendment() {
+            return self.judge_amendment(issuer, amendment, &cited);
         }
+        let (act, prefix) = match &statement.body {
+            StatementBody::Grant(Grant { member, role, prefix, .. }) => {
+                (Act::Grant { member: *member, right: Right { role: *role, prefix: prefix.clone() } }, prefix)
+            }
+            StatementBody::Invite(Invite { role, prefix, .. }) => (Act::Invite { role: *role }, prefix),
+            StatementBody::CloseInvite(CloseInvite { invite }) => {
+                let (invite, state) = self.invite_within(*invite, &cited)?;
+                (Act::Close { invite }, &state.invite().prefix)
+            }
+            StatementBody::Join(join) => return self.judge_join(issuer, join, &cited),
+        };
+        self.judge_admin(issuer, act, prefix.as_ref(), &cited)
+    }
+
+    fn judge_amendment(
+        &self,
+        issuer: AuthorKey,
+        amendment: &Amendment,
+        cited: &Closure,
+    ) -> Result<Authorised, VoidReason> {
+        let last_entry = |part| {
+            let part = self.graph.position(part).filter(|part| cited.contains(*part));
+            part.and_then(|part| self.entries(part).last()).ok_or(VoidReason::CitesVoid)
+        };
+        let before = amendment.part().map(last_entry).transpose()?;
+        let mut support = self.authority.support(issuer, cited, |_| true);
+        let act = match amendment {
+            Amendment::Revoke(Revoke { member, scope, .. }) => {
+                let act = Act::Revoke { member: *member, scope: scope.clone() };
+                return self.judge_admin(issuer, act, scope.as_ref(), cited);
+            }
+            Amendment::Succession(succession) => {
+                let to = succession.successor;
+                let is_named = self.genesis.is_founder(to)
+                    || self.authority.links_of(to).any(|link| cited.contains(link));
+                support
+                    .retain(|title| !is_named && self.authority.title(*title).chain.len() < TITLE_KEYS_MAX);
+                Act::Succession { from: issuer, to }
+            }
+            Amendment::Frontier(part) => {
+                if before.zip(part.entries.first()).is_some_and(|(before, first)| before.item >= first.item) {
+                    return Err(VoidReason::CitesVoid);
+                }
+                Act::Frontier
+            }
+        };
+        if support.is_empty() { Err(VoidReason::NotAdmin) } else { Ok(Authorised { act, support }) }
     }
 
     /// The closure of `tips`.
@@ -79,30 +123,25 @@ impl Charter {
         Ok(self.graph.closure(&positions))
     }
 
-    pub(super) fn rights_within(&self, author: AuthorKey, cited: &Closure) -> Vec<Right> {
-        let grounds = self.grounds.get(&author).into_iter().flatten();
-        let known = grounds.filter(|grounds| cited.contains(grounds.statement));
-        self.with_founding(author, known.map(|grounds| grounds.right.clone()))
-    }
-
     fn judge_admin(
         &self,
         issuer: AuthorKey,
+        act: Act,
         prefix: Option<&Prefix>,
         cited: &Closure,
-    ) -> Result<(), VoidReason> {
-        let rights = self.rights_within(issuer, cited);
-        if covers(&rights, Role::Admin, prefix) { Ok(()) } else { Err(VoidReason::NotAdmin) }
+    ) -> Result<Authorised, VoidReason> {
+        let support = self.authority.support(issuer, cited, |right| right.covers(Role::Admin, prefix));
+        if support.is_empty() { Err(VoidReason::NotAdmin) } else { Ok(Authorised { act, support }) }
     }
 
-    fn invite_within(&self, id: StatementId, cited: &Closure) -> Result<&super::InviteState, VoidReason> {
+    fn invite_within(&self, id: StatementId, cited: &Closure) -> Result<(usize, &InviteState), VoidReason> {
         let position = self.graph.position(id).ok_or(VoidReason::UnknownInvite)?;
         let invite = self.invites.get(&id).ok_or(VoidReason::UnknownInvite)?;
-        if cited.contains(position) { Ok(invite) } else { Err(VoidReason::UnknownInvite) }
+        if cited.contains(position) { Ok((position, invite)) } else { Err(VoidReason::UnknownInvite) }
     }
 
-    fn judge_join(&self, witness: AuthorKey, join: &Join, cited: &Closure) -> Result<(), VoidReason> {
-        let state = self.invite_within(join.invite, cited)?;
+    fn judge_join(&self, witness: AuthorKey, join: &Join, cited: &Closure) -> Result<Authorised, VoidReason> {
+        let (invite, state) = self.invite_within(join.invite, cited)?;
         let Invite { invite_key, role, prefix, .. } = state.invite();
         if *invite_key != join.invite_key {
             return Err(VoidReason::WrongInviteKey);
@@ -110,15 +149,18 @@ impl Charter {
         if join.member == join.invite_key {
             return Err(VoidReason::InviteKeyJoins);
         }
-        if !covers(&self.rights_within(witness, cited), *role, prefix.as_ref()) {
+        let witness = self.authority.support(witness, cited, |right| right.covers(*role, prefix.as_ref()));
+        if witness.is_empty() {
             return Err(VoidReason::WitnessTooWeak);
         }
-        if state.closed_within(cited) {
+        let support = self.authority.invite_support(invite, cited);
+        if support.is_empty() {
             return Err(VoidReason::InviteClosed);
         }
         if state.used_up_within(cited, join.member) {
             return Err(VoidReason::InviteUsedUp);
         }
-        Ok(())
+        let right = Right { role: *role, prefix: prefix.clone() };
+        Ok(Authorised { act: Act::Join { member: join.member, right, invite, witness }, support })
     }
 }

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use super::confirm::routes::Routes;
 use super::membership::schedule::ViewSchedule;
-use crate::charter::{Charter, Genesis, Inserted, Right, Role, Ticket, VerifiedStatement, causal_order};
+use crate::charter::{Charter, Genesis, Right, Role, Ticket};
 use crate::codec;
 use crate::history::Items;
-use crate::id::{Actor, AuthorKey, DocumentName, SpaceId, StatementId, Topic};
+use crate::id::{Actor, AuthorKey, DocumentName, SpaceId, Topic};
 use crate::incarnation::{Incarnation, VerifiedIncarnation};
 use crate::presence::{Presence, Progress};
 use crate::seal::{self, EpochKey};
@@ -130,7 +130,7 @@ impl Space {
         let ticket = stored.ticket.as_deref().map(|ticket| record(ticket, "ticket")).transpose()?;
         let key = EpochKey::from_bytes(stored.epoch_key);
         let mut space = Self::new(genesis, stored.index, key, ticket.map(Box::new), own, now);
-        space.load_charter(store)?;
+        space.charter = Charter::load(store, stored)?;
         space.load_items(store)?;
         walk_prefix(store, Table::Documents, &space.index.all(), |key, value| {
             // A damaged record is told of and keeps no other document from being served: what it said
@@ -172,25 +172,6 @@ impl Space {
             }
             Ok(())
         })
-    }
-
-    fn load_charter(&mut self, store: &dyn StoreRead) -> Result<(), StoreError> {
-        let damaged = |what: String| StoreError::Corrupt(format!("a stored statement: {what}"));
-        let mut rows: BTreeMap<StatementId, VerifiedStatement> = BTreeMap::new();
-        walk_prefix(store, Table::Statements, &self.index.all(), |_, value| {
-            let statement =
-                VerifiedStatement::from_bytes(value).map_err(|error| damaged(error.to_string()))?;
-            rows.insert(statement.id(), statement);
-            Ok(())
-        })?;
-        for statement in causal_order(rows) {
-            let id = statement.id();
-            let inserted = self.charter.insert(statement);
-            if !matches!(inserted, Ok(Inserted::New { .. } | Inserted::Known)) {
-                return Err(damaged(format!("{id} does not fit: {inserted:?}")));
-            }
-        }
-        Ok(())
     }
 
     fn load_items(&mut self, store: &dyn StoreRead) -> Result<(), StoreError> {

@@ -80,8 +80,8 @@ impl SpaceCheck {
             }
         }
         for statement in causal_order(statements) {
-            // One that rests on what is not there waits, and is found below.
-            self.charter.insert(statement).ok();
+            // One that rests on what is not there is found below.
+            self.charter.restore(statement);
         }
         for (key, value, id) in fitting {
             let known =

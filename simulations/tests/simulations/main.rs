@@ -1,5 +1,6 @@
 //! Integration tests of the simulator and the charter model.
 
+mod charter_conformance;
 mod charter_model;
 mod charter_model_random;
 mod command;

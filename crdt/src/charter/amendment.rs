@@ -1,0 +1,144 @@
+//! The statements that take rights back: revocations, successions and the frontiers they accept.
+//!
+//! A removal accepts exactly the statements in its causal past. The changes it accepts are listed in a chain of
+//! [`FrontierPart`] statements that it cites, so no node applies a removal before it has the whole list.
+
+use minicbor::{Decode, Decoder, Encode};
+
+use super::statement::sign_option;
+use super::{Prefix, StatementError};
+use crate::bounded::decode_list;
+use crate::codec::{Signable, decode, encode};
+use crate::history::ItemKey;
+use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, StatementId};
+use crate::limits::FRONTIER_PART_ENTRIES_MAX;
+
+/// A kind of statement that [`StatementBody`](super::StatementBody) does not list.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Amendment {
+    /// Ends a member's rights.
+    Revoke(Revoke),
+    /// Passes the issuer's rights to a new key.
+    Succession(Succession),
+    /// Lists accepted changes for a removal that follows.
+    Frontier(FrontierPart),
+}
+
+/// Ends every right of `member` within `scope`, except those granted in knowledge of this statement.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[cbor(map)]
+pub struct Revoke {
+    /// Whose rights end.
+    #[n(0)]
+    pub member: AuthorKey,
+    /// Where; absent means the whole space.
+    #[n(1)]
+    pub scope: Option<Prefix>,
+    /// The last part of the accepted frontier; absent if no change is accepted.
+    #[n(2)]
+    pub frontier: Option<StatementId>,
+}
+
+/// Retires the issuer's key and passes its rights on.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[cbor(map)]
+pub struct Succession {
+    /// The new key.
+    #[n(0)]
+    pub successor: AuthorKey,
+    /// The last part of the accepted frontier; absent if no change is accepted.
+    #[n(1)]
+    pub frontier: Option<StatementId>,
+}
+
+/// One page of a frontier. Items ascend strictly within a part and from one part to the next.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[cbor(map)]
+pub struct FrontierPart {
+    #[n(0)]
+    pub(super) previous: Option<StatementId>,
+    #[cbor(n(1), decode_with = "decode_entries")]
+    pub(super) entries: Vec<Accepted>,
+}
+
+/// The last accepted change of one actor in one document.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
+pub struct Accepted {
+    #[n(0)]
+    pub(super) item: ItemKey,
+    #[n(1)]
+    pub(crate) seq: u64,
+    /// The first half of the change's hash: as long as an actor ID.
+    #[cbor(n(2), with = "minicbor::bytes")]
+    hash: [u8; 16],
+}
+
+impl Accepted {
+    /// Accepts the actor's changes to `document` up to number `seq`, which has this hash.
+    #[must_use]
+    pub fn new(document: &DocumentName, actor: Actor, seq: u64, hash: ChangeHash) -> Self {
+        Self { item: ItemKey::of(document, actor), seq, hash: std::array::from_fn(|at| hash.0[at]) }
+    }
+}
+
+fn decode_entries<C>(d: &mut Decoder<'_>, ctx: &mut C) -> Result<Vec<Accepted>, minicbor::decode::Error> {
+    let entries: Vec<Accepted> = decode_list(d, ctx, FRONTIER_PART_ENTRIES_MAX, "frontier entries")?;
+    if entries.is_empty() || !entries.is_sorted_by(|a, b| a.item < b.item) {
+        return Err(minicbor::decode::Error::message("frontier entries are missing or not sorted"));
+    }
+    Ok(entries)
+}
+
+impl Amendment {
+    /// The frontier part that it names, which must be in its past.
+    pub(super) fn part(&self) -> Option<StatementId> {
+        match self {
+            Self::Revoke(revoke) => revoke.frontier,
+            Self::Succession(succession) => succession.frontier,
+            Self::Frontier(part) => part.previous,
+        }
+    }
+
+    pub(super) fn number(&self) -> u32 {
+        match self {
+            Self::Revoke(_) => 4,
+            Self::Succession(_) => 5,
+            Self::Frontier(_) => 6,
+        }
+    }
+
+    pub(super) fn to_bytes(&self) -> Vec<u8> {
+        match self {
+            Self::Revoke(revoke) => encode(revoke),
+            Self::Succession(succession) => encode(succession),
+            Self::Frontier(part) => encode(part),
+        }
+    }
+
+    /// Decodes a body, or returns `None` if `kind` is not an amendment.
+    pub(super) fn from_bytes(kind: u32, bytes: &[u8]) -> Result<Option<Self>, StatementError> {
+        Ok(match kind {
+            4 => Some(Self::Revoke(decode(bytes, "revocation")?)),
+            5 => Some(Self::Succession(decode(bytes, "succession")?)),
+            6 => Some(Self::Frontier(decode(bytes, "frontier part")?)),
+            _ => None,
+        })
+    }
+
+    pub(super) fn sign_into(&self, signable: Signable) -> Signable {
+        let signable = signable.number(u64::from(self.number()));
+        let signable = sign_option(signable, self.part().as_ref().map(|part| part.0.as_slice()));
+        match self {
+            Self::Revoke(Revoke { member, scope, .. }) => {
+                sign_option(signable.bytes(&member.0), scope.as_ref().map(|scope| scope.as_str().as_bytes()))
+            }
+            Self::Succession(succession) => signable.bytes(&succession.successor.0),
+            Self::Frontier(FrontierPart { entries, .. }) => {
+                entries.iter().fold(signable.number(entries.len() as u64), |signable, entry| {
+                    signable.bytes(&entry.item.0).number(entry.seq).bytes(&entry.hash)
+                })
+            }
+        }
+    }
+}

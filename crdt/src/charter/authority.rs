@@ -1,0 +1,403 @@
+//! Titles, and which statements stand: rules 2 to 5 of `docs/charter-rules.md`.
+//!
+//! Statements are named by their position in the graph. The outcome for the whole charter is kept up to date. The
+//! outcome for an earlier past is computed on demand, from only the statements that can affect the question.
+
+mod carry;
+mod strata;
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::graph::{Bits, Closure, Graph};
+use super::{Prefix, Right, Role};
+use crate::id::{AuthorKey, StatementId};
+use crate::limits::SUPPORT_TITLES_MAX;
+
+/// Distance from the founders, who act at level 0.
+type Level = u32;
+/// The level of members who are not admins.
+const MEMBER_LEVEL: Level = Level::MAX;
+
+/// Index of a title. Like a position, it differs between nodes.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct TitleId(usize);
+
+/// A key in a title's chain, and the statement that added it; none for a founder.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Holder {
+    pub(super) key: AuthorKey,
+    pub(super) link: Option<usize>,
+}
+
+/// One source of a key's rights.
+#[derive(Clone, Debug)]
+pub(super) struct Title {
+    /// Never empty. The last key holds the right.
+    pub(super) chain: Vec<Holder>,
+    pub(super) right: Right,
+    /// The level at which it acts if nothing is removed.
+    floor: Level,
+    /// The rank of its last statement, which is the same on every node.
+    pub(super) rank: Option<(u32, StatementId)>,
+}
+
+impl Title {
+    pub(super) fn links(&self) -> impl DoubleEndedIterator<Item = usize> {
+        self.chain.iter().filter_map(|holder| holder.link)
+    }
+}
+
+/// What a statement does.
+#[derive(Clone, Debug)]
+pub(super) enum Act {
+    Grant { member: AuthorKey, right: Right },
+    Invite { role: Role },
+    Join { member: AuthorKey, right: Right, invite: usize, witness: Vec<TitleId> },
+    Close { invite: usize },
+    Revoke { member: AuthorKey, scope: Option<Prefix> },
+    Succession { from: AuthorKey, to: AuthorKey },
+    Frontier,
+}
+
+/// A statement that its own past authorises.
+#[derive(Clone, Debug)]
+pub(super) struct Authorised {
+    pub(super) act: Act,
+    /// The issuer's titles, of which one must hold. For a join, those of the invite's issuer.
+    pub(super) support: Vec<TitleId>,
+}
+
+impl Authorised {
+    fn titles(&self) -> impl Iterator<Item = TitleId> {
+        let witness = match &self.act {
+            Act::Join { witness, .. } => witness.as_slice(),
+            _ => &[],
+        };
+        self.support.iter().chain(witness).copied()
+    }
+}
+
+/// The standing statements of a set, each with the level at which it was decided. A succession can be in both maps.
+#[derive(Clone, Debug, Default)]
+struct Outcome {
+    removals: BTreeMap<usize, Level>,
+    links: BTreeMap<usize, Level>,
+    /// One past the highest admin level at which anything stands.
+    depth: Level,
+}
+
+/// See the module.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Authority {
+    statements: Vec<Authorised>,
+    titles: Vec<Title>,
+    /// Every title that a key was ever given.
+    given: BTreeMap<AuthorKey, Vec<TitleId>>,
+    /// The live ones. Keys without any are absent.
+    live: BTreeMap<AuthorKey, Vec<TitleId>>,
+    /// The revocations and successions that name a key.
+    against: BTreeMap<AuthorKey, Vec<usize>>,
+    /// The closes of each invite.
+    closes: BTreeMap<usize, Vec<usize>>,
+    /// For each removal, its ancestors and descendants.
+    ordered: BTreeMap<usize, Bits>,
+    /// The statements that can change whether another stands: removals, and those that give titles to a retired key.
+    pivots: BTreeSet<usize>,
+    outcome: Outcome,
+}
+
+impl Authority {
+    pub(super) fn new(founders: &[AuthorKey]) -> Self {
+        let mut authority = Self::default();
+        for &key in founders {
+            let chain = vec![Holder { key, link: None }];
+            authority.give(key, Title { chain, right: Right::FOUNDER, floor: 0, rank: None });
+        }
+        authority
+    }
+
+    /// Adds the statement that `graph` took last.
+    pub(super) fn push(&mut self, graph: &Graph, statement: Authorised) {
+        let (at, revision) = (self.statements.len(), self.revision());
+        let act = statement.act.clone();
+        self.statements.push(statement);
+        for (removal, ordered) in &mut self.ordered {
+            let cites = |parent: &usize| parent == removal || (parent > removal && ordered.contains(*parent));
+            if graph.parents(at).iter().any(cites) {
+                ordered.insert(at);
+            }
+        }
+        let removals = match act {
+            Act::Close { invite } => Some(self.closes.entry(invite).or_default()),
+            Act::Revoke { member: key, .. } | Act::Succession { from: key, .. } => {
+                Some(self.against.entry(key).or_default())
+            }
+            _ => None,
+        };
+        if let Some(removals) = removals {
+            removals.push(at);
+            self.ordered.insert(at, graph.reach(graph.parents(at)));
+            self.pivots.insert(at);
+        } else {
+            let outcome = std::mem::take(&mut self.outcome);
+            self.outcome = strata::decide(self, outcome, [at]);
+        }
+        self.give_titles(at, graph.rank(at), act);
+        if self.revision() != revision {
+            self.evaluate();
+        }
+    }
+
+    fn give_titles(&mut self, at: usize, rank: (u32, StatementId), act: Act) {
+        let (link, rank) = (Some(at), Some(rank));
+        match act {
+            Act::Grant { member: key, right } | Act::Join { member: key, right, .. } => {
+                let is_admin = right.role == Role::Admin;
+                let floor = if is_admin { self.floor(at).saturating_add(1) } else { MEMBER_LEVEL };
+                self.give(key, Title { chain: vec![Holder { key, link }], right, floor, rank });
+            }
+            Act::Succession { from, to } => {
+                let links: Vec<usize> = self.links_of(from).collect();
+                self.pivots.extend(links);
+                for title in self.statements[at].support.clone() {
+                    let mut title = Title { rank, ..self.title(title).clone() };
+                    title.chain.push(Holder { key: to, link });
+                    self.give(to, title);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn give(&mut self, key: AuthorKey, title: Title) {
+        let id = TitleId(self.titles.len());
+        if self.successions_of(key) > 0 {
+            self.pivots.extend(title.links());
+        }
+        self.titles.push(title);
+        self.given.entry(key).or_default().push(id);
+        if self.is_live(&self.outcome, id) {
+            self.live.entry(key).or_default().push(id);
+        }
+    }
+
+    fn evaluate(&mut self) {
+        self.outcome = strata::decide(self, Outcome::default(), 0..self.statements.len());
+        let mut live = self.given.clone();
+        live.retain(|_, titles| {
+            titles.retain(|title| self.is_live(&self.outcome, *title));
+            !titles.is_empty()
+        });
+        self.live = live;
+    }
+
+    /// Rises whenever something that stood may have fallen, or the reverse. Zero until the first removal.
+    pub(super) fn revision(&self) -> usize {
+        self.pivots.len()
+    }
+
+    pub(super) fn title(&self, id: TitleId) -> &Title {
+        &self.titles[id.0]
+    }
+
+    pub(super) fn given(&self, key: AuthorKey) -> &[TitleId] {
+        self.given.get(&key).map_or(&[], Vec::as_slice)
+    }
+
+    pub(super) fn live(&self, key: AuthorKey) -> &[TitleId] {
+        self.live.get(&key).map_or(&[], Vec::as_slice)
+    }
+
+    /// Every key that was ever given a title, sorted.
+    pub(super) fn keys(&self) -> impl Iterator<Item = AuthorKey> {
+        self.given.keys().copied()
+    }
+
+    pub(super) fn stands(&self, at: usize) -> bool {
+        self.outcome.links.contains_key(&at) || self.outcome.removals.contains_key(&at)
+    }
+
+    /// Roughly how many statements do not stand.
+    pub(super) fn struck(&self) -> usize {
+        self.statements.len().saturating_sub(self.outcome.links.len() + self.outcome.removals.len())
+    }
+
+    /// Every removal, standing or not.
+    pub(super) fn removals(&self) -> impl ExactSizeIterator<Item = usize> {
+        self.ordered.keys().copied()
+    }
+
+    pub(super) fn successions_of(&self, key: AuthorKey) -> usize {
+        self.against(key).filter(|at| matches!(self.statements[*at].act, Act::Succession { .. })).count()
+    }
+
+    /// Whether a standing removal would end this right if `key` got it by a join.
+    pub(super) fn bars(&self, key: AuthorKey, right: &Right) -> bool {
+        self.against(key).filter(|at| self.stands(*at)).any(|at| match &self.statements[at].act {
+            Act::Revoke { scope, .. } => is_within(right, scope.as_ref()),
+            _ => true,
+        })
+    }
+
+    /// Those of `titles` that are live by the statements in `past`.
+    pub(super) fn live_within(&self, titles: &[TitleId], past: &Closure) -> Vec<TitleId> {
+        let is_known = |id: &TitleId| self.title(*id).links().all(|link| past.contains(link));
+        let mut titles: Vec<TitleId> = titles.iter().copied().filter(is_known).collect();
+        if self.removals().any(|removal| past.contains(removal)) {
+            let outcome = self.outcome_within(titles.iter().flat_map(|title| self.bearing_on(*title)), past);
+            titles.retain(|title| self.is_live(&outcome, *title));
+        }
+        titles
+    }
+
+    /// The titles on which a record by `key` that cites `past` rests: for each fitting right, the most senior few.
+    pub(super) fn support(
+        &self,
+        key: AuthorKey,
+        past: &Closure,
+        fits: impl Fn(&Right) -> bool,
+    ) -> Vec<TitleId> {
+        let mut titles = self.live_within(self.given(key), past);
+        titles.retain(|id| fits(&self.title(*id).right));
+        titles.sort_by_key(|id| (self.title(*id).floor, self.title(*id).rank));
+        let mut counts: BTreeMap<&Right, usize> = BTreeMap::new();
+        titles.retain(|id| {
+            let count = counts.entry(&self.title(*id).right).or_default();
+            *count += 1;
+            *count <= SUPPORT_TITLES_MAX
+        });
+        titles
+    }
+
+    /// The titles of an invite's issuer that support a join. None if the invite is closed or void by `past`.
+    pub(super) fn invite_support(&self, invite: usize, past: &Closure) -> Vec<TitleId> {
+        if self.removals().any(|removal| past.contains(removal)) {
+            let outcome = self.outcome_within([invite], past);
+            if !outcome.links.contains_key(&invite) || self.closers(&outcome, invite).next().is_some() {
+                return Vec::new();
+            }
+        }
+        self.live_within(&self.statements[invite].support, past)
+    }
+
+    /// An outcome that is right about `wanted` by the statements in `past`.
+    fn outcome_within(&self, wanted: impl IntoIterator<Item = usize>, past: &Closure) -> Cow<'_, Outcome> {
+        if self.pivots.iter().all(|pivot| past.contains(*pivot)) {
+            return Cow::Borrowed(&self.outcome);
+        }
+        let (mut open, mut relevant) = (Vec::from_iter(wanted), BTreeSet::new());
+        while let Some(at) = open.pop() {
+            if !past.contains(at) || !relevant.insert(at) {
+                continue;
+            }
+            open.extend(self.statements[at].titles().flat_map(|title| self.bearing_on(title)));
+            match self.statements[at].act {
+                Act::Join { invite, .. } => open.push(invite),
+                Act::Invite { .. } => open.extend(self.closes_of(at)),
+                Act::Succession { from, .. } => open.extend(self.links_of(from)),
+                _ => {}
+            }
+        }
+        Cow::Owned(strata::decide(self, Outcome::default(), relevant))
+    }
+
+    /// The statements that make up a title or name one of its keys.
+    fn bearing_on(&self, title: TitleId) -> impl Iterator<Item = usize> {
+        let chain = self.title(title).chain.iter();
+        chain.flat_map(|holder| self.against(holder.key).chain(holder.link))
+    }
+
+    /// The statements that gave `key` a title.
+    pub(super) fn links_of(&self, key: AuthorKey) -> impl Iterator<Item = usize> {
+        self.given(key).iter().filter_map(|title| self.title(*title).links().next_back())
+    }
+
+    fn against(&self, key: AuthorKey) -> impl Iterator<Item = usize> {
+        self.against.get(&key).into_iter().flatten().copied()
+    }
+
+    fn closes_of(&self, invite: usize) -> impl Iterator<Item = usize> {
+        self.closes.get(&invite).into_iter().flatten().copied()
+    }
+
+    /// The first level at which a statement can stand.
+    fn floor(&self, at: usize) -> Level {
+        let lowest = |titles: &[TitleId]| titles.iter().map(|id| self.title(*id).floor).min().unwrap_or(0);
+        let Authorised { act, support } = &self.statements[at];
+        match act {
+            Act::Succession { .. } => 0,
+            Act::Join { right, .. } if right.role < Role::Admin => MEMBER_LEVEL,
+            Act::Join { witness, .. } => lowest(support).max(lowest(witness)),
+            _ => lowest(support),
+        }
+    }
+
+    /// Whether one of the two statements cites the other.
+    fn is_ordered(&self, removal: usize, other: usize) -> bool {
+        self.ordered.get(&removal).is_some_and(|ordered| ordered.contains(other))
+    }
+
+    fn is_live(&self, outcome: &Outcome, id: TitleId) -> bool {
+        let title = self.title(id);
+        title.links().all(|link| outcome.links.contains_key(&link))
+            && self.enders(outcome, title).next().is_none()
+    }
+
+    /// The standing removals that can end a title.
+    fn enders(&self, outcome: &Outcome, title: &Title) -> impl Iterator<Item = usize> {
+        let acting = outcome.acting(title);
+        self.threats(title).filter(move |removal| {
+            outcome.removals.get(removal).is_some_and(|level| self.outranks(*removal, *level, acting))
+        })
+    }
+
+    /// The removals that can end a title, seniority aside (rule 2).
+    fn threats(&self, title: &Title) -> impl Iterator<Item = usize> {
+        title.chain.iter().flat_map(move |holder| {
+            self.against(holder.key).filter(move |&removal| {
+                let readmits = |link: usize| {
+                    let is_join = matches!(self.statements[link].act, Act::Join { .. });
+                    !is_join && link > removal && self.is_ordered(removal, link)
+                };
+                let applies = match &self.statements[removal].act {
+                    Act::Revoke { scope, .. } => is_within(&title.right, scope.as_ref()),
+                    _ => title.links().all(|link| link != removal),
+                };
+                applies && !holder.link.is_some_and(readmits)
+            })
+        })
+    }
+
+    fn outranks(&self, removal: usize, level: Level, acting: Level) -> bool {
+        level <= acting || matches!(self.statements[removal].act, Act::Succession { .. })
+    }
+
+    /// The standing closes that end an invite.
+    fn closers(&self, outcome: &Outcome, invite: usize) -> impl Iterator<Item = usize> {
+        self.closes_of(invite).filter(move |close| {
+            outcome.removals.get(close).is_some_and(|level| self.may_close(outcome, *level, invite))
+        })
+    }
+
+    fn may_close(&self, outcome: &Outcome, level: Level, invite: usize) -> bool {
+        !matches!(self.statements[invite].act, Act::Invite { role: Role::Admin })
+            || outcome.links.get(&invite).is_some_and(|invited| level <= *invited)
+    }
+}
+
+impl Outcome {
+    /// The level at which a title's holder acts.
+    fn acting(&self, title: &Title) -> Level {
+        match title.chain[0].link {
+            _ if title.right.role < Role::Admin => MEMBER_LEVEL,
+            None => 0,
+            Some(link) => self.links.get(&link).map_or(MEMBER_LEVEL, |level| level.saturating_add(1)),
+        }
+    }
+}
+
+fn is_within(right: &Right, scope: Option<&Prefix>) -> bool {
+    scope
+        .is_none_or(|scope| right.prefix.as_ref().is_some_and(|own| own.as_str().starts_with(scope.as_str())))
+}

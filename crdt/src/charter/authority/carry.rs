@@ -1,0 +1,74 @@
+//! How far titles carry one actor's changes past the standing removals (rule 10).
+//!
+//! A frontier accepts a prefix of an actor's changes, so "every removal" is a minimum and "some title" a maximum.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Act, Authority, TitleId};
+
+/// The last standing sequence number and the removal that sets it.
+type Limit = (u64, Option<usize>);
+const UNLIMITED: Limit = (u64::MAX, None);
+
+struct Carrying<'a> {
+    authority: &'a Authority,
+    accepted: &'a dyn Fn(usize) -> u64,
+    /// The limits of the statements that do not stand.
+    struck: BTreeMap<usize, Limit>,
+}
+
+impl Authority {
+    /// The limit for an actor with these titles, whose incarnation cites the removals in `cited`. `accepted` gives the
+    /// last sequence number in a removal's frontier.
+    pub(in crate::charter) fn carry(
+        &self,
+        titles: &[TitleId],
+        cited: &[usize],
+        accepted: &dyn Fn(usize) -> u64,
+    ) -> Limit {
+        let mut open: Vec<usize> = titles.iter().flat_map(|title| self.title(*title).links()).collect();
+        let mut struck = BTreeSet::new();
+        while let Some(link) = open.pop() {
+            if !self.outcome.links.contains_key(&link) && struck.insert(link) {
+                open.extend(self.statements[link].titles().flat_map(|title| self.title(title).links()));
+                if let Act::Join { invite, .. } = self.statements[link].act {
+                    open.push(invite);
+                }
+            }
+        }
+        // In causal order instead of by recursion: a hostile chain of grants can be thousands deep.
+        let mut carrying = Carrying { authority: self, accepted, struck: BTreeMap::new() };
+        for link in struck {
+            carrying.struck.insert(link, carrying.by_struck(link));
+        }
+        carrying.by_titles(titles, &|removal| cited.contains(&removal))
+    }
+}
+
+impl Carrying<'_> {
+    fn by_titles(&self, titles: &[TitleId], is_excused: &dyn Fn(usize) -> bool) -> Limit {
+        let by_title = |id: &TitleId| {
+            let title = self.authority.title(*id);
+            let enders = self.authority.enders(&self.authority.outcome, title).filter(|at| !is_excused(*at));
+            let limits = enders.map(|removal| ((self.accepted)(removal), Some(removal)));
+            limits.chain(title.links().map(|link| self.by_link(link))).fold(UNLIMITED, Limit::min)
+        };
+        titles.iter().map(by_title).max().unwrap_or((0, None))
+    }
+
+    fn by_link(&self, link: usize) -> Limit {
+        self.struck.get(&link).copied().unwrap_or(UNLIMITED)
+    }
+
+    fn by_struck(&self, link: usize) -> Limit {
+        let statement = &self.authority.statements[link];
+        let is_excused = |removal| self.authority.is_ordered(removal, link);
+        let own = self.by_titles(&statement.support, &is_excused);
+        let Act::Join { invite, witness, .. } = &statement.act else { return own };
+        // A close has no frontier.
+        let closes =
+            self.authority.closers(&self.authority.outcome, *invite).filter(|close| !is_excused(*close));
+        let limits = closes.map(|close| (0, Some(close)));
+        limits.chain([self.by_titles(witness, &is_excused), self.by_link(*invite)]).fold(own, Limit::min)
+    }
+}

@@ -1,0 +1,233 @@
+//! Decides which statements stand, level by level from the founders (rule 4).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Act, Authority, Level, MEMBER_LEVEL, Outcome, TitleId};
+use crate::charter::Role;
+
+/// Adds `statements` to an outcome. They must not affect anything that it has decided.
+pub(super) fn decide(
+    authority: &Authority,
+    mut outcome: Outcome,
+    statements: impl IntoIterator<Item = usize>,
+) -> Outcome {
+    let mut later: BTreeSet<(Level, usize)> =
+        statements.into_iter().map(|at| (authority.floor(at), at)).collect();
+    let mut level = later.first().map_or(MEMBER_LEVEL, |(floor, _)| *floor);
+    let mut pending = Vec::new();
+    loop {
+        if level > outcome.depth {
+            level = MEMBER_LEVEL;
+        }
+        while later.first().is_some_and(|(floor, _)| *floor <= level) {
+            pending.extend(later.pop_first().map(|(_, at)| at));
+        }
+        let faces = |&at: &usize| Face::of(&authority.statements[at].act).iter().map(move |face| (at, *face));
+        let open = pending.iter().flat_map(faces).collect();
+        Stratum { authority, level, outcome: &mut outcome, open }.decide();
+        pending.retain(|at| !outcome.links.contains_key(at) && !outcome.removals.contains_key(at));
+        if level == MEMBER_LEVEL || (pending.is_empty() && later.is_empty()) {
+            return outcome;
+        }
+        level += 1;
+    }
+}
+
+/// A statement removes rights or gives them. A succession does both, and a cycle can let only its removal stand.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Face {
+    Removes,
+    Gives,
+}
+
+impl Face {
+    fn of(act: &Act) -> &'static [Self] {
+        match act {
+            Act::Succession { .. } => &[Self::Removes, Self::Gives],
+            Act::Revoke { .. } | Act::Close { .. } => &[Self::Removes],
+            _ => &[Self::Gives],
+        }
+    }
+}
+
+type Question = (usize, Face);
+type Edges = BTreeMap<Question, Vec<Question>>;
+
+enum Answer {
+    Yes,
+    No,
+    Waits(Vec<Question>),
+}
+
+impl Answer {
+    fn all(answers: impl IntoIterator<Item = Self>) -> Self {
+        Self::any(answers.into_iter().map(Self::negated)).negated()
+    }
+
+    fn any(answers: impl IntoIterator<Item = Self>) -> Self {
+        let mut waits = Vec::new();
+        for answer in answers {
+            match answer {
+                Self::Yes => return Self::Yes,
+                Self::No => {}
+                Self::Waits(on) => waits.extend(on),
+            }
+        }
+        if waits.is_empty() { Self::No } else { Self::Waits(waits) }
+    }
+
+    fn negated(self) -> Self {
+        match self {
+            Self::Yes => Self::No,
+            Self::No => Self::Yes,
+            waits => waits,
+        }
+    }
+}
+
+struct Stratum<'a> {
+    authority: &'a Authority,
+    level: Level,
+    outcome: &'a mut Outcome,
+    open: BTreeSet<Question>,
+}
+
+impl Stratum<'_> {
+    fn decide(mut self) {
+        while !self.open.is_empty() {
+            let (before, mut waits) = (self.open.len(), Edges::new());
+            for question in self.open.clone() {
+                match self.answer(question.0) {
+                    Answer::Yes => self.stand(question),
+                    Answer::No => drop(self.open.remove(&question)),
+                    Answer::Waits(on) => drop(waits.insert(question, on)),
+                }
+            }
+            if self.open.len() == before {
+                self.resolve(&closed_cycle(&waits));
+            }
+        }
+    }
+
+    /// All removals in a cycle stand. A cycle without removals gives nothing.
+    fn resolve(&mut self, cycle: &BTreeSet<Question>) {
+        let mut removals = cycle.iter().filter(|(_, face)| *face == Face::Removes).peekable();
+        if removals.peek().is_none() {
+            self.open.retain(|question| !cycle.contains(question));
+        }
+        removals.for_each(|removal| self.stand(*removal));
+    }
+
+    fn stand(&mut self, (at, face): Question) {
+        self.open.remove(&(at, face));
+        match face {
+            Face::Removes => self.outcome.removals.insert(at, self.level),
+            Face::Gives => self.outcome.links.insert(at, self.level),
+        };
+        if self.level != MEMBER_LEVEL {
+            self.outcome.depth = self.outcome.depth.max(self.level + 1);
+        }
+    }
+
+    fn answer(&self, at: usize) -> Answer {
+        let statement = &self.authority.statements[at];
+        let any_holds = |titles: &[TitleId]| Answer::any(titles.iter().map(|title| self.holds(*title, at)));
+        let Act::Join { invite, witness, .. } = &statement.act else { return any_holds(&statement.support) };
+        let closes = self.authority.closes_of(*invite);
+        let closes =
+            closes.filter(|close| self.authority.may_close(self.outcome, self.level_of(*close), *invite));
+        Answer::all([
+            self.stands((*invite, Face::Gives)),
+            any_holds(&statement.support),
+            any_holds(witness),
+            self.survives(at, closes),
+        ])
+    }
+
+    /// Whether a title supports the statement `at` on this level.
+    fn holds(&self, title: TitleId, at: usize) -> Answer {
+        let title = self.authority.title(title);
+        let acting = self.outcome.acting(title);
+        let acts_here = if acting > self.level { self.retires_here(at) } else { Answer::Yes };
+        if matches!(acts_here, Answer::No) {
+            return Answer::No;
+        }
+        let threats = self.authority.threats(title);
+        let threats =
+            threats.filter(|removal| self.authority.outranks(*removal, self.level_of(*removal), acting));
+        let links = title.links().map(|link| self.stands((link, Face::Gives)));
+        Answer::all(links.chain([acts_here, self.survives(at, threats)]))
+    }
+
+    /// Whether `at` is a succession whose old key acts on this level by a concurrently granted right.
+    fn retires_here(&self, at: usize) -> Answer {
+        let Act::Succession { from, .. } = self.authority.statements[at].act else { return Answer::No };
+        Answer::any(self.authority.links_of(from).map(|link| {
+            let is_senior = self.outcome.links.get(&link).is_some_and(|level| *level < self.level);
+            match &self.authority.statements[link].act {
+                Act::Grant { right, .. } | Act::Join { right, .. }
+                    if right.role == Role::Admin && is_senior =>
+                {
+                    Answer::Yes
+                }
+                Act::Succession { .. } => self.stands((link, Face::Gives)),
+                _ => Answer::No,
+            }
+        }))
+    }
+
+    /// Whether none of `removals` both stands and strikes the statement `at`.
+    fn survives(&self, at: usize, removals: impl Iterator<Item = usize>) -> Answer {
+        let striking = removals.filter(|removal| *removal != at && !self.authority.is_ordered(*removal, at));
+        Answer::any(striking.map(|removal| self.stands((removal, Face::Removes)))).negated()
+    }
+
+    fn level_of(&self, removal: usize) -> Level {
+        self.outcome.removals.get(&removal).copied().unwrap_or(self.level)
+    }
+
+    fn stands(&self, (at, face): Question) -> Answer {
+        let decided = match face {
+            Face::Removes => &self.outcome.removals,
+            Face::Gives => &self.outcome.links,
+        };
+        // An outcome that is being extended already has the later levels.
+        if decided.get(&at).is_some_and(|level| *level <= self.level) {
+            Answer::Yes
+        } else if self.open.contains(&(at, face)) {
+            Answer::Waits(vec![(at, face)])
+        } else {
+            Answer::No
+        }
+    }
+}
+
+/// A strongly connected component that waits for nothing outside itself.
+fn closed_cycle(waits: &Edges) -> BTreeSet<Question> {
+    let mut awaited_by = Edges::new();
+    for (question, on) in waits {
+        on.iter().for_each(|other| awaited_by.entry(*other).or_default().push(*question));
+    }
+    // The last root of a search along reversed edges lies in such a component, as in Kosaraju's algorithm.
+    let (mut seen, mut root) = (BTreeSet::new(), None);
+    for question in waits.keys() {
+        if !seen.contains(question) {
+            root = Some(*question);
+            visit(&awaited_by, *question, &mut seen);
+        }
+    }
+    let mut cycle = BTreeSet::new();
+    if let Some(root) = root {
+        visit(waits, root, &mut cycle);
+    }
+    cycle
+}
+
+fn visit(edges: &Edges, from: Question, seen: &mut BTreeSet<Question>) {
+    let mut open = vec![from];
+    while let Some(question) = open.pop() {
+        if seen.insert(question) {
+            open.extend(edges.get(&question).into_iter().flatten());
+        }
+    }
+}

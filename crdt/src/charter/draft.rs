@@ -1,0 +1,109 @@
+//! Unsigned statements. A statement's ID does not depend on its signature, so a node can prepare a whole chain for a
+//! key that it does not hold.
+
+use super::statement::Content;
+use super::{Accepted, Amendment, FrontierPart, StatementBody, StatementError, VerifiedStatement};
+use crate::id::{AuthorKey, SpaceId, StatementId};
+use crate::identity::{BadSignature, Identity};
+use crate::limits::{FRONTIER_PART_ENTRIES_MAX, TIPS_MAX};
+use crate::time::WallTime;
+
+/// Entries in the first part of a frontier, which must leave room for [`TIPS_MAX`] tips.
+const FIRST_PART_ENTRIES_MAX: usize = 24;
+
+/// A statement that lacks only its issuer's signature.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Draft(pub(super) Content);
+
+impl Draft {
+    /// The ID that the signed statement will have.
+    #[must_use]
+    pub fn id(&self) -> StatementId {
+        StatementId(self.0.signable().hash())
+    }
+
+    /// The encoded statement, with a zero signature.
+    #[must_use]
+    pub fn to_bytes(&self) -> Vec<u8> {
+        self.0.to_bytes()
+    }
+
+    /// Decodes what [`Self::to_bytes`] returns.
+    ///
+    /// # Errors
+    /// [`StatementError`] if the bytes are not a statement.
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, StatementError> {
+        Content::from_bytes(bytes).map(Self)
+    }
+
+    /// Signs it.
+    ///
+    /// # Errors
+    /// [`BadSignature`] if it was drafted for another issuer, or is a join with a wrong signature inside.
+    pub fn sign(mut self, issuer: &Identity) -> Result<VerifiedStatement, BadSignature> {
+        self.0.statement.signature = issuer.sign(&self.0.signable());
+        self.0.verify()
+    }
+}
+
+/// Builds consecutive statements of one issuer, each citing the one before.
+#[derive(Clone, Debug)]
+pub struct Drafts {
+    space: SpaceId,
+    issuer: AuthorKey,
+    time: WallTime,
+    tips: Vec<StatementId>,
+    drafts: Vec<Draft>,
+}
+
+impl Drafts {
+    /// Starts a chain whose first statement cites `tips`.
+    #[must_use]
+    pub fn new(space: SpaceId, issuer: AuthorKey, mut tips: Vec<StatementId>, time: WallTime) -> Self {
+        tips.sort();
+        tips.dedup();
+        tips.truncate(TIPS_MAX);
+        Self { space, issuer, time, tips, drafts: Vec::new() }
+    }
+
+    /// Appends a grant, an invite, a close or a join.
+    pub fn push(&mut self, body: StatementBody) -> StatementId {
+        self.append(body, None)
+    }
+
+    /// Appends an amendment.
+    pub fn amend(&mut self, amendment: Amendment) -> StatementId {
+        self.append(StatementBody::INERT, Some(Box::new(amendment)))
+    }
+
+    /// Appends the parts of a frontier. Returns the last one, for a removal to name.
+    pub fn frontier(&mut self, mut entries: Vec<Accepted>) -> Option<StatementId> {
+        entries.sort_by_key(|entry| entry.item);
+        entries.dedup_by_key(|entry| entry.item);
+        let (first, rest) = entries.split_at(entries.len().min(FIRST_PART_ENTRIES_MAX));
+        let parts = first.chunks(FIRST_PART_ENTRIES_MAX).chain(rest.chunks(FRONTIER_PART_ENTRIES_MAX));
+        let mut previous = None;
+        for entries in parts {
+            previous =
+                Some(self.amend(Amendment::Frontier(FrontierPart { previous, entries: entries.to_vec() })));
+        }
+        previous
+    }
+
+    /// The statements, in order.
+    #[must_use]
+    pub fn finish(self) -> Vec<Draft> {
+        self.drafts
+    }
+
+    fn append(&mut self, body: StatementBody, amendment: Option<Box<Amendment>>) -> StatementId {
+        let Self { space, issuer, time, .. } = *self;
+        let (tips, signature) = (std::mem::take(&mut self.tips), crate::identity::Signature([0; 64]));
+        let statement = super::Statement { space, issuer, tips, time, body, signature };
+        let draft = Draft(Content { statement, amendment });
+        let id = draft.id();
+        self.tips.push(id);
+        self.drafts.push(draft);
+        id
+    }
+}

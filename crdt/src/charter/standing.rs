@@ -1,0 +1,127 @@
+//! What removals mean for members and for their changes.
+
+use std::collections::BTreeSet;
+
+use super::authority::TitleId;
+use super::{Accepted, Amendment, Charter, MissingTips, Role, VerifiedStatement};
+use crate::history::ItemKey;
+use crate::id::{AuthorKey, DocumentName, StatementId};
+
+/// What an incarnation's right to write rests on. It never changes, and is valid for the charter that made it.
+#[derive(Clone, Debug)]
+pub struct Warrant {
+    titles: Vec<TitleId>,
+    /// The removals in its past.
+    cited: Vec<usize>,
+}
+
+/// Where an actor's changes to a document stop standing.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Cutoff {
+    /// The last standing sequence number; zero if no change stands.
+    pub seq: u64,
+    /// The removal that accepts nothing later.
+    pub removal: StatementId,
+}
+
+impl Charter {
+    /// The warrant of an incarnation of `author` that cites `tips`.
+    ///
+    /// # Errors
+    /// [`MissingTips`] if a tip is unknown or void.
+    pub fn warrant(&self, author: AuthorKey, tips: &[StatementId]) -> Result<Warrant, MissingTips> {
+        let past = self.cited(tips)?;
+        Ok(Warrant {
+            titles: self.authority.support(author, &past, |right| right.role >= Role::Writer),
+            cited: self.authority.removals().filter(|removal| past.contains(*removal)).collect(),
+        })
+    }
+
+    /// The cutoff for the changes in `item`, made to `document` under `warrant`. `None` if no removal limits them.
+    #[must_use]
+    pub fn cutoff(&self, warrant: &Warrant, document: &DocumentName, item: ItemKey) -> Option<Cutoff> {
+        let mut titles = warrant.titles.clone();
+        titles.retain(|title| self.authority.title(*title).right.allows(Role::Writer, document));
+        let accepted = |removal| self.accepted(removal, item).map_or(0, |entry| entry.seq);
+        let (seq, removal) = self.authority.carry(&titles, &warrant.cited, &accepted);
+        Some(Cutoff { seq, removal: self.graph.statement(removal?).id() })
+    }
+
+    /// Whether a removal after the first `known` statements limits any title of `warrant`.
+    pub(crate) fn limits(&self, warrant: &Warrant, known: usize) -> bool {
+        let accepted = |removal| if removal < known { u64::MAX } else { 0 };
+        warrant.titles.iter().any(|title| self.authority.carry(&[*title], &warrant.cited, &accepted).0 == 0)
+    }
+
+    /// Whether the statement is authorised and no standing removal strikes it.
+    #[must_use]
+    pub fn stands(&self, statement: StatementId) -> bool {
+        self.graph.position(statement).is_some_and(|at| self.authority.stands(at))
+    }
+
+    /// Rises whenever rights may have been taken back or restored. Zero until the first removal.
+    pub(crate) fn revision(&self) -> usize {
+        self.authority.revision()
+    }
+
+    /// The standing revocations, closes and successions.
+    #[must_use]
+    pub fn removals(&self) -> BTreeSet<StatementId> {
+        let standing = self.authority.removals().filter(|at| self.authority.stands(*at));
+        standing.map(|at| self.graph.statement(at).id()).collect()
+    }
+
+    /// Whether `key` was admitted once and has no right left.
+    #[must_use]
+    pub fn is_removed(&self, key: AuthorKey) -> bool {
+        !self.is_member(key) && !self.authority.given(key).is_empty()
+    }
+
+    /// The statement that ended the last title of a removed key.
+    #[must_use]
+    pub fn removal_of(&self, key: AuthorKey) -> Option<&VerifiedStatement> {
+        self.ending(key).into_iter().max_by_key(|at| self.graph.rank(*at)).map(|at| self.graph.statement(at))
+    }
+
+    /// The statements that show a removed key its removal and nothing later, in causal order.
+    pub(crate) fn proof_of_removal(&self, key: AuthorKey) -> impl Iterator<Item = StatementId> {
+        let past = self.graph.reach(&self.ending(key));
+        let statements = self.graph.statements().enumerate();
+        statements.filter(move |(at, _)| past.contains(*at)).map(|(_, statement)| statement.id())
+    }
+
+    /// For each title of a removed key, a removal that ended it.
+    fn ending(&self, key: AuthorKey) -> Vec<usize> {
+        let titles = if self.is_member(key) { &[] } else { self.authority.given(key) };
+        titles.iter().filter_map(|title| self.authority.carry(&[*title], &[], &|_| 0).1).collect()
+    }
+
+    /// Indexes the frontier of the statement at `at`, if it has one.
+    pub(super) fn index_frontier(&mut self, at: usize) {
+        if !matches!(
+            self.graph.statement(at).amendment(),
+            Some(Amendment::Revoke(_) | Amendment::Succession(_))
+        ) {
+            return;
+        }
+        let previous = |at: &usize| self.graph.position(self.graph.statement(*at).amendment()?.part()?);
+        let parts = std::iter::successors(previous(&at), previous).collect();
+        self.frontiers.insert(at, parts);
+    }
+
+    /// The entries of a frontier part; none for any other statement.
+    pub(super) fn entries(&self, at: usize) -> &[Accepted] {
+        match self.graph.statement(at).amendment() {
+            Some(Amendment::Frontier(part)) => &part.entries,
+            _ => &[],
+        }
+    }
+
+    fn accepted(&self, removal: usize, item: ItemKey) -> Option<Accepted> {
+        let parts = self.frontiers.get(&removal)?;
+        let is_above = |part: &usize| self.entries(*part).first().is_some_and(|first| first.item > item);
+        let entries = self.entries(*parts.get(parts.partition_point(is_above))?);
+        entries.binary_search_by_key(&item, |entry| entry.item).ok().map(|at| entries[at])
+    }
+}
