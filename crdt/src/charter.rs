@@ -219,6 +219,11 @@ impl Charter {
         Ok(draft)
     }
 
+    /// Checks that a statement cites only known ones and is authorised by them.
+    pub(crate) fn check(&self, statement: &VerifiedStatement) -> Result<(), VoidReason> {
+        self.judge(statement).map(drop)
+    }
+
     /// A copy of this charter as it would be with `drafts` signed. It must not be stored or sent.
     pub(crate) fn trial(&self, drafts: Vec<Draft>) -> Result<Self, VoidReason> {
         let mut trial = self.clone();
@@ -306,6 +311,14 @@ impl Charter {
     /// The statements in effect in causal order: each after those it cites.
     pub fn statements(&self) -> impl Iterator<Item = &VerifiedStatement> {
         self.graph.statements()
+    }
+
+    /// The same in a causal order that all nodes share.
+    #[must_use]
+    pub fn log(&self) -> Vec<&VerifiedStatement> {
+        let mut positions = Vec::from_iter(0..self.len());
+        positions.sort_by_key(|position| self.graph.rank(*position));
+        positions.into_iter().map(|position| self.graph.statement(position)).collect()
     }
 
     /// Tips to tell a peer, sorted, at most [`STATEMENT_TIPS_TOLD_MAX`]: whoever holds all of them holds

@@ -1,11 +1,12 @@
 //! Starling's pure core: signed CRDT history, authority, repair. No async, no sockets, no files, no
 //! clock and no randomness of the operating system: inputs go in, effects come out.
 //!
-//! Modules import downward only, in this order: [`replica`], [`backup`]; [`verify`]; [`gossip`], [`exchange`];
+//! Modules import downward only, in this order: [`replica`], [`backup`]; [`verify`], [`admin`]; [`gossip`], [`exchange`];
 //! [`presence`], [`connect`], [`budget`]; [`admission`]; [`view`]; [`charter`]; [`document`]; [`history`];
 //! [`proof`]; [`delta`], [`incarnation`], [`chunk`]; [`store`]; and the basic types.
 
 pub mod address;
+pub mod admin;
 pub mod admission;
 pub mod backup;
 mod bounded;

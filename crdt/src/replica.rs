@@ -11,6 +11,7 @@
 
 mod answers;
 mod check;
+mod command;
 mod compact;
 mod compare;
 mod compat;
@@ -32,9 +33,11 @@ mod options;
 mod peers;
 mod quarantine;
 mod receive;
+mod rekey;
 mod repair;
 mod report;
 mod request;
+mod review;
 mod seeds;
 mod serve;
 mod sign;
@@ -48,12 +51,14 @@ mod write;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use command::Command;
 pub use core::NonceSource;
 pub use documents::Memory;
 pub use effect::*;
 pub use event::{Action, Event};
 pub use input::*;
 pub use options::Options;
+pub use write::WRITE_AFTER_REMOVAL;
 
 use self::core::Core;
 use self::step::Step;

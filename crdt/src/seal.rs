@@ -28,6 +28,8 @@ use zeroize::Zeroizing;
 use crate::id::{SpaceId, Topic};
 
 const VERSION: u8 = 0;
+/// Marks payloads under a rotated key. A node that still has the ticket's key ignores them without a penalty.
+const VERSION_ROTATED: u8 = 1;
 const NONCE_BYTES: usize = 24;
 const TAG_BYTES: usize = 16;
 
@@ -35,31 +37,55 @@ const TAG_BYTES: usize = 16;
 pub const SEAL_OVERHEAD: usize = 1 + NONCE_BYTES + TAG_BYTES;
 
 /// The key under which a space's gossip is sealed during one epoch.
-#[derive(Clone, PartialEq, Eq, Encode, Decode)]
-#[cbor(transparent)]
-pub struct EpochKey(#[cbor(n(0), with = "secret_bytes")] Zeroizing<[u8; 32]>);
+#[derive(Clone, PartialEq, Eq)]
+pub struct EpochKey {
+    secret: Zeroizing<[u8; 32]>,
+    /// The first byte of what it seals. Not encoded.
+    version: u8,
+}
+
+impl<C> Encode<C> for EpochKey {
+    fn encode<W: minicbor::encode::Write>(
+        &self,
+        e: &mut minicbor::Encoder<W>,
+        ctx: &mut C,
+    ) -> Result<(), minicbor::encode::Error<W::Error>> {
+        secret_bytes::encode(&self.secret, e, ctx)
+    }
+}
+
+impl<C> Decode<'_, C> for EpochKey {
+    fn decode(d: &mut minicbor::Decoder<'_>, ctx: &mut C) -> Result<Self, minicbor::decode::Error> {
+        Ok(Self { secret: secret_bytes::decode(d, ctx)?, version: VERSION })
+    }
+}
 
 impl EpochKey {
+    /// The same secret, as a replacement for the ticket's key.
+    pub(crate) fn into_rotated(self) -> Self {
+        Self { version: VERSION_ROTATED, ..self }
+    }
+
     /// The key of these bytes.
     pub fn from_bytes(bytes: [u8; 32]) -> Self {
-        Self(Zeroizing::new(bytes))
+        Self { secret: Zeroizing::new(bytes), version: VERSION }
     }
 
     /// A new key from a generator that was seeded by the operating system.
     pub fn random(rng: &mut ChaCha8Rng) -> Self {
         let mut key = Zeroizing::new([0; 32]);
         rng.fill_bytes(key.as_mut_slice());
-        Self(key)
+        Self { secret: key, version: VERSION }
     }
 
     /// The secret bytes, for a store or an authenticated link.
     pub fn expose(&self) -> &[u8; 32] {
-        &self.0
+        &self.secret
     }
 
     fn hash(&self, domain: &str, data: &[u8]) -> [u8; 32] {
         // The layout of `codec::Signable`, hashed piece by piece so that no copy of the key is left.
-        let fields = [domain.as_bytes(), self.0.as_slice(), data];
+        let fields = [domain.as_bytes(), self.secret.as_slice(), data];
         let hash = fields.iter().fold(Sha256::new(), |hash, field| {
             let length = u32::try_from(field.len()).unwrap_or(u32::MAX);
             hash.chain_update(length.to_be_bytes()).chain_update(field)
@@ -141,10 +167,10 @@ impl OpenError {
 /// Never: XChaCha20-Poly1305 takes up to 256 GiB, and payloads are bounded far below.
 pub fn seal(key: &EpochKey, plaintext: &[u8]) -> Vec<u8> {
     let nonce = key.nonce(plaintext);
-    let payload = Payload { msg: plaintext, aad: &[VERSION] };
+    let payload = Payload { msg: plaintext, aad: &[key.version] };
     let sealed = key.cipher().encrypt(&nonce, payload).expect("payloads stay below 256 GiB");
     let mut bytes = Vec::with_capacity(SEAL_OVERHEAD + plaintext.len());
-    bytes.push(VERSION);
+    bytes.push(key.version);
     bytes.extend_from_slice(&nonce);
     bytes.extend_from_slice(&sealed);
     bytes
@@ -156,15 +182,19 @@ pub fn seal(key: &EpochKey, plaintext: &[u8]) -> Vec<u8> {
 /// [`OpenError`] when it is not that, or was sealed with another key.
 pub fn open(key: &EpochKey, sealed: &[u8]) -> Result<Vec<u8>, OpenError> {
     let (&version, rest) = sealed.split_first().ok_or(OpenError::TooShort(0))?;
-    if version != VERSION {
-        return Err(OpenError::UnknownVersion(version));
+    if version != key.version {
+        return Err(if version < key.version {
+            OpenError::Refused
+        } else {
+            OpenError::UnknownVersion(version)
+        });
     }
     if sealed.len() < SEAL_OVERHEAD {
         return Err(OpenError::TooShort(sealed.len()));
     }
     let (head, ciphertext) = rest.split_at(NONCE_BYTES);
     let nonce = XNonce::try_from(head).map_err(|_| OpenError::TooShort(sealed.len()))?;
-    let payload = Payload { msg: ciphertext, aad: &[VERSION] };
+    let payload = Payload { msg: ciphertext, aad: &[key.version] };
     let plaintext = key.cipher().decrypt(&nonce, payload).map_err(|_| OpenError::Refused)?;
     if key.nonce(&plaintext) == nonce { Ok(plaintext) } else { Err(OpenError::WrongNonce) }
 }

@@ -286,7 +286,7 @@ fn http_depends_on_the_service_and_never_the_reverse() {
 /// The core's modules from the top down. A module may import what stands in a later row.
 const LAYERS: [&[&str]; 20] = [
     &["replica", "backup"],
-    &["verify"],
+    &["verify", "admin"],
     &["gossip"],
     &["exchange"],
     &["presence", "connect", "budget"],

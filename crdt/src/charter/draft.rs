@@ -22,6 +22,12 @@ impl Draft {
         StatementId(self.0.signable().hash())
     }
 
+    /// Whether it is a frontier part, which has no effect by itself.
+    #[must_use]
+    pub fn is_frontier(&self) -> bool {
+        matches!(self.0.amendment.as_deref(), Some(Amendment::Frontier(_)))
+    }
+
     /// The encoded statement, with a zero signature.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {

@@ -78,6 +78,16 @@ impl Charter {
         !self.is_member(key) && !self.authority.given(key).is_empty()
     }
 
+    /// Whether documents are synced with `peer`. After a removal, a stranger may be a removed host under a new key.
+    pub(crate) fn syncs_with(&self, peer: AuthorKey) -> bool {
+        self.revision() == 0 || self.is_member(peer)
+    }
+
+    /// The live titles of `key`. An incarnation must be replaced when they change.
+    pub(crate) fn titles_of(&self, key: AuthorKey) -> impl PartialEq + use<> {
+        self.authority.live(key).to_vec()
+    }
+
     /// The statement that ended the last title of a removed key.
     #[must_use]
     pub fn removal_of(&self, key: AuthorKey) -> Option<&VerifiedStatement> {

@@ -3,13 +3,15 @@
 mod forms;
 mod joins;
 mod order;
+mod removals;
 
 use super::*;
 use crate::address::Address;
 use crate::codec::CodecError;
 use crate::identity::Signature;
-use crate::limits::STATEMENTS_JOINS_MAX;
-use crate::limits::{ADDRESSES_MAX, STATEMENT_BYTES_MAX, STATEMENTS_VOID_MAX, STATEMENTS_WAITING_MAX};
+use crate::limits::{
+    ADDRESSES_MAX, STATEMENT_BYTES_MAX, STATEMENTS_JOINS_MAX, STATEMENTS_VOID_MAX, STATEMENTS_WAITING_MAX,
+};
 use crate::seal::EpochKey;
 
 const TIME: WallTime = WallTime(1_700_000_000_000);

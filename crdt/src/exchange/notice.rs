@@ -9,6 +9,7 @@ use super::confirm::Envelope;
 use crate::bounded::decode_list;
 use crate::id::SpaceId;
 use crate::presence::{Liveness, View};
+use crate::seal::EpochKey;
 
 /// Signed items in one notice. As many of the longest heartbeats fit into a frame.
 pub(crate) const NOTICE_ITEMS_MAX: usize = 128;
@@ -42,6 +43,16 @@ pub(crate) enum Notice {
     /// Whether the sender could do without this connection.
     #[n(19)]
     WellConnected(#[n(0)] bool),
+    /// The sender's gossip key, and the hash of the removals that it covers.
+    #[n(32)]
+    GossipKey {
+        #[n(0)]
+        space: SpaceId,
+        #[cbor(n(1), with = "minicbor::bytes")]
+        covers: [u8; 32],
+        #[n(2)]
+        key: EpochKey,
+    },
 }
 
 fn decode_items<'b, C, T: Decode<'b, C>>(

@@ -56,6 +56,8 @@ pub enum ScreenedNotice {
     Heartbeats(SpaceId, Vec<Hearsay>),
     /// Whether the neighbour could do without this connection.
     WellConnected(bool),
+    /// The neighbour's gossip key, after the hash of the removals that it covers.
+    GossipKey(SpaceId, [u8; 32], EpochKey),
     /// It is refused.
     Refused(Refused),
 }
@@ -80,6 +82,7 @@ impl ScreenedNotice {
                 });
                 Self::Heartbeats(space, heard.collect::<Result<_, BeaconError>>()?)
             }
+            Notice::GossipKey { space, covers, key } => Self::GossipKey(space, covers, key),
             Notice::View { space, view } => Self::View(space, view),
             Notice::WellConnected(well_connected) => Self::WellConnected(well_connected),
         })
@@ -88,7 +91,10 @@ impl ScreenedNotice {
     /// The space it is about, if it is about one.
     pub fn space(&self) -> Option<SpaceId> {
         match self {
-            Self::Acks(space, _) | Self::View(space, _) | Self::Heartbeats(space, _) => Some(*space),
+            Self::Acks(space, _)
+            | Self::GossipKey(space, ..)
+            | Self::View(space, _)
+            | Self::Heartbeats(space, _) => Some(*space),
             Self::WellConnected(_) | Self::Refused(_) => None,
         }
     }

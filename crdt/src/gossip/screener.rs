@@ -40,8 +40,13 @@ impl Screener {
     /// Teaches it a space's key.
     pub fn learn_space(&self, space: SpaceId, key: EpochKey) -> Topic {
         let topic = seal::topic(space, &key);
-        self.write(|known| known.topics.insert(topic, (space, key)));
+        self.learn_key(topic, space, key);
         topic
+    }
+
+    /// Sets the only key that opens gossip on a topic.
+    pub(crate) fn learn_key(&self, topic: Topic, space: SpaceId, key: EpochKey) {
+        self.write(|known| known.topics.insert(topic, (space, key)));
     }
 
     /// Lets it forget the space of a topic.

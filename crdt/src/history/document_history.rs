@@ -1,5 +1,7 @@
 //! The DAG of one document.
 
+mod ancestry;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Counted, Held};

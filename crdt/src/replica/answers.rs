@@ -169,6 +169,7 @@ impl Core {
                     self.sessions().push_task(key, Task::Statements { space, pull });
                 } else if !lacking.is_empty()
                     && let Some(held) = self.spaces.get(&space)
+                    && held.charter.syncs_with(key)
                 {
                     let ids = held.charter.beyond(&tips).map(VerifiedStatement::id).collect();
                     self.sessions().push_task(key, Task::Push { space, ids });

@@ -124,7 +124,7 @@ impl Core {
     }
 }
 
-fn store_error(refusal: Refusal) -> StoreError {
+pub(super) fn store_error(refusal: Refusal) -> StoreError {
     match refusal {
         Refusal::Store(error) => error,
         refusal => StoreError::Corrupt(refusal.to_string()),

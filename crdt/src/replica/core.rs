@@ -153,7 +153,7 @@ impl Core {
                     space.presence.on_peer_up(now.monotonic, *peer);
                 }
             }
-            self.screener.learn_space(*id, space.key.clone());
+            space.refresh_key(&mut self.rng, &self.screener);
         }
         self.spaces = spaces;
         self.leaving = still_leaving(store)?;

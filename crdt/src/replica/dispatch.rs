@@ -27,6 +27,10 @@ impl Core {
                 };
                 step.effects.push(Effect::Verdict { token, verdict });
             }
+            Event::Command { ticket, space, command } => {
+                let reply = self.command(step, space, command);
+                step.reply(ticket, reply);
+            }
             Event::Notice { peer, id, notice } => {
                 self.heard(step, peer);
                 self.take_notice(step, peer, id, notice);

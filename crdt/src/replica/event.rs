@@ -1,7 +1,8 @@
 //! What goes into a step and what comes out: [`Input`] and [`Effect`], and everything added since 0.1.
 
+use super::command::Command;
 use super::effect::Effect;
-use super::input::{Input, MessageToken};
+use super::input::{Input, MessageToken, RequestTicket};
 use crate::address::Address;
 use crate::codec::CodecError;
 use crate::exchange::MessageError;
@@ -14,6 +15,15 @@ use crate::id::{AuthorKey, SpaceId};
 pub enum Event {
     /// One of the inputs of 0.1.
     Input(Input),
+    /// A local request, answered by [`Effect::Reply`].
+    Command {
+        /// Comes back with the reply.
+        ticket: RequestTicket,
+        /// The space.
+        space: SpaceId,
+        /// What to do.
+        command: Command,
+    },
     /// A gossip message of a later kind. Made by [`Event::gossip`].
     #[non_exhaustive]
     Gossip {
@@ -67,6 +77,7 @@ impl Event {
     pub fn space(&self) -> Option<SpaceId> {
         match self {
             Self::Input(input) => input.space(),
+            Self::Command { space, .. } => Some(*space),
             Self::Gossip { space, .. } => *space,
             Self::Notice { notice, .. } => notice.space(),
         }

@@ -56,7 +56,7 @@ pub(super) fn gathered(inputs: Vec<Event>) -> Vec<Work> {
                 }
             }
             other => {
-                if matches!(other, Event::Input(Input::Local { .. })) {
+                if matches!(other, Event::Input(Input::Local { .. }) | Event::Command { .. }) {
                     open.clear();
                 }
                 works.push(Work::One(other));

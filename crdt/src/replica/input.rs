@@ -25,6 +25,7 @@ pub struct MessageToken(pub u64);
 
 /// One thing that happened.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "the variants are public, and each input is moved once")]
 pub enum Input {
     /// Somebody on this host asks.
     Local {

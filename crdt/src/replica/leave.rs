@@ -11,7 +11,7 @@ use super::core::Core;
 use super::effect::{Effect, Refusal};
 use super::step::Step;
 use crate::id::SpaceId;
-use crate::store::tables::{SpaceIndex, leaving_key};
+use crate::store::tables::{SpaceIndex, gossip_key_key, leaving_key};
 use crate::store::{KeyRange, StoreError, StoreRead, Table, after_prefix};
 use crate::time::Moment;
 
@@ -38,6 +38,7 @@ impl Core {
         step.transaction.make_room();
         step.transaction.remove(Table::Spaces, id.0.to_vec());
         step.transaction.put_bytes(Table::Meta, leaving_key(index), Vec::new());
+        step.transaction.remove(Table::Meta, gossip_key_key(index));
         self.spaces.remove(&id);
         self.documents.forget_space(id, index);
         self.screener.forget_space(topic);

@@ -217,6 +217,7 @@ impl Core {
         space.proof_bytes = space.proof_bytes.saturating_sub(proof_bytes);
         let key = (space.index, document.clone());
         self.documents.invalidate(&key);
+        self.mark_for_review(step, id, document);
         self.documents.unchecked().note(step.now.monotonic, step.commit, key);
         if !wrong.losses.is_empty() {
             self.sessions().ask_again(step.now.monotonic, id, document);

@@ -39,6 +39,7 @@ impl Core {
                 ScreenedNotice::View(space, view) => self.take_view(step, space, peer, &view),
                 ScreenedNotice::Heartbeats(space, heard) => self.take_hearsay(step, space, peer, heard),
                 ScreenedNotice::WellConnected(is) => self.connect.on_connectivity(now, peer, is),
+                ScreenedNotice::GossipKey(space, covers, key) => self.take_key(space, peer, covers, key),
                 ScreenedNotice::Refused(why) => self.refuse(step, peer, why.offence(), why.code()),
             }
             Response::Done

@@ -50,7 +50,16 @@ impl Core {
             let touch = self.last_touch(step, space_id, document)?;
             step.touch(space_id, document, touch);
         }
-        // If an own change is among them, this process goes on as another actor, since its next change could not
+        self.mark_for_review(step, space_id, document);
+        self.retire_excluded_actor(space_id, document)
+    }
+
+    pub(super) fn retire_excluded_actor(
+        &mut self,
+        space_id: SpaceId,
+        document: &DocumentName,
+    ) -> Result<(), Refusal> {
+        // If an own change is excluded, this process goes on as another actor, since its next change could not
         // rest on its last one, which rests on all before.
         let own = self.space(space_id)?.own.as_ref().map(|own| own.incarnation.actor());
         let history = self.loaded_history(space_id, document)?;
@@ -85,6 +94,7 @@ impl Core {
             step.kept_out_since.extend(since.map(|since| (key, since)));
         }
         self.documents.invalidate(&key);
+        self.mark_for_review(step, space_id, document);
         self.load_history(step, space_id, document)?;
         step.touch(space_id, document, touch);
         Ok(())
@@ -115,6 +125,7 @@ impl Core {
         if self.documents.unchecked().take_outdated(&key) {
             self.take_outdated_back(step, space, document)?;
         }
+        self.review_if_due(step, space, document)?;
         // A poisonous change makes the view differ from what history shows; once it is excluded a
         // second pass agrees. More than a few passes would mean that building is not a function.
         for _ in 0..4 {

@@ -56,6 +56,11 @@ impl Core {
         let replayed = space.is_some_and(|space| self.is_replayed(step.now.wall, space, &frame));
         let verdict = match (space, frame) {
             (None, _) => Verdict::Ignore,
+            (Some(space), ScreenedFrame::Refused(Refused::Sealed(_)))
+                if self.excuse_other_key(space, from) =>
+            {
+                Verdict::Ignore
+            }
             (Some(_), ScreenedFrame::Refused(refused)) => self.refuse_frame(step, from, &refused),
             (Some(space), ScreenedFrame::Delta(delta)) => match self.take_delta(step, space, from, delta) {
                 Ok(Taken::Whole) => Verdict::Accept,

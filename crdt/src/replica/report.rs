@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::core::Core;
 use super::effect::{ConnectionReport, LastWord, MemberReport, PeerReport, Refusal, SpaceReport, Status};
 use super::space::Space;
-use crate::charter::Label;
+use crate::charter::{Amendment, Label, Member};
 use crate::id::{AuthorKey, SpaceId};
 use crate::presence::{Progress, Sighting};
 use crate::time::Moment;
@@ -35,7 +35,7 @@ impl Core {
             founders: genesis.founders().to_vec(),
             membership: space.charter.member(self.identity.key()),
             has_ticket: space.ticket.is_some(),
-            join_refused: space.join_refused.clone(),
+            join_refused: space.join_refused.clone().or_else(|| self.own_removal(space)),
             members: space.charter.members().count(),
             documents: space.documents,
             changes: space.changes,
@@ -46,26 +46,40 @@ impl Core {
         }
     }
 
+    /// What ended this node's membership, unless it is trying to join again.
+    fn own_removal(&self, space: &Space) -> Option<String> {
+        let own = self.identity.key();
+        let removal = space.charter.removal_of(own).filter(|_| space.ticket.is_none())?;
+        let by = self.name_of(removal.issuer).unwrap_or_else(|| format!("{:.8}", removal.issuer));
+        let how = match removal.amendment() {
+            Some(Amendment::Revoke(revoke)) if revoke.member == own => format!("by {by}"),
+            Some(Amendment::Succession(_)) if removal.issuer == own => "by a key rotation".to_owned(),
+            Some(_) => format!("by {by}, together with the key that admitted it"),
+            None => format!("by {by}, who closed its ticket without knowing of this node"),
+        };
+        Some(format!("revoked {how} (statement {:.12})", removal.id()))
+    }
+
     /// Members of a space, by key.
     pub(super) fn member_reports(&self, now: Moment, id: SpaceId) -> Result<Vec<MemberReport>, Refusal> {
         let space = self.space(id)?;
-        let own = self.identity.key();
-        let reports = space.charter.members().map(|member| {
-            let seen = space.presence.member(member.key);
-            MemberReport {
-                name: self.name_of(member.key),
-                this_node: member.key == own,
-                state: seen.map(|seen| seen.state),
-                since: seen.map(|seen| seen.since.age(now)),
-                reason: seen.map(|seen| seen.reason),
-                last_word: seen.and_then(|seen| last_word(space, now, seen)),
-                connected: self.repair.peers().contains_key(&member.key),
-                round_trip: self.repair.peers().get(&member.key).and_then(|peer| peer.round_trip),
-                clock_offset_ms: seen.and_then(|seen| seen.clock_offset_ms),
-                member,
-            }
-        });
-        Ok(reports.collect())
+        Ok(space.charter.members().map(|member| self.member_report(now, space, member)).collect())
+    }
+
+    pub(super) fn member_report(&self, now: Moment, space: &Space, member: Member) -> MemberReport {
+        let seen = space.presence.member(member.key);
+        MemberReport {
+            name: self.name_of(member.key).or_else(|| Some(member.name.as_ref()?.as_str().to_owned())),
+            this_node: member.key == self.identity.key(),
+            state: seen.map(|seen| seen.state),
+            since: seen.map(|seen| seen.since.age(now)),
+            reason: seen.map(|seen| seen.reason),
+            last_word: seen.and_then(|seen| last_word(space, now, seen)),
+            connected: self.repair.peers().contains_key(&member.key),
+            round_trip: self.repair.peers().get(&member.key).and_then(|peer| peer.round_trip),
+            clock_offset_ms: seen.and_then(|seen| seen.clock_offset_ms),
+            member,
+        }
     }
 
     /// Peers that are connected, blocked, or did wrong and have not been forgiven, by key.

@@ -234,6 +234,10 @@ impl Core {
                 refused(RefusalCode::NotAdmitted, reason.to_string())
             }
             Err(WitnessFault::Refused(reason)) => refused(RefusalCode::JoinRefused, reason.to_string()),
+            Err(WitnessFault::Revoked) => refused(
+                RefusalCode::JoinRefused,
+                "this key was revoked; only an admin's `starling grant` readmits it",
+            ),
             Err(WitnessFault::Failed) => refused(RefusalCode::NotAdmitted, "this node cannot witness now"),
         }
     }

@@ -7,11 +7,13 @@ use minicbor::bytes::ByteVec;
 
 use super::core::Core;
 use super::effect::{DocumentChange, Effect, Note, Refusal};
+use super::space::Space;
 use super::step::{Run, Step, Touch};
 use crate::delta::{Delta, VerifiedDelta};
 use crate::gossip::Frame;
 use crate::history::{ItemKey, stored_delta};
 use crate::id::{ChangeHash, DocumentName, SpaceId};
+use crate::incarnation::Incarnation;
 use crate::limits::{DELTA_BYTES_MAX, DELTA_CHANGES_MAX, GOSSIP_BYTES_MAX};
 use crate::planted::is_planted;
 use crate::store::tables::{DeltaRecord, DocumentRecord, FrontierRecord, SpaceIndex, document_record};
@@ -52,6 +54,26 @@ fn continued(
     fits.then_some((first_seq, last))
 }
 
+impl Space {
+    /// Gossips a delta, or announces it if it is too large.
+    pub(super) fn publish(
+        &self,
+        step: &mut Step<'_>,
+        delta: &VerifiedDelta,
+        incarnation: Option<Incarnation>,
+    ) {
+        let frame = Frame::Delta { incarnation, delta: delta.delta().clone() };
+        let mut payload = frame.seal(&self.key);
+        if payload.len() > GOSSIP_BYTES_MAX
+            && let Frame::Delta { incarnation, .. } = frame
+        {
+            let announcement = delta.announcement();
+            payload = Frame::Announcement { incarnation, announcement }.seal(&self.key);
+        }
+        step.effects.push(Effect::Publish { topic: self.topic, payload });
+    }
+}
+
 impl Core {
     /// Signs the open run of a document, stores it and queues its announcement.
     pub(super) fn sign_run(
@@ -87,15 +109,7 @@ impl Core {
             own.incarnation.actor() == sent.actor && step.now.monotonic.since(own.born) < INCARNATION_INLINE
         });
         let incarnation = young.map(|own| own.incarnation.certificate().clone());
-        let frame = Frame::Delta { incarnation, delta: sent.clone() };
-        let mut payload = frame.seal(&space.key);
-        if payload.len() > GOSSIP_BYTES_MAX
-            && let Frame::Delta { incarnation, .. } = frame
-        {
-            let announcement = delta.announcement();
-            payload = Frame::Announcement { incarnation, announcement }.seal(&space.key);
-        }
-        step.effects.push(Effect::Publish { topic: space.topic, payload });
+        space.publish(step, delta, incarnation);
         Ok(())
     }
 
@@ -145,6 +159,7 @@ impl Core {
 
     /// Ends the step: every run signed, every touched document's record written.
     pub(super) fn finish(&mut self, step: &mut Step<'_>) -> Result<(), Refusal> {
+        self.review_marked(step)?;
         // One after the other, so that what signing takes stays in the processor's cache.
         let runs = std::mem::take(&mut step.runs);
         let signed = runs.into_iter().map(|(place, run)| self.signed(place, run));

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use super::confirm::routes::Routes;
 use super::membership::schedule::ViewSchedule;
+use super::rekey::state::Rotation;
+use super::review::state::Review;
 use crate::charter::{Charter, Genesis, Right, Role, Ticket};
 use crate::codec;
 use crate::history::Items;
@@ -29,7 +31,12 @@ const FAULTS_TOLD_MAX: usize = 16;
 pub(super) struct Space {
     pub(super) id: SpaceId,
     pub(super) index: SpaceIndex,
+    /// The current gossip key.
     pub(super) key: EpochKey,
+    /// The first gossip key, which tickets carry and the topic derives from.
+    pub(super) ticket_key: EpochKey,
+    pub(super) rotation: Rotation,
+    pub(super) review: Review,
     pub(super) topic: Topic,
     pub(super) charter: Charter,
     pub(super) items: Items,
@@ -99,6 +106,9 @@ impl Space {
             id,
             index,
             topic: seal::topic(id, &key),
+            ticket_key: key.clone(),
+            rotation: Rotation::default(),
+            review: Review::default(),
             key,
             charter: Charter::new(genesis),
             items: Items::new(id),
@@ -131,7 +141,11 @@ impl Space {
         let key = EpochKey::from_bytes(stored.epoch_key);
         let mut space = Self::new(genesis, stored.index, key, ticket.map(Box::new), own, now);
         space.charter = Charter::load(store, stored)?;
+        space.load_key(store)?;
         space.load_items(store)?;
+        if space.charter.revision() > 0 {
+            space.review.restart();
+        }
         walk_prefix(store, Table::Documents, &space.index.all(), |key, value| {
             // A damaged record is told of and keeps no other document from being served: what it said
             // follows from history, and the next change of the document writes it anew.
@@ -215,7 +229,7 @@ impl Space {
         SpaceRecord {
             index: self.index,
             genesis: codec::encode(self.charter.genesis()),
-            epoch_key: *self.key.expose(),
+            epoch_key: *self.ticket_key.expose(),
             ticket: self.ticket.as_deref().map(codec::encode),
         }
     }

@@ -113,7 +113,7 @@ impl Core {
         let body = StatementBody::Invite(Invite { invite_key: secret.key(), role, prefix, uses, expires });
         let id = self.issue(step, space, body)?;
         let held = self.space(space)?;
-        let (genesis, key) = (held.charter.genesis().clone(), held.key.clone());
+        let (genesis, key) = (held.charter.genesis().clone(), held.ticket_key.clone());
         let mut addresses = self.announced_addresses();
         // Relays serve members only, but the holder of a ticket can join at the relay itself.
         addresses.iter_mut().for_each(Address::strip_circuit);
@@ -134,13 +134,7 @@ impl Core {
         let space = self.space(space_id)?;
         let statement = space.charter.issue(&self.identity, step.now.wall, body)?;
         let id = statement.id();
-        let payload = Frame::Statement(statement.to_bytes().into()).seal(&space.key);
-        let topic = space.topic;
-        self.insert_statement(step, space_id, statement).map_err(|fault| match fault {
-            StatementFault::Full => Refusal::CharterFull,
-            StatementFault::Store(error) => Refusal::Store(error),
-        })?;
-        step.effects.push(Effect::Publish { topic, payload });
+        self.submit(step, space_id, vec![statement])?;
         Ok(id)
     }
 
@@ -185,6 +179,12 @@ impl Core {
         for statement in statements {
             match statement {
                 Ok(statement) if statement.space == space => {
+                    let charter = self.spaces.get(&space).map(|held| &held.charter);
+                    if charter.is_some_and(|charter| {
+                        !charter.syncs_with(from) && !charter.may_bring(from, &statement)
+                    }) {
+                        continue;
+                    }
                     step.brought_by.insert(from);
                     if let Err(StatementFault::Store(error)) = self.insert_statement(step, space, statement) {
                         step.note(Note::StoreFault { error });
@@ -231,6 +231,8 @@ impl Core {
         let Some(space) = self.spaces.get_mut(&space_id) else {
             return Ok(Inserted::Known);
         };
+        let own = self.identity.key();
+        let (revision, titles) = (space.charter.revision(), space.charter.titles_of(own));
         let inserted = space.charter.insert(statement).map_err(|error| match error {
             InsertError::Full(_) => StatementFault::Full,
             InsertError::ForeignSpace(_) => StatementFault::Full,
@@ -255,13 +257,22 @@ impl Core {
             return Ok(inserted);
         }
         // One by one: to look at everybody each time would take minutes where thousands come at once.
-        for member in effective.iter().filter_map(|id| space.charter.admitted_by(*id)) {
-            space.presence.add_member(step.now.monotonic, member);
+        let admitted: Vec<_> = effective.iter().filter_map(|id| space.charter.admitted_by(*id)).collect();
+        for member in admitted.iter().filter(|key| space.charter.is_member(**key)) {
+            space.presence.add_member(step.now.monotonic, *member);
+        }
+        let removes = space.charter.revision() != revision;
+        if removes {
+            space.members_changed(step.now.monotonic);
+            space.refresh_key(&mut self.rng, &self.screener);
+            space.review.restart();
+        }
+        if space.charter.revision() > 0 && space.charter.titles_of(own) != titles {
+            space.own = None;
         }
         // Whoever is new has not heard this node's last beacon.
         space.presence.speak_soon(step.now.monotonic, &mut self.rng);
         space.views.check_soon(step.now.monotonic, &mut self.rng);
-        let own = self.identity.key();
         let joined = space.ticket.as_ref().is_some_and(|ticket| space.charter.has_joined(own, ticket.invite));
         if joined {
             space.ticket = None;
@@ -272,6 +283,9 @@ impl Core {
         for (_, reason) in void {
             step.count(Counted::Refused(reason.code()), 1);
             step.note(Note::VoidStatement { space: space_id, reason: *reason });
+        }
+        if removes || revision > 0 {
+            self.sessions().show_charter_again(space_id, |peer| removes || admitted.contains(peer));
         }
         let effective = effective.clone();
         for id in effective {
@@ -293,7 +307,13 @@ impl Core {
         }
         let space = self.spaces.get(&request.space).ok_or(WitnessFault::UnknownSpace)?;
         let own = self.identity.key();
-        let body = space.charter.witness(request, own, step.now.wall).map_err(WitnessFault::Refused)?;
+        let body = space.charter.witness(request, own, step.now.wall).map_err(|reason| {
+            if space.charter.is_barred(peer, request.invite) {
+                WitnessFault::Revoked
+            } else {
+                WitnessFault::Refused(reason)
+            }
+        })?;
         if let Some(body) = body {
             self.issue(step, request.space, body).map_err(|_| WitnessFault::Failed)?;
         }
@@ -376,10 +396,20 @@ pub(super) enum StatementFault {
     Store(StoreError),
 }
 
+impl From<StatementFault> for Refusal {
+    fn from(fault: StatementFault) -> Self {
+        match fault {
+            StatementFault::Full => Self::CharterFull,
+            StatementFault::Store(error) => Self::Store(error),
+        }
+    }
+}
+
 /// Why a join was not witnessed.
 pub(super) enum WitnessFault {
     UnknownSpace,
     Refused(JoinRefused),
+    Revoked,
     Failed,
 }
 

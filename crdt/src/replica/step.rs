@@ -27,6 +27,8 @@ pub(super) struct Step<'s> {
     pub(super) touched: BTreeMap<(SpaceId, DocumentName), Touch>,
     /// Own changes that wait for their signature: one delta per document at the end of the step.
     pub(super) runs: BTreeMap<(SpaceId, DocumentName), Run>,
+    /// Documents whose quarantine must be decided again.
+    pub(super) unreviewed: BTreeSet<(SpaceId, DocumentName)>,
     /// Documents that had no record before.
     pub(super) made: Vec<DocumentKey>,
     /// Peers that brought what this step keeps, or holds until something else comes.
@@ -79,6 +81,7 @@ impl<'s> Step<'s> {
             actions: Vec::new(),
             touched: BTreeMap::new(),
             runs: BTreeMap::new(),
+            unreviewed: BTreeSet::new(),
             made: Vec::new(),
             brought_by: BTreeSet::new(),
             tries_store: false,

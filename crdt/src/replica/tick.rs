@@ -40,6 +40,8 @@ impl Core {
     pub(super) fn tick(&mut self, step: &mut Step<'_>) {
         let now = step.now.monotonic;
         self.part(step, Self::admit_ripe);
+        self.sweep_tick(step);
+        self.rekey_tick(step);
         let mut from = Bound::Unbounded;
         while let Some((space, held)) = self.spaces.range_mut((from, Bound::Unbounded)).next() {
             let space = *space;
@@ -250,6 +252,7 @@ impl Core {
             .chain(self.compact_wakeup())
             .chain(self.documents.wakeup())
             .chain(self.leave_wakeup())
+            .chain(self.sweep_wakeup())
             .chain((!self.fetches.is_empty()).then_some(self.now))
             .chain(self.is_to_be_stored().then_some(self.upkeep.store_peers_at))
             .chain(self.documents.may_drop_idle().then_some(self.upkeep.drop_idle_at))

@@ -8,13 +8,16 @@ use super::space::OwnIncarnation;
 use super::step::{Run, Step, Touch};
 use crate::codec;
 use crate::document::{Commit, Edit, EditError, Edited, LocalChange, has_room};
-use crate::id::{Actor, Position, SpaceId};
+use crate::id::{Actor, DocumentName, Position, SpaceId};
 use crate::incarnation::VerifiedIncarnation;
 use crate::limits::{DOCUMENT_OBJECTS_ADVISED, REQUEST_ID_BYTES_MAX, REQUEST_MEMORY};
 use crate::planted::is_planted;
 use crate::store::tables::{RequestRecord, record};
 use crate::store::{StoreRead, Table};
 use crate::time::WallTime;
+
+/// The action in [`Refusal::NotAllowed`] when a removed node tries to write.
+pub const WRITE_AFTER_REMOVAL: &str = "write: its membership in this space was revoked";
 
 impl Core {
     /// Handles one write: it is refused as a whole, or becomes one change.
@@ -24,10 +27,7 @@ impl Core {
     }
 
     pub(super) fn try_write(&mut self, step: &mut Step<'_>, write: &Write) -> Result<Written, Refusal> {
-        let space = self.space(write.space)?;
-        if !space.charter.may_write(self.identity.key(), &write.document) {
-            return Err(Refusal::NotAllowed { action: "write this document" });
-        }
+        self.check_writer(write.space, &write.document)?;
         let request = write.request_id.as_deref().map(|id| self.request_key(write, id)).transpose()?;
         if let Some((key, digest)) = &request
             && let Some(known) = self.remembered(step, key, digest, write)?
@@ -51,6 +51,16 @@ impl Core {
             self.remembers_request(step.now.monotonic, expires);
         }
         Ok(written)
+    }
+
+    pub(super) fn check_writer(&self, space: SpaceId, document: &DocumentName) -> Result<(), Refusal> {
+        let (charter, own) = (&self.space(space)?.charter, self.identity.key());
+        if charter.may_write(own, document) {
+            return Ok(());
+        }
+        Err(Refusal::NotAllowed {
+            action: if charter.is_removed(own) { WRITE_AFTER_REMOVAL } else { "write this document" },
+        })
     }
 
     /// The row a request id has, and what tells one write from another.

@@ -144,6 +144,9 @@ impl QuarantineRecord {
 /// order of arrival, and equal records shall give equal reasons.
 pub const RESTS_ON_QUARANTINED: &str = "rests on a quarantined change";
 
+/// Quarantine code of a change that a removal did not accept.
+pub const REVOKED: &str = "revoked";
+
 /// Two signed runs of one actor that disagree: proof of equivocation.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[cbor(map)]
@@ -200,6 +203,11 @@ pub const LEAVING_PREFIX: &[u8] = b"leaving/";
 /// Key in [`Table::Meta`] of the mark of one such space.
 pub fn leaving_key(space: SpaceIndex) -> Vec<u8> {
     [LEAVING_PREFIX, &space.0.to_be_bytes()].concat()
+}
+
+/// Key in [`Table::Meta`] of a space's rotated gossip key.
+pub(crate) fn gossip_key_key(space: SpaceIndex) -> Vec<u8> {
+    [b"gossip-key/".as_slice(), &space.0.to_be_bytes()].concat()
 }
 
 /// Reads `value` as a record; damage names `what`.

@@ -15,7 +15,9 @@ use crate::history::{chunks_up_to, frontier, stored_delta};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::incarnation::Incarnation;
 use crate::proof::{ForkProof, ProvenFork};
-use crate::store::tables::{ForkRecord, QuarantineRecord, SpaceIndex, delta_key, record, walk_prefix};
+use crate::store::tables::{
+    ForkRecord, QuarantineRecord, REVOKED, SpaceIndex, delta_key, record, walk_prefix,
+};
 use crate::store::{KeyRange, Row, StoreError, StoreRead, Table, after_prefix};
 use crate::time::WallTime;
 
@@ -89,7 +91,7 @@ pub type ForkPlace = (DocumentName, Actor, u64);
 /// that are [`KeptOutCounts::FORKS_MOST`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct KeptOutCounts {
-    /// Changes in quarantine.
+    /// Changes in quarantine, except those that an admin put there by a removal.
     pub quarantined: u64,
     /// Those among them that this node could not build and others may show.
     pub diverged: u64,
@@ -115,7 +117,11 @@ impl Reader {
         let end = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         let range = KeyRange { start: Bound::Included(&all), end };
         let most = usize::try_from(KeptOutCounts::MOST).unwrap_or(usize::MAX);
-        let quarantined = self.store().rows(Table::Quarantine, range, most)?;
+        let mut quarantined = self.store().rows(Table::Quarantine, range, most)?;
+        quarantined.retain(|(_, row)| {
+            !record::<QuarantineRecord>(row, "quarantine record")
+                .is_ok_and(|row| row.code.as_deref() == Some(REVOKED))
+        });
         let diverged = quarantined.iter().filter(|(_, value)| {
             // A row that cannot be read is for `verify` to tell of.
             record::<QuarantineRecord>(value, "quarantine record")

@@ -18,7 +18,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use minicbor::{Decode, Encode};
 use sha2::{Digest, Sha256};
 use starling_crdt::admission::{screen_delta, screen_encoded_delta};
-use starling_crdt::charter::{Statement, StatementBody, Ticket};
+use starling_crdt::charter::{Charter, Draft, Genesis, Label, Statement, StatementBody, Ticket};
 use starling_crdt::chunk::ChangeChunk;
 use starling_crdt::codec::{decode, encode};
 use starling_crdt::document::{Document, canonical};
@@ -29,6 +29,7 @@ use starling_crdt::identity::Identity;
 use starling_crdt::incarnation::{Incarnation, VerifiedIncarnation};
 use starling_crdt::limits::TIPS_MAX;
 use starling_crdt::seal::{EpochKey, seal};
+use starling_crdt::time::WallTime;
 
 /// A target: its name, which is also that of its corpus, and what it does.
 pub type Target = (&'static str, fn(&[u8]));
@@ -103,6 +104,14 @@ pub fn incarnation(bytes: &[u8]) {
 
 /// A charter statement: as it comes, and signed whatever it says.
 pub fn statement(bytes: &[u8]) {
+    if let Ok(draft) = Draft::from_bytes(bytes) {
+        assert_eq!(Draft::from_bytes(&draft.to_bytes()).as_ref(), Ok(&draft));
+        if let Ok(signed) = draft.sign(&author()) {
+            let mut charter = Charter::new(genesis());
+            // Whatever a founder signs is judged without a panic.
+            charter.insert(signed).ok();
+        }
+    }
     let Ok(found) = Statement::from_bytes(bytes) else { return };
     let written = found.to_bytes();
     assert_eq!(Statement::from_bytes(&written).as_ref(), Ok(&found));
@@ -218,4 +227,10 @@ fn ticket_text(text: &str) {
     let again = Ticket::parse(&written).expect("written here");
     assert_eq!(format!("{again:?}"), format!("{ticket:?}"));
     assert_eq!(again.invite_identity().key(), ticket.invite_identity().key());
+}
+
+/// A space founded by the fuzzed author.
+fn genesis() -> Genesis {
+    Genesis::new(Label::new("fuzzed").expect("a label"), WallTime(0), [0; 16], vec![author().key()])
+        .expect("a founder")
 }

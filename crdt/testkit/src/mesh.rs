@@ -1,5 +1,6 @@
 //! A mesh of replicas in memory: virtual time, seeded delivery, everything that happens hashed.
 
+mod admin;
 mod asking;
 pub mod failing;
 mod node;

@@ -27,6 +27,7 @@ mod old_rules;
 mod protocol_golden;
 mod relayed;
 mod replicas;
+mod revocation;
 mod rights;
 mod stored_bytes;
 mod verify;

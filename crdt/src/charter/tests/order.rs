@@ -129,6 +129,30 @@ impl Model<'_> {
         tips.iter().flat_map(|tip| below(tip).into_iter().chain([*tip])).collect()
     }
 
+    /// Whether a close in this past needs seniority or races a join. The simulator's charter model covers those.
+    fn is_contested(&self, id: StatementId) -> bool {
+        let seen = self.closure(&[id]);
+        seen.iter().any(|close| {
+            let StatementBody::CloseInvite(CloseInvite { invite }) = self.all[close].body else {
+                return false;
+            };
+            let contests = |other: &StatementId| match &self.all[other].body {
+                StatementBody::Invite(i) => {
+                    *other == invite
+                        && i.role == Role::Admin
+                        && !self.genesis.is_founder(self.all[close].issuer)
+                }
+                StatementBody::Join(j) => {
+                    j.invite == invite
+                        && !self.closure(&[*close]).contains(other)
+                        && !self.closure(&[*other]).contains(close)
+                }
+                _ => false,
+            };
+            *close != id && seen.iter().any(contests)
+        })
+    }
+
     fn holds(&self, who: AuthorKey, role: Role, within: &str, seen: &BTreeSet<StatementId>) -> bool {
         let reaches = |given: Role, limit: &Option<Prefix>| {
             given >= role
@@ -215,7 +239,7 @@ proptest! {
         let charter = charter_of(&said);
         let all = said.iter().map(|statement| (statement.id(), statement)).collect();
         let model = Model { all, genesis: charter.genesis() };
-        for statement in &said {
+        for statement in said.iter().filter(|statement| !model.is_contested(statement.id())) {
             let id = statement.id();
             prop_assert_eq!(charter.statement(id).is_some(), model.effective(id), "{:?}", statement);
             if model.effective(id) {

@@ -53,6 +53,14 @@ impl Core {
             }
             step.count(Counted::Quarantined, out_of_view.len() as u64);
         }
+        let cutoff = self
+            .spaces
+            .get_mut(&space_id)
+            .map(|space| space.cutoff(&step.transaction, &sent.document, sent.actor));
+        let stands = matches!(cutoff, Some(Ok(cutoff)) if cutoff.is_none_or(|cutoff| last_seq <= cutoff.seq));
+        if !stands || !out_of_view.is_empty() {
+            self.mark_for_review(step, space_id, &sent.document);
+        }
         let last = delta.chunks().iter().find(|chunk| chunk.seq == last_seq);
         let time = last.map_or(0, |chunk| chunk.time);
         let touch = Touch { author: delta.author(), time: WallTime(time.saturating_mul(1_000)) };

@@ -24,6 +24,13 @@ impl Sessions<'_> {
         let own = self.context.identity.key();
         let Some(peer) = self.state.peers.get_mut(&key) else { return };
         for space in self.context.spaces.values() {
+            // A removed key is served nothing, so its removal is pushed: to it, and by it if it removed itself.
+            let removed = if space.charter.is_member(key) { own } else { key };
+            if space.charter.is_removed(removed) && peer.pushed.insert(space.id) {
+                let ids = space.charter.proof_of_removal(removed).collect();
+                peer.tasks.push_back(Task::Push { space: space.id, ids });
+                continue;
+            }
             match theirs.get(&space.id) {
                 Some(greeting) if greeting.statements != space.charter.fingerprint() => {
                     let pull = Pull::new(&space.charter);
@@ -40,6 +47,20 @@ impl Sessions<'_> {
                 }
                 Some(_) | None => {}
             }
+        }
+    }
+
+    /// Syncs soon with the peers whose membership may have changed, and lets statements be pushed to them once more.
+    pub(in crate::replica) fn show_charter_again(
+        &mut self,
+        space: SpaceId,
+        is_affected: impl Fn(&AuthorKey) -> bool,
+    ) {
+        for key in self.state.peers.keys().copied().filter(is_affected).collect::<Vec<_>>() {
+            self.state.peers.entry(key).and_modify(|peer| {
+                peer.pushed.remove(&space);
+            });
+            self.repair_soon(self.context.now, key);
         }
     }
 

@@ -47,6 +47,14 @@ impl Sessions<'_> {
     /// What a task asks; nothing when it has nothing left to ask.
     pub(super) fn question(&mut self, peer: AuthorKey, task: Task) -> Option<(Asked, Request)> {
         match task {
+            Task::Reconcile { space, .. }
+            | Task::Offer { space, .. }
+            | Task::Fetch { space, .. }
+            | Task::FetchAgain { space, .. }
+                if self.context.spaces.get(&space).is_some_and(|space| !space.charter.syncs_with(peer)) =>
+            {
+                None
+            }
             Task::Hello => {
                 // Whoever asks for a repair from now on gets another dialogue after this one.
                 if let Some(peer) = self.state.peers.get_mut(&peer) {

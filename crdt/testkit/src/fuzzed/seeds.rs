@@ -1,7 +1,7 @@
 //! Good inputs to begin with, by target: one of each message, changes of every kind of edit, and random
 //! decisions where bytes decide.
 
-use starling_crdt::charter::{Genesis, Label, Ticket};
+use starling_crdt::charter::{Amendment, Drafts, Genesis, Label, Revoke, Succession, Ticket};
 use starling_crdt::codec::encode;
 use starling_crdt::document::{Commit, Document, Edit, Json, Patch, Pointer};
 use starling_crdt::exchange::{Response, encode_message};
@@ -110,8 +110,20 @@ fn ticket() -> Vec<u8> {
 /// Every statement of a space with two members.
 fn statements() -> Vec<Vec<u8>> {
     let mut mesh = mesh::Mesh::new(2, 1);
-    mesh.shared_space();
+    let space = mesh.shared_space();
+    mesh.put(1, space, "d", "{}");
+    mesh.run(std::time::Duration::from_secs(1));
+    mesh.revoke(0, space, 1).expect("the founder may");
+    let (member, successor) = (super::author().key(), mesh.nodes[1].key);
     let mut found = Vec::new();
+    for amendment in [
+        Amendment::Revoke(Revoke { member, scope: None, frontier: None }),
+        Amendment::Succession(Succession { successor, frontier: None }),
+    ] {
+        let mut drafts = Drafts::new(super::genesis().space_id(), member, Vec::new(), mesh.clock().wall);
+        drafts.amend(amendment);
+        found.push(drafts.finish()[0].to_bytes());
+    }
     walk_prefix(mesh.nodes[0].store(), Table::Statements, &[], |_, value| {
         found.push(value.to_vec());
         Ok(())

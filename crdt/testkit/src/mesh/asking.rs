@@ -9,7 +9,8 @@ use starling_crdt::exchange::Request;
 use starling_crdt::id::{AuthorKey, DocumentName, SpaceId, Topic};
 use starling_crdt::identity::Identity;
 use starling_crdt::replica::{
-    Condition, Input, LocalRequest, MessageToken, Refusal, Reply, RequestTicket, Write, Written,
+    Command, Condition, Event, Input, LocalRequest, MessageToken, Refusal, Reply, RequestTicket, Write,
+    Written,
 };
 use starling_crdt::seal::EpochKey;
 
@@ -77,6 +78,14 @@ impl Mesh {
         self.nodes[index].inbox.push(Input::Local { ticket: RequestTicket(ticket), request }.into());
         self.step(index);
         self.nodes[index].replies.remove(&ticket).expect("answered in the same step")
+    }
+
+    /// Gives a node a command and returns its reply, in one step.
+    pub fn command(&mut self, index: usize, space: SpaceId, command: Command) -> Result<Reply, Refusal> {
+        self.tickets += 1;
+        self.nodes[index].inbox.push(Event::Command { ticket: RequestTicket(self.tickets), space, command });
+        self.step(index);
+        self.nodes[index].replies.remove(&self.tickets).expect("answered in the same step")
     }
 
     /// Asks a node several things in one step.

@@ -1,0 +1,260 @@
+//! Prepares the statements that remove members, and reports on their late changes.
+//!
+//! Everything here reads a snapshot of the store and writes nothing, so it can run beside the replica however large
+//! the space is. A [`Plan`] takes effect when its drafts are signed and submitted.
+
+mod frontier;
+
+use std::collections::BTreeSet;
+
+pub use frontier::{LateRun, late_runs};
+
+use crate::charter::{
+    Accepted, Amendment, Charter, CloseInvite, Draft, Drafts, Grant, InviteState, Prefix, Revoke,
+    StatementBody, Succession,
+};
+use crate::id::{AuthorKey, StatementId};
+use crate::store::tables::{SpaceIndex, SpaceRecord};
+use crate::store::{StoreError, StoreRead};
+use crate::time::WallTime;
+
+/// Why there is no plan.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum PlanError {
+    /// The issuer lacks the right.
+    #[error("the signing key is not an admin of everything that this affects")]
+    NotAdmin,
+    /// The key has no right that the revocation would end.
+    #[error("{0:.12} has no right to revoke there")]
+    NothingToRevoke(AuthorKey),
+    /// Only an admin at least as near to the founders can remove this member or close its admin invite.
+    #[error("{0:.12} is a more senior admin than the signing key")]
+    Senior(AuthorKey),
+    /// Nobody could administer the space afterwards.
+    #[error("this would remove the last admin of the space")]
+    LastAdmin,
+    /// There is no such statement or invite.
+    #[error("unknown statement {0:.12}")]
+    UnknownStatement(StatementId),
+    /// The key is not a member, has been rotated too often, or its successor is already known.
+    #[error("the key has no right that it can pass to the new key")]
+    NoSuccession,
+    /// The store cannot be read.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+/// What to take back.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Removal {
+    /// The keys to revoke.
+    pub members: BTreeSet<AuthorKey>,
+    /// Revoke only rights within this prefix.
+    pub scope: Option<Prefix>,
+    /// Invites to close.
+    pub invites: BTreeSet<StatementId>,
+    /// Leave open the reusable invites by which the members joined.
+    pub keep_invites: bool,
+    /// Accept neither this statement nor any that cites it.
+    pub reject_from: Option<StatementId>,
+}
+
+/// Unsigned statements and what they would do.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Plan {
+    /// In causal order, frontier parts first.
+    pub drafts: Vec<Draft>,
+    /// The keys that lose a right.
+    pub removed: Vec<AuthorKey>,
+    /// The keys that gain a right, or get one back.
+    pub granted: Vec<AuthorKey>,
+    /// The usable invites that stop working.
+    pub closed: Vec<StatementId>,
+    /// The reusable invites that a removed key joined by and that still work.
+    pub left_open: Vec<StatementId>,
+    /// How many changes by the removed keys stay.
+    pub changes: u64,
+    /// In how many documents.
+    pub documents: u64,
+}
+
+/// Plans statements of one issuer in one space.
+pub struct Planner<'a> {
+    store: &'a dyn StoreRead,
+    index: SpaceIndex,
+    charter: Charter,
+    issuer: AuthorKey,
+    time: WallTime,
+}
+
+impl<'a> Planner<'a> {
+    /// Loads the space's charter.
+    ///
+    /// # Errors
+    /// [`StoreError`] if it cannot be read.
+    pub fn new(
+        store: &'a dyn StoreRead,
+        space: &SpaceRecord,
+        issuer: AuthorKey,
+        time: WallTime,
+    ) -> Result<Self, StoreError> {
+        Ok(Self { store, index: space.index, charter: Charter::load(store, space)?, issuer, time })
+    }
+
+    /// The charter before any plan.
+    #[must_use]
+    pub fn charter(&self) -> &Charter {
+        &self.charter
+    }
+
+    /// Plans a grant. The plan is empty if the key has the right already.
+    ///
+    /// # Errors
+    /// [`PlanError::NotAdmin`].
+    pub fn grant(&self, grant: Grant) -> Result<Plan, PlanError> {
+        let member = grant.member;
+        let has_right =
+            crate::charter::covers(&self.charter.rights_of(member), grant.role, grant.prefix.as_ref());
+        let draft = self.charter.draft(self.issuer, self.time, StatementBody::Grant(grant));
+        let drafts = vec![draft.map_err(|_| PlanError::NotAdmin)?];
+        // A grant to a successor is never redundant: it outlasts a rival succession by the old key.
+        if has_right && self.charter.lineage(member).len() == 1 {
+            return Ok(Plan::default());
+        }
+        Ok(Plan { drafts, granted: vec![member], ..Plan::default() })
+    }
+
+    /// Plans revocations and closes that accept every change this store shows.
+    ///
+    /// # Errors
+    /// [`PlanError`] if any of them would be void or without effect, or no admin would remain.
+    pub fn remove(&self, removal: &Removal) -> Result<Plan, PlanError> {
+        let reduced = removal.reject_from.map(|from| self.without(from)).transpose()?;
+        let base = reduced.as_ref().unwrap_or(&self.charter);
+        let used = self.reusable_invites(base, &removal.members);
+        let mut invites = removal.invites.clone();
+        invites.extend(used.iter().filter(|_| !removal.keep_invites));
+        let mut revoked: Vec<_> = removal.members.iter().map(|key| (*key, removal.scope.clone())).collect();
+        for id in &invites {
+            let key = base.invite(*id).ok_or(PlanError::UnknownStatement(*id))?.invite().invite_key;
+            // The key of a bootstrap secret is itself a member.
+            revoked.extend((base.is_member(key) && !removal.members.contains(&key)).then_some((key, None)));
+        }
+        invites.retain(|id| base.invite(*id).is_some_and(|state| !state.is_closed()));
+        // After revoking itself the issuer can say nothing more.
+        revoked.sort_by_key(|(key, _)| *key == self.issuer);
+        let tips = base.citing(self.issuer, invites.iter().copied());
+        let draft = |accepted| {
+            let mut drafts = Drafts::new(self.charter.space(), self.issuer, tips.clone(), self.time);
+            let frontier = drafts.frontier(accepted);
+            for &invite in &invites {
+                drafts.push(StatementBody::CloseInvite(CloseInvite { invite }));
+            }
+            for (member, scope) in revoked.iter().cloned() {
+                drafts.amend(Amendment::Revoke(Revoke { member, scope, frontier }));
+            }
+            drafts.finish()
+        };
+        let after = self.charter.trial(draft(Vec::new())).map_err(|_| PlanError::NotAdmin)?;
+        self.check(removal, &after)?;
+        let left_open =
+            used.into_iter().filter(|id| after.invite(*id).is_some_and(|state| !state.is_closed()));
+        Ok(Plan { left_open: left_open.collect(), ..self.plan(&after, draft)? })
+    }
+
+    /// Plans the issuer's succession by a new key.
+    ///
+    /// # Errors
+    /// [`PlanError::NoSuccession`], or an error of the store.
+    pub fn rotate(&self, successor: AuthorKey) -> Result<Plan, PlanError> {
+        let draft = |accepted| {
+            let tips = self.charter.tips_for(self.issuer);
+            let mut drafts = Drafts::new(self.charter.space(), self.issuer, tips, self.time);
+            let frontier = drafts.frontier(accepted);
+            drafts.amend(Amendment::Succession(Succession { successor, frontier }));
+            drafts.finish()
+        };
+        let after = self.charter.trial(draft(Vec::new())).map_err(|_| PlanError::NoSuccession)?;
+        self.plan(&after, draft)
+    }
+
+    fn check(&self, removal: &Removal, after: &Charter) -> Result<(), PlanError> {
+        let scope = crate::charter::Right { prefix: removal.scope.clone(), ..crate::charter::Right::FOUNDER };
+        let has_right = |charter: &Charter, key| {
+            charter.rights_of(key).iter().any(|right| scope.covers(right.role, right.prefix.as_ref()))
+        };
+        for &key in &removal.members {
+            // Revoking a removed key again can reject its statements, or bar one that fell with its witness.
+            if !has_right(&self.charter, key) && !self.charter.is_removed(key) {
+                return Err(PlanError::NothingToRevoke(key));
+            }
+            if has_right(after, key) {
+                return Err(PlanError::Senior(key));
+            }
+        }
+        if let Some(open) =
+            removal.invites.iter().filter_map(|id| after.invite(*id)).find(|state| !state.is_closed())
+        {
+            return Err(PlanError::Senior(open.issuer()));
+        }
+        if after.members().any(|member| after.is_admin(member.key)) {
+            Ok(())
+        } else {
+            Err(PlanError::LastAdmin)
+        }
+    }
+
+    fn plan(&self, after: &Charter, draft: impl Fn(Vec<Accepted>) -> Vec<Draft>) -> Result<Plan, PlanError> {
+        let removed = with_more_rights(&self.charter, after);
+        let frontier = frontier::accepted(self.store, self.index, after, self.charter.len(), &removed)?;
+        let closed = self.charter.invites().filter(|state| self.is_usable(state)).map(InviteState::statement);
+        Ok(Plan {
+            drafts: draft(frontier.entries),
+            removed,
+            granted: with_more_rights(after, &self.charter),
+            closed: closed.filter(|id| after.invite(*id).is_some_and(InviteState::is_closed)).collect(),
+            left_open: Vec::new(),
+            changes: frontier.changes,
+            documents: frontier.documents,
+        })
+    }
+
+    fn is_usable(&self, state: &InviteState) -> bool {
+        !state.is_closed() && !state.is_used_up() && !state.is_expired(self.time)
+    }
+
+    /// The invites that these members, or their earlier keys, joined by and whose secret is still worth something.
+    fn reusable_invites(&self, base: &Charter, members: &BTreeSet<AuthorKey>) -> Vec<StatementId> {
+        let keys: BTreeSet<AuthorKey> = members.iter().flat_map(|key| self.charter.lineage(*key)).collect();
+        let invites = self.charter.invites().filter(|state| !state.joined().is_disjoint(&keys));
+        let is_live =
+            |state: &&InviteState| self.is_usable(state) || base.is_member(state.invite().invite_key);
+        invites
+            .filter_map(|state| base.invite(state.statement()))
+            .filter(is_live)
+            .map(InviteState::statement)
+            .collect()
+    }
+
+    /// The charter without one statement and everything that cites it.
+    fn without(&self, rejected: StatementId) -> Result<Charter, PlanError> {
+        self.charter.statement(rejected).ok_or(PlanError::UnknownStatement(rejected))?;
+        let mut charter = Charter::new(self.charter.genesis().clone());
+        for statement in self.charter.statements().filter(|statement| statement.id() != rejected) {
+            charter.restore(statement.clone());
+        }
+        Ok(charter)
+    }
+}
+
+/// The keys that have a right in `one` that they lack in `other`.
+fn with_more_rights(one: &Charter, other: &Charter) -> Vec<AuthorKey> {
+    let members = one.members().filter(|member| {
+        let others = other.rights_of(member.key);
+        member.rights.iter().any(|right| !crate::charter::covers(&others, right.role, right.prefix.as_ref()))
+    });
+    members.map(|member| member.key).collect()
+}

@@ -1,0 +1,170 @@
+//! Compares the stored frontiers of documents with those of removals.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::charter::{Accepted, Charter, Warrant};
+use crate::history::{ItemKey, chunks_up_to};
+use crate::id::{Actor, AuthorKey, DocumentName, StatementId};
+use crate::incarnation::Incarnation;
+use crate::store::tables::{FrontierRecord, SpaceIndex, frontier_key, named_key, record, walk_prefix};
+use crate::store::{StoreError, StoreRead, Table};
+
+type Tips = BTreeMap<Actor, FrontierRecord>;
+
+/// What a new removal accepts.
+#[derive(Default)]
+pub(super) struct Frontier {
+    pub(super) entries: Vec<Accepted>,
+    pub(super) changes: u64,
+    pub(super) documents: u64,
+}
+
+/// One actor's changes to a document that a removal did not accept.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LateRun {
+    /// The document.
+    pub document: DocumentName,
+    /// The author.
+    pub author: AuthorKey,
+    /// The actor.
+    pub actor: Actor,
+    /// The removal.
+    pub removal: StatementId,
+    /// The first late sequence number.
+    pub first_seq: u64,
+    /// How many of them, from the first, stay in the document because a member built on them.
+    pub kept: u64,
+    /// How many further ones are in quarantine.
+    pub quarantined: u64,
+}
+
+/// The frontier for the removals that follow the first `known` statements of `after`.
+///
+/// It has every actor's last shown change in each document that an affected actor wrote, so that it is causally closed.
+pub(super) fn accepted(
+    store: &dyn StoreRead,
+    index: SpaceIndex,
+    after: &Charter,
+    known: usize,
+    removed: &[AuthorKey],
+) -> Result<Frontier, StoreError> {
+    let mut affected = warrants(store, index, after)?;
+    affected
+        .retain(|_, (author, warrant)| removed.binary_search(author).is_ok() || after.limits(warrant, known));
+    let mut frontier = Frontier::default();
+    let mut contested = BTreeSet::new();
+    walk_prefix(store, Table::Quarantine, &index.all(), |key, _| {
+        contested.extend(named_key(key).map(|(name, _)| name.to_owned()));
+        Ok(())
+    })?;
+    walk_documents(store, &index.all(), |name, tips| {
+        if !tips.keys().any(|actor| affected.contains_key(actor)) {
+            return Ok(());
+        }
+        let tips = if contested.contains(name.as_str()) { shown(store, index, name, &tips)? } else { tips };
+        let changes: u64 =
+            tips.iter().filter(|(actor, _)| affected.contains_key(actor)).map(|(_, tip)| tip.seq).sum();
+        if changes > 0 {
+            frontier.changes += changes;
+            frontier.documents += 1;
+            frontier
+                .entries
+                .extend(tips.iter().map(|(actor, tip)| Accepted::new(name, *actor, tip.seq, tip.hash)));
+        }
+        Ok(())
+    })?;
+    Ok(frontier)
+}
+
+/// Calls `each` with the late runs of one document or of all, in order of name.
+///
+/// # Errors
+/// [`StoreError`] if the store cannot be read.
+pub fn late_runs(
+    store: &dyn StoreRead,
+    index: SpaceIndex,
+    charter: &Charter,
+    document: Option<&DocumentName>,
+    mut each: impl FnMut(LateRun),
+) -> Result<(), StoreError> {
+    if charter.revision() == 0 {
+        return Ok(());
+    }
+    let mut limited = warrants(store, index, charter)?;
+    limited.retain(|_, (_, warrant)| charter.limits(warrant, 0));
+    walk_documents(
+        store,
+        &document.map_or_else(|| index.all(), |name| index.document_rows(name)),
+        |name, tips| {
+            for (&actor, tip) in &tips {
+                let Some((author, warrant)) = limited.get(&actor) else { continue };
+                let cutoff = charter.cutoff(warrant, name, ItemKey::of(name, actor));
+                let Some(cutoff) = cutoff.filter(|cutoff| cutoff.seq < tip.seq) else { continue };
+                let shown = shown(store, index, name, &Tips::from([(actor, *tip)]))?;
+                let kept = shown.get(&actor).map_or(0, |shown| shown.seq.saturating_sub(cutoff.seq));
+                each(LateRun {
+                    document: name.clone(),
+                    author: *author,
+                    actor,
+                    removal: cutoff.removal,
+                    first_seq: cutoff.seq + 1,
+                    kept,
+                    quarantined: tip.seq - cutoff.seq - kept,
+                });
+            }
+            Ok(())
+        },
+    )
+}
+
+fn warrants(
+    store: &dyn StoreRead,
+    index: SpaceIndex,
+    charter: &Charter,
+) -> Result<BTreeMap<Actor, (AuthorKey, Warrant)>, StoreError> {
+    let mut warrants = BTreeMap::new();
+    walk_prefix(store, Table::Incarnations, &index.all(), |_, row| {
+        let incarnation: Incarnation = record(row, "incarnation")?;
+        if let Ok(warrant) = charter.warrant(incarnation.author, &incarnation.tips) {
+            warrants.insert(incarnation.claimed_actor(), (incarnation.author, warrant));
+        }
+        Ok(())
+    })?;
+    Ok(warrants)
+}
+
+/// Lowers `tips` to each actor's last change that is not in quarantine.
+fn shown(
+    store: &dyn StoreRead,
+    index: SpaceIndex,
+    name: &DocumentName,
+    tips: &Tips,
+) -> Result<Tips, StoreError> {
+    let mut shown = Tips::new();
+    for chunk in chunks_up_to(store, index, name, tips, &BTreeMap::new(), &|_| true)? {
+        let is_later = shown.get(&chunk.actor).is_none_or(|tip| tip.seq < chunk.seq);
+        if is_later && store.value(Table::Quarantine, &index.quarantined(name, chunk.hash))?.is_none() {
+            shown.insert(chunk.actor, FrontierRecord { seq: chunk.seq, hash: chunk.hash });
+        }
+    }
+    Ok(shown)
+}
+
+fn walk_documents(
+    store: &dyn StoreRead,
+    prefix: &[u8],
+    mut each: impl FnMut(&DocumentName, Tips) -> Result<(), StoreError>,
+) -> Result<(), StoreError> {
+    let mut current: Option<(DocumentName, Tips)> = None;
+    walk_prefix(store, Table::Frontiers, prefix, |key, row| {
+        let (name, actor) =
+            frontier_key(key).ok_or_else(|| StoreError::Corrupt("a frontier key is malformed".into()))?;
+        if let Some((done, tips)) = current.take_if(|(current, _)| *current != name) {
+            each(&done, tips)?;
+        }
+        current.get_or_insert((name, Tips::new())).1.insert(actor, record(row, "frontier record")?);
+        Ok(())
+    })?;
+    current.map_or(Ok(()), |(name, tips)| each(&name, tips))
+}

@@ -1,0 +1,93 @@
+//! Encoding, frontiers and capacity of removals. The simulator crate holds their rules against the model.
+
+use super::*;
+use crate::history::ItemKey;
+use crate::id::{Actor, ChangeHash};
+
+fn entries(count: u64) -> Vec<Accepted> {
+    (1..=count)
+        .map(|n| Accepted::new(&name(&format!("d{n}")), Actor([1; 16]), n << 40, ChangeHash([2; 32])))
+        .collect()
+}
+
+fn revocation(space: SpaceId, tips: Vec<StatementId>, accepted: u64) -> Vec<VerifiedStatement> {
+    let mut drafts = Drafts::new(space, who(1).key(), tips, TIME);
+    let frontier = drafts.frontier(entries(accepted));
+    drafts.amend(Amendment::Revoke(Revoke { member: who(2).key(), scope: None, frontier }));
+    drafts.finish().into_iter().map(|draft| draft.sign(&who(1)).unwrap()).collect()
+}
+
+#[test]
+fn a_revocation_waits_for_its_whole_frontier_and_finds_every_entry() {
+    let mut charter = charter();
+    add(&mut charter, 1, grant(2, Role::Writer, ""));
+    let warrant = charter.warrant(who(2).key(), &charter.tips()).unwrap();
+    for statement in revocation(charter.space(), charter.tips(), 500).into_iter().rev() {
+        assert!(charter.is_member(who(2).key()));
+        charter.insert(statement).unwrap();
+    }
+    for n in 0..=500 {
+        let document = name(&format!("d{n}"));
+        let cutoff = charter.cutoff(&warrant, &document, ItemKey::of(&document, Actor([1; 16])));
+        assert_eq!(cutoff.unwrap().seq, n << 40);
+    }
+}
+
+#[test]
+fn the_largest_parts_fit_and_are_an_unknown_kind_to_the_released_decoder() {
+    let tips = (0..=255).map(|n| StatementId([n; 32])).collect();
+    for statement in revocation(charter().space(), tips, 500) {
+        let bytes = statement.to_bytes();
+        assert_eq!(VerifiedStatement::from_bytes(&bytes), Ok(statement));
+        assert!(matches!(Statement::from_bytes(&bytes), Err(StatementError::UnknownKind(4 | 6))));
+    }
+}
+
+#[test]
+fn the_signature_covers_every_field() {
+    for statement in revocation(charter().space(), Vec::new(), 2) {
+        for at in 0..statement.to_bytes().len() {
+            let mut bytes = statement.to_bytes();
+            bytes[at] ^= 1;
+            assert!(
+                VerifiedStatement::from_bytes(&bytes).ok().is_none_or(|read| read == statement),
+                "byte {at}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_frontier_outside_the_past_or_of_another_kind_is_void() {
+    let mut charter = charter();
+    let granted = add(&mut charter, 1, grant(2, Role::Writer, ""));
+    let part = revocation(charter.space(), vec![granted], 1).remove(0);
+    charter.insert(part.clone()).unwrap();
+    for frontier in [part.id(), granted, StatementId([7; 32])].map(Some) {
+        let mut drafts = Drafts::new(charter.space(), who(1).key(), vec![granted], TIME);
+        drafts.amend(Amendment::Revoke(Revoke { member: who(2).key(), scope: None, frontier }));
+        let statement = drafts.finish().remove(0).sign(&who(1)).unwrap();
+        assert_eq!(void_reason(&mut charter, statement), VoidReason::CitesVoid);
+    }
+    assert!(charter.is_member(who(2).key()));
+}
+
+#[test]
+fn nodes_filled_with_different_joins_still_apply_a_revocation() {
+    let mut admin = charter();
+    add(&mut admin, 1, grant(2, Role::Writer, ""));
+    let id = add(&mut admin, 1, invite(50, Role::Writer, "", None));
+    let mut other = admin.clone();
+    let puppet = join(&admin, id, 50, 3);
+    add(&mut admin, 2, puppet);
+    (admin.joins, other.joins) = (STATEMENTS_JOINS_MAX, STATEMENTS_JOINS_MAX);
+    for statement in revocation(admin.space(), admin.tips(), 30) {
+        admin.insert(statement).unwrap();
+    }
+    // The first sync refuses the join and leaves the revocation waiting; the second makes room.
+    for expected in [1, 0] {
+        let refused = admin.statements().filter(|statement| other.insert((*statement).clone()).is_err());
+        assert_eq!(refused.count(), expected);
+    }
+    assert!(other.is_removed(who(2).key()));
+}

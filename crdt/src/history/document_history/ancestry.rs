@@ -1,0 +1,56 @@
+//! Walks over a document's history, for deciding which changes count.
+
+use std::collections::BTreeSet;
+
+use super::DocumentHistory;
+use crate::id::{Actor, ChangeHash};
+
+impl DocumentHistory {
+    /// Each actor with its last sequence number.
+    pub(crate) fn actors(&self) -> impl Iterator<Item = (Actor, u64)> {
+        let before =
+            |(actor, _): &(Actor, u64)| self.by_actor.range(..(*actor, 0)).next_back().map(|(at, _)| *at);
+        std::iter::successors(self.by_actor.keys().next_back().copied(), before)
+    }
+
+    /// The actor's changes after number `seq`, in order.
+    pub(crate) fn run_after(&self, actor: Actor, seq: u64) -> impl Iterator<Item = ChangeHash> {
+        self.by_actor.range((actor, seq.saturating_add(1))..=(actor, u64::MAX)).map(|(_, hash)| *hash)
+    }
+
+    pub(crate) fn hashes(&self) -> impl Iterator<Item = ChangeHash> {
+        self.nodes.keys().copied()
+    }
+
+    pub(crate) fn actor_of(&self, hash: &ChangeHash) -> Option<Actor> {
+        self.nodes.get(hash).map(|node| node.actor)
+    }
+
+    /// The counter of a change's last operation, and whether it deletes the document.
+    pub(crate) fn end_of(&self, hash: &ChangeHash) -> Option<(u64, bool)> {
+        self.nodes.get(hash).map(|node| (node.max_op, node.deletes))
+    }
+
+    /// These changes and everything they depend on.
+    pub(crate) fn ancestors(&self, of: impl IntoIterator<Item = ChangeHash>) -> BTreeSet<ChangeHash> {
+        let (mut open, mut found) = (Vec::from_iter(of), BTreeSet::new());
+        while let Some(hash) = open.pop() {
+            if let Some(node) = self.nodes.get(&hash).filter(|_| found.insert(hash)) {
+                open.extend(&node.dependencies);
+            }
+        }
+        found
+    }
+
+    pub(crate) fn excluded(&self) -> &BTreeSet<ChangeHash> {
+        &self.excluded
+    }
+
+    /// Excludes these changes and their descendants, and nothing else.
+    pub(crate) fn exclude_only(&mut self, hashes: impl IntoIterator<Item = ChangeHash>) {
+        self.excluded.clear();
+        if self.exclude(hashes).is_empty() {
+            self.look_over_view();
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Administers the spaces of a mesh, as the service does.
+
+use starling_crdt::admin::{Plan, PlanError, Planner, Removal};
+use starling_crdt::charter::{Charter, Grant, Role};
+use starling_crdt::id::{DocumentName, SpaceId};
+use starling_crdt::replica::Command;
+use starling_crdt::view::KeptOut;
+
+use super::Mesh;
+
+impl Mesh {
+    pub fn charter(&self, index: usize, space: SpaceId) -> Charter {
+        let node = &self.nodes[index];
+        Charter::load(node.store(), &node.reader.space(space).unwrap()).unwrap()
+    }
+
+    /// Makes a plan on a node and issues it.
+    pub fn administer(
+        &mut self,
+        index: usize,
+        space: SpaceId,
+        plan: impl FnOnce(&Planner<'_>) -> Result<Plan, PlanError>,
+    ) -> Result<Plan, PlanError> {
+        let node = &self.nodes[index];
+        let plan = plan(&Planner::new(
+            node.store(),
+            &node.reader.space(space).unwrap(),
+            node.key,
+            self.clock().wall,
+        )?)?;
+        self.command(index, space, Command::Issue(plan.drafts.clone())).unwrap();
+        Ok(plan)
+    }
+
+    pub fn revoke(&mut self, admin: usize, space: SpaceId, member: usize) -> Result<Plan, PlanError> {
+        let mut removal = Removal::default();
+        removal.members.insert(self.nodes[member].key);
+        self.administer(admin, space, |planner| planner.remove(&removal))
+    }
+
+    pub fn grant(&mut self, admin: usize, space: SpaceId, member: usize, role: Role) {
+        let grant = Grant { member: self.nodes[member].key, role, prefix: None, name: None };
+        self.administer(admin, space, |planner| planner.grant(grant)).unwrap();
+    }
+
+    pub fn quarantined(&self, index: usize, space: SpaceId, name: &str) -> Vec<KeptOut> {
+        let found = self.nodes[index].reader.kept_out(space, Some(&DocumentName::new(name).unwrap()), None);
+        found.unwrap().map_or_else(Vec::new, |found| found.changes)
+    }
+
+    /// Asserts that these nodes show a document as `json`, with equal heads, and that their stores verify.
+    #[track_caller]
+    pub fn assert_shown(&self, nodes: &[usize], space: SpaceId, name: &str, json: Option<&str>) {
+        for &index in nodes {
+            let shown = self.document(index, space, name);
+            assert_eq!(shown.as_ref().map(|(json, _)| json.as_str()), json, "{name} on node {index}");
+            assert_eq!(shown, self.document(nodes[0], space, name), "{name} on node {index}");
+            let report = starling_crdt::verify::verify(self.nodes[index].store(), None).unwrap();
+            assert!(report.is_sound(), "node {index}: {report:?}");
+        }
+    }
+}
