@@ -31,15 +31,19 @@ mod canonical;
 mod compare;
 mod conflicts;
 mod diff;
+mod digest;
 mod edit;
 mod file;
 mod index;
 mod json;
+mod merge;
 mod patch;
 mod plain;
 mod pointer;
 mod read;
+mod record;
 mod room;
+mod tag;
 mod timeline;
 mod told;
 mod validate;
@@ -56,8 +60,8 @@ pub(crate) use canonical::check_form;
 pub use canonical::{CanonicalError, canonical};
 pub use compare::{Difference, compare};
 pub use conflicts::{Conflict, ConflictValue};
-pub use edit::{Commit, Edit, EditError, Edited, LocalChange};
 pub use file::{AutomergeFileError, read_automerge_file};
+pub use edit::{Commit, Deletion, Edit, EditError, Edited, LocalChange};
 pub(crate) use index::OP_BYTES;
 pub use json::{Json, JsonError, JsonErrorKind};
 pub use patch::{Patch, PatchError, PatchStep};
@@ -120,7 +124,7 @@ impl Document {
     pub fn is_deleted(&self, at: Option<&[ChangeHash]>) -> bool {
         match at {
             Some(heads) => self.index.all_deletions(heads),
-            None => self.index.all_deletions(&self.heads()),
+            None => self.index.is_deleted(),
         }
     }
 

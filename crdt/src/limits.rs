@@ -43,8 +43,7 @@ pub const PATCH_STEPS_MAX: usize = 10_000;
 /// Bytes of values that `move`, `copy` and `test` of one JSON Patch may read in all. Past it the patch
 /// is refused as too large: a short patch could otherwise read a large document thousands of times.
 pub const PATCH_READ_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Most operations by which one write moves members of concurrent maps into the winner. What is
-/// beyond it stays where it is, and is read there: a hostile map must not make honest writes large.
+/// Unused: concurrent maps are read and written where they are. Kept for programs written against 0.1.0.
 pub const MAP_MERGE_OPS_MAX: usize = 1_000;
 /// Most heads that one request names as what its client read; far above what a document ever shows at once.
 pub const HEADS_NAMED_MAX: usize = 1_024;

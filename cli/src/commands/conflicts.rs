@@ -14,8 +14,8 @@ use crate::output::{Colour, Output, note};
 
 /// List values that have conflicting concurrent writes.
 ///
-/// Reads return the same winner on every node. This command shows all the values and their authors. To clear
-/// a conflict, use `starling resolve` or write a different value.
+/// Reads return the same winner on every node. This command shows all the values and their authors, including
+/// edits to something that another node removed. Keep or restore a value with `starling resolve`.
 #[derive(Debug, Args)]
 pub(crate) struct ConflictsArgs {
     /// Only documents whose name starts with this.

@@ -10,8 +10,7 @@ use crate::output::{Output, note};
 
 /// Add to a counter.
 ///
-/// Concurrent increments on different nodes all count. A missing counter is created. If two nodes create the
-/// same counter concurrently, only one of the two is visible, so create it on one node first.
+/// Concurrent increments on different nodes all count. A missing counter is created.
 #[derive(Debug, Args)]
 pub(crate) struct IncArgs {
     /// The document's name.

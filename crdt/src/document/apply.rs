@@ -32,58 +32,58 @@ pub struct Poison {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum PoisonReason {
     /// It stands on a change that is not part of the document.
-    #[error("stands on change {0}, which is not part of the document")]
+    #[error("depends on change {0}, which is not part of the document")]
     Dependency(ChangeHash),
     /// The bytes are no change that this protocol admits.
-    #[error("no change that this protocol admits")]
+    #[error("is not a valid change")]
     Malformed,
     /// Its dependencies hold not exactly its actor's change before it.
-    #[error("does not follow its actor's change before it")]
+    #[error("does not follow its actor's previous change")]
     Sequence,
     /// Its actor made another change with its sequence number. Which of the two came first decides
     /// here, so forks must be cut before a document is built.
-    #[error("another change of its actor has its sequence number")]
+    #[error("reuses the sequence number of another change by its actor")]
     Fork,
     /// Its first operation counter is not one above the largest in its causal past.
-    #[error("operation counters that do not follow its causal past")]
+    #[error("has operation counters that do not follow its dependencies")]
     StartOp,
     /// It writes into something that is no object in its causal past.
-    #[error("writes into something that is no object in its causal past")]
+    #[error("writes to an object that is not in its causal past")]
     UnknownObject,
     /// It refers to something that is no element of the list or text in its causal past.
-    #[error("refers to something that is no element in its causal past")]
+    #[error("refers to an element that is not in its causal past")]
     UnknownElement,
     /// A name used in a list or text, or an element used in a map.
-    #[error("a key that does not fit the object")]
+    #[error("uses the wrong kind of key for the object")]
     KeyKind,
     /// A predecessor that is missing, repeated, or no earlier value at the same place in its
     /// causal past.
-    #[error("predecessors that are not earlier values at the same place")]
+    #[error("has invalid predecessors")]
     Predecessor,
     /// An increment of something that is no counter.
-    #[error("increments something that is no counter")]
+    #[error("increments a value that is not a counter")]
     NoCounter,
     /// A counter that starts, or an increment that moves one, farther than the limits allow.
-    #[error("a counter or an increment out of range")]
+    #[error("has a counter or increment out of range")]
     CounterRange,
     /// Something other than one character inserted into a text.
-    #[error("something other than characters in a text")]
+    #[error("writes something other than characters to a text")]
     NotText,
     /// A number that is infinite or none, which JSON cannot say.
-    #[error("a number that is not finite")]
+    #[error("contains a number that is not finite")]
     NotFinite,
     /// A mark, a table, or a value of an unknown type.
-    #[error("a mark, a table, or a value of an unknown type")]
+    #[error("contains a mark, a table or an unknown value type")]
     Unsupported,
     /// Nested deeper than a document may be.
     #[error("nested too deep")]
     TooDeep,
     /// The document holds as much as a node builds of one. Which changes came first decides here.
-    #[error("the document holds too much to be built with it")]
+    #[error("would exceed the document's size limit")]
     NoRoom,
     /// Automerge failed on a change that the validator accepts: a defect of this program, found on
     /// this node alone, which then shows another document than others may.
-    #[error("automerge fails on it, though it is valid: a defect of this program")]
+    #[error("is valid, but automerge failed on it; please report this bug")]
     Crash,
 }
 

@@ -1,16 +1,16 @@
 //! Who wrote each value: its change and actor, and the values that lost against it.
 //!
 //! Promises: values come in order of the document, in pages whose work and weight are bounded; the
-//! answer follows from the heads read at. A counter's or a list's entry names who made it; a text's the
-//! author of every stretch. Leaves out who authors are and when they wrote: changes say so.
+//! answer follows from the heads read at. A counter's or a list's entry names who made it; a text's its last
+//! editor and the author of every stretch. Leaves out who authors are and when they wrote: changes say so.
 
 use automerge::AutomergeError;
 
-use super::conflicts::{ConflictValue, contested, hidden, value};
+use super::Document;
+use super::conflicts::{ConflictValue, hidden, value, written};
 use super::json::Json;
 use super::pointer::Pointer;
 use super::read::{Entry, Node, ReadError, View};
-use super::{Document, bridge};
 use crate::id::{Actor, ChangeHash};
 
 /// A stretch of a text that one change inserted.
@@ -68,12 +68,11 @@ impl Document {
         at: Option<&[ChangeHash]>,
         range: BlameRange,
     ) -> Result<BlamePage, ReadError> {
-        let at = at.map(|heads| self.known_heads(heads)).transpose()?;
-        let found = self.viewed(at.as_deref(), |view| {
+        let found = self.viewed(at, |view| {
             let Some(entry) = view.find(pointer.steps())? else { return Ok(None) };
             let (place, page) = (pointer.clone(), BlamePage::default());
             let mut walk = Walk { view, range, place, passed: 0, weight: 0, page };
-            if entry.values.is_empty() {
+            if pointer.is_root() {
                 walk.inside(&entry.node)?;
             } else {
                 walk.visit(&entry)?;
@@ -133,14 +132,15 @@ impl Walk<'_> {
 
     fn visit(&mut self, entry: &Entry) -> Walked {
         // Concurrent maps that read as one are told by their members.
-        let contested = hidden(entry).next().is_some();
+        let hidden = hidden(self.view, entry)?;
+        let contested = !hidden.is_empty();
         let whole = match &entry.node {
             Node::Scalar(_) | Node::Text(_) => true,
             Node::Map(maps) => contested || self.view.members(maps)?.is_empty(),
-            Node::List(list) => contested || self.view.length(list) == 0,
+            Node::List(list) => contested || self.view.length(list)? == 0,
         };
         if whole && self.takes() {
-            let blamed = self.blamed(entry)?;
+            let blamed = self.blamed(entry, hidden)?;
             self.page.values.extend(blamed);
         }
         if self.is_over() { Ok(()) } else { self.inside(&entry.node) }
@@ -161,15 +161,19 @@ impl Walk<'_> {
         true
     }
 
-    fn blamed(&mut self, entry: &Entry) -> Result<Option<Blamed>, AutomergeError> {
-        let Some((_, id)) = entry.values.first() else { return Ok(None) };
-        let mut values = contested(self.view, entry)?;
-        if values.is_empty() {
-            values.extend(value(self.view, self.view.json(&entry.node)?, id));
+    fn blamed(
+        &mut self,
+        entry: &Entry,
+        hidden: Vec<ConflictValue>,
+    ) -> Result<Option<Blamed>, AutomergeError> {
+        let scope = self.view.scope;
+        let Some(mut shown) = value(scope, self.view.json(&entry.node)?, &entry.id) else { return Ok(None) };
+        if let Node::Text(texts) = &entry.node {
+            let edits = texts.iter().filter_map(|id| scope.op(id)).flat_map(|maker| scope.last_edits(maker));
+            if let Some(last) = edits.max_by_key(|edit| scope.index.rank(*edit)) {
+                shown = written(scope, shown.value, last, shown.op);
+            }
         }
-        let mut values = values.into_iter();
-        let Some(shown) = values.next() else { return Ok(None) };
-        let hidden: Vec<_> = values.collect();
         let weight = |value: &ConflictValue| value.value.as_ref().map_or(0, Json::weight);
         self.weight += self.place.bytes() + weight(&shown) + hidden.iter().map(weight).sum::<usize>();
         let parts = match &entry.node {
@@ -180,14 +184,13 @@ impl Walk<'_> {
     }
 
     /// The stretches of a text by change; none when one change wrote all of it.
-    fn parts(&self, text: &automerge::ObjId) -> Result<Vec<TextPart>, AutomergeError> {
+    fn parts(&self, text: &[automerge::ObjId]) -> Result<Vec<TextPart>, AutomergeError> {
         let characters = self.view.text(text)?;
         let mut parts: Vec<TextPart> = Vec::new();
-        for (character, id) in characters.chars().zip(self.view.ids(text)) {
-            let Some((_, actor)) = bridge::op_id(&id) else { continue };
-            let Some(change) = self.view.doc.hash_for_opid(&id).map(|hash| bridge::hash(&hash)) else {
-                continue;
-            };
+        let scope = self.view.scope;
+        for (character, ops) in characters.chars().zip(self.view.insertions(text)?) {
+            let Some(op) = ops.first() else { continue };
+            let ConflictValue { actor, change, .. } = written(scope, None, scope.change(*op), 0);
             match parts.last_mut() {
                 Some(last) if last.change == change => last.text.push(character),
                 _ => parts.push(TextPart { text: character.to_string(), actor, change }),
@@ -318,6 +321,13 @@ mod tests {
         let parts: Vec<_> =
             page.values[0].parts.iter().map(|part| (part.text.as_str(), part.actor.0[0])).collect();
         assert_eq!(parts, [("good", 1), (" old", 2), (" day", 1)]);
+        assert_eq!(page.values[0].shown.actor.0[0], 2, "the text names its last editor");
+        let (cut, _) = edit(
+            &mut there,
+            3,
+            &Edit::Splice { pointer: pointer.clone(), at: 0, delete: 1, insert: String::new() },
+        );
+        assert_eq!(there.blame(&pointer, None, ALL).expect("sound").values[0].shown.change, cut);
         assert_eq!(here.blame(&pointer, None, ALL).expect("sound").values[0].parts, []);
     }
 }

@@ -22,7 +22,7 @@ pub enum BodyError {
     #[error(transparent)]
     Json(#[from] JsonError),
     /// It is another value than an object with members that say what to do.
-    #[error("expected a JSON object that says what to do")]
+    #[error("expected a JSON object that describes an operation")]
     NotAnObject,
     /// A whole document is something else than an object.
     #[error("a document is a JSON object at its root")]

@@ -37,6 +37,11 @@ pub(super) fn op_id(id: &ObjId) -> Option<(u64, Actor)> {
     }
 }
 
+/// Automerge's name for an object; the place of the actor in it is a hint that may be wrong.
+pub(super) fn object_id((counter, actor): (u64, Actor)) -> ObjId {
+    ObjId::Id(counter, actor_id(actor), 0)
+}
+
 /// The scalar that stands for a value without parts; none for lists, maps and texts.
 pub(super) fn scalar(json: &Json) -> Option<ScalarValue> {
     Some(match json {

@@ -17,13 +17,13 @@ pub enum CanonicalError {
     #[error(transparent)]
     Chunk(#[from] ChunkError),
     /// Automerge does not read the bytes.
-    #[error("automerge does not read the change: {0}")]
+    #[error("automerge cannot parse the change: {0}")]
     Unreadable(String),
     /// Writing what was read gives other bytes.
     #[error("the change is not encoded as automerge encodes it")]
     Different,
     /// Automerge panicked, which no caller notices: the change is refused.
-    #[error("automerge fails on the change")]
+    #[error("automerge failed on the change")]
     Crash,
 }
 

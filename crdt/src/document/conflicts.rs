@@ -1,21 +1,27 @@
-//! Places where concurrent writes left more than one value.
+//! Places where concurrent writes left something that is not shown.
 //!
-//! Reported: values that lose against the one shown; and, at the root, a deletion that ran into
-//! concurrent edits. Not reported: concurrent maps, which read as their union, unless they hold
-//! different values for one member; and equal values, of which nothing is hidden.
+//! Reported: values that lose against the one shown, edits whose target was removed, replaced or moved, and a deletion
+//! of the document that met edits. Equal values, and objects that read as one, are not conflicts. The first value of a
+//! conflict is always what a read shows at its pointer.
 
-use automerge::{AutomergeError, ObjId};
+mod deletion;
+mod lost;
+mod sequence;
 
+use automerge::{ObjId, ReadDoc};
+
+use super::Document;
+use super::index::NodeRef;
 use super::json::Json;
+use super::merge::Scope;
 use super::pointer::Pointer;
-use super::read::{Entry, Node, ReadError, View};
-use super::{Document, bridge};
+use super::read::{Crashed, Entry, Node, ReadError, View};
 use crate::id::{Actor, ChangeHash};
+pub(super) use deletion::Revival;
+use lost::Lost;
+use sequence::Alternative;
 
-/// Edits beside a deletion that are told, and as many deletions beside an edit: each edit is told with the whole document
-/// as it left it.
-const REVIVAL_HEADS_MAX: usize = 16;
-/// Bytes of such documents (estimated) past which no further one is told, and bytes of values and their places past which
+/// Bytes of whole documents (estimated) past which no further one is told, and bytes of values and their places past which
 /// those of further places are counted only. A value is told once more for each contested place around it, so that a change
 /// of a few hundred bytes could be told of in hundreds of megabytes.
 const TOLD_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -34,13 +40,13 @@ pub struct Conflict {
 /// One of several values at a place.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConflictValue {
-    /// The value; absent where the document was deleted.
+    /// The value; absent where the document or the member was deleted.
     pub value: Option<Json>,
     /// The actor that put it there.
     pub actor: Actor,
     /// The change that put it there.
     pub change: ChangeHash,
-    /// Counter of the operation that put it there; 0 for a whole document.
+    /// Counter of the operation that put it there; 0 for a whole document, list or text, and for a removal.
     pub op: u64,
 }
 
@@ -50,42 +56,17 @@ impl Document {
     /// # Errors
     /// [`ReadError`] when automerge fails.
     pub fn conflicts(&self) -> Result<Vec<Conflict>, ReadError> {
-        let mut conflicts: Vec<Conflict> = self.revival()?.into_iter().collect();
-        conflicts.extend(self.viewed(None, |view| {
-            let mut walk = Walk { view, place: Pointer::root(), found: Vec::new(), bytes: 0 };
-            walk.inside(&view.root())?;
+        self.viewed(None, |view| {
+            let revival = Revival::find(view.scope).map(|revival| revival.conflict(view)).transpose()?;
+            let mut walk =
+                Walk { view, place: Pointer::root(), found: revival.into_iter().collect(), bytes: 0 };
+            walk.members(view.root().node.objects())?;
             Ok(walk.found)
-        })?);
-        Ok(conflicts)
-    }
-
-    /// The conflict of a deletion with concurrent edits: each head's own document, of a bounded number.
-    fn revival(&self) -> Result<Option<Conflict>, ReadError> {
-        let heads = self.heads();
-        let (deleted, alive): (Vec<_>, Vec<_>) =
-            heads.into_iter().partition(|head| self.is_deleted(Some(std::slice::from_ref(head))));
-        if deleted.is_empty() || alive.is_empty() {
-            return Ok(None);
-        }
-        let (mut values, mut bytes) = (Vec::new(), 0);
-        for head in alive.iter().take(REVIVAL_HEADS_MAX) {
-            let Some(actor) = self.index.author(head).filter(|_| bytes < TOLD_BYTES_MAX) else {
-                continue;
-            };
-            let value = self.read(None, Some(std::slice::from_ref(head)))?;
-            bytes += value.weight();
-            values.push(ConflictValue { value: Some(value), actor, change: *head, op: 0 });
-        }
-        for head in deleted.iter().take(REVIVAL_HEADS_MAX) {
-            let deletion = |actor| ConflictValue { value: None, actor, change: *head, op: 0 };
-            values.extend(self.index.author(head).map(deletion));
-        }
-        let omitted = alive.len() + deleted.len() - values.len();
-        Ok(Some(Conflict { pointer: Pointer::root(), values, omitted }))
+        })
     }
 }
 
-type Walked = Result<(), AutomergeError>;
+type Walked = Result<(), Crashed>;
 
 /// A way through the document, and what was found on it.
 struct Walk<'a> {
@@ -97,75 +78,121 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    /// Recursion is bounded by the depth rule of the validator.
-    fn inside(&mut self, node: &Node) -> Walked {
-        match node {
-            Node::Scalar(_) | Node::Text(_) => Ok(()),
-            Node::Map(maps) => {
-                let mut members = self.view.members(maps)?.into_iter();
-                members.try_for_each(|(key, entry)| self.visit(key, &entry))
-            }
-            Node::List(list) => {
-                let mut elements = self.view.elements(list)?.into_iter().enumerate();
-                elements.try_for_each(|(position, entry)| self.visit(position.to_string(), &entry))
-            }
+    fn members(&mut self, maps: &[ObjId]) -> Walked {
+        let (view, index) = (self.view, self.view.scope.index);
+        let mut members = view.live_members(maps)?;
+        for removed in
+            maps.iter().filter_map(|map| view.scope.object(map)).flat_map(|map| index.raced_in(map))
+        {
+            members.entry(index.name(index.op(removed).key).to_owned()).or_default();
         }
+        members.into_iter().try_for_each(|(key, live)| {
+            let (entry, lost) = view.examine(&view.places(maps, &key), live);
+            self.visit(key, entry.as_ref(), &lost)
+        })
     }
 
-    fn visit(&mut self, step: String, entry: &Entry) -> Walked {
+    /// Recursion is bounded by the depth rule of the validator.
+    fn visit(&mut self, step: String, entry: Option<&Entry>, lost: &[Lost]) -> Walked {
         self.place.enter(step);
-        match self.found.last_mut().filter(|_| self.bytes >= TOLD_BYTES_MAX) {
-            Some(last) => {
-                let hidden = hidden(entry).count();
-                last.omitted += if hidden > 0 { 1 + hidden } else { 0 };
-            }
-            None => {
-                let values = contested(self.view, entry)?;
-                if !values.is_empty() {
-                    let weights = values.iter().filter_map(|value| value.value.as_ref()).map(Json::weight);
-                    self.bytes += self.place.bytes() + weights.sum::<usize>();
-                    self.found.push(Conflict { pointer: self.place.clone(), values, omitted: 0 });
+        let node = entry.map(|entry| &entry.node);
+        let mut findings = node.map(|node| self.view.examine_sequence(node)).transpose()?.unwrap_or_default();
+        self.report(entry, lost, &findings.alternatives)?;
+        match node {
+            Some(Node::Map(maps)) => self.members(maps)?,
+            Some(Node::List(lists)) => {
+                for (position, entry) in self.view.elements(lists)?.iter().enumerate() {
+                    let lost = findings.lost.remove(&position).unwrap_or_default();
+                    self.visit(position.to_string(), Some(entry), &lost)?;
                 }
             }
+            _ => {}
         }
-        self.inside(&entry.node)?;
         self.place.leave();
+        Ok(())
+    }
+
+    fn report(&mut self, entry: Option<&Entry>, lost: &[Lost], alternatives: &[Alternative]) -> Walked {
+        let (view, scope) = (self.view, self.view.scope);
+        let rivals = entry.map(|entry| hidden(view, entry)).transpose()?.unwrap_or_default();
+        let count = rivals.len() + lost.len() + alternatives.len();
+        if count == 0 {
+            return Ok(());
+        }
+        if let Some(last) = self.found.last_mut().filter(|_| self.bytes >= TOLD_BYTES_MAX) {
+            last.omitted += 1 + count;
+            return Ok(());
+        }
+        let shown = entry.map(|entry| view.json(&entry.node)).transpose()?;
+        let first = match (entry.zip(shown.clone()), alternatives.first()) {
+            (Some((entry, shown)), None) => value(scope, shown, &entry.id),
+            (_, Some(alternative)) => Some(written(scope, shown.clone(), alternative.winner, 0)),
+            (None, None) => lost.first().map(|lost| written(scope, None, scope.change(lost.removal), 0)),
+        };
+        let values: Vec<_> = first.into_iter().chain(rivals).collect();
+        self.bytes += self.place.bytes()
+            + values.iter().flat_map(|value| &value.value).map(Json::weight).sum::<usize>();
+        let mut conflict = Conflict { pointer: self.place.clone(), values, omitted: 0 };
+        for lost in lost {
+            let json = view.json(&lost.node)?;
+            for change in lost.changes.iter().filter(|_| shown.as_ref() != Some(&json)) {
+                self.add(&mut conflict, *change, scope.index.id(lost.value).0, || Ok(json.clone()))?;
+            }
+        }
+        if let Some((entry, shown)) = entry.zip(shown.as_ref()) {
+            for alternative in alternatives {
+                self.add(&mut conflict, alternative.change, 0, || {
+                    view.proposed(&entry.node, shown, alternative)
+                })?;
+            }
+        }
+        if conflict.values.len() + conflict.omitted > 1 {
+            self.found.push(conflict);
+        }
+        Ok(())
+    }
+
+    /// Adds a hidden value, or counts it when the answer is full.
+    fn add(
+        &mut self,
+        conflict: &mut Conflict,
+        change: NodeRef,
+        op: u64,
+        read: impl FnOnce() -> Result<Json, Crashed>,
+    ) -> Walked {
+        if self.bytes >= TOLD_BYTES_MAX {
+            conflict.omitted += 1;
+            return Ok(());
+        }
+        let json = read()?;
+        self.bytes += json.weight();
+        conflict.values.push(written(self.view.scope, Some(json), change, op));
         Ok(())
     }
 }
 
-/// What lies at a place and is not shown. Concurrent maps are read as one, and of equal plain values nothing is hidden;
-/// equal counters, lists and texts are still two.
-pub(super) fn hidden(entry: &Entry) -> impl Iterator<Item = &(Node, ObjId)> {
-    let shown = &entry.node;
-    entry.values.iter().skip(1).filter(move |(node, _)| match (node, shown) {
-        (Node::Map(_), Node::Map(_)) => false,
-        (Node::Scalar(Json::Counter(_)), _) => true,
-        (Node::Scalar(scalar), Node::Scalar(shown)) => scalar != shown,
-        _ => true,
-    })
-}
-
-/// Every value of a place that holds several, the one shown first; none where nothing is hidden.
-pub(super) fn contested(
-    view: &View<'_, automerge::Automerge>,
-    entry: &Entry,
-) -> Result<Vec<ConflictValue>, AutomergeError> {
-    let hidden: Vec<&(Node, ObjId)> = hidden(entry).collect();
-    let Some((_, winner)) = entry.values.first().filter(|_| !hidden.is_empty()) else {
-        return Ok(Vec::new());
-    };
-    let mut values: Vec<ConflictValue> = value(view, view.json(&entry.node)?, winner).into_iter().collect();
-    for (node, id) in hidden {
-        values.extend(value(view, view.json(node)?, id));
+/// The concurrent values at a place that differ from the one shown. Equal counters without a tag are still two: each
+/// may be an increment.
+pub(super) fn hidden(view: &View<'_, impl ReadDoc>, entry: &Entry) -> Result<Vec<ConflictValue>, Crashed> {
+    let mut found = Vec::new();
+    for (node, id) in &entry.rivals {
+        let json = view.json(node)?;
+        let is_alike = std::mem::discriminant(node) == std::mem::discriminant(&entry.node);
+        if !is_alike || matches!(json, Json::Counter(_)) || json != view.json(&entry.node)? {
+            found.extend(value(view.scope, json, id));
+        }
     }
-    Ok(values)
+    Ok(found)
 }
 
-pub(super) fn value(view: &View<'_, automerge::Automerge>, json: Json, id: &ObjId) -> Option<ConflictValue> {
-    let (op, actor) = bridge::op_id(id)?;
-    let change = bridge::hash(&view.doc.hash_for_opid(id)?);
-    Some(ConflictValue { value: Some(json), actor, change, op })
+/// A value, attributed to the operation `id`.
+pub(super) fn value(scope: &Scope<'_>, json: Json, id: &ObjId) -> Option<ConflictValue> {
+    scope.op(id).map(|op| written(scope, Some(json), scope.change(op), scope.index.id(op).0))
+}
+
+/// A value, attributed to a change.
+pub(super) fn written(scope: &Scope<'_>, value: Option<Json>, change: NodeRef, op: u64) -> ConflictValue {
+    ConflictValue { value, actor: scope.index.actor_of(change), change: scope.index.node(change).hash, op }
 }
 
 #[cfg(test)]
@@ -192,7 +219,7 @@ mod tests {
         }
         let conflicts = document.conflicts().expect("it can be read");
         let told: Vec<bool> = conflicts[0].values.iter().map(|value| value.value.is_some()).collect();
-        assert_eq!(told, [[true; REVIVAL_HEADS_MAX].as_slice(), &[false]].concat());
+        assert_eq!(told, [[true; deletion::VERSIONS_MAX].as_slice(), &[false]].concat());
         assert_eq!(conflicts[0].omitted, 3);
     }
 

@@ -3,7 +3,10 @@
 mod commit;
 mod made;
 mod patch;
+mod resolve;
 mod steps;
+
+use automerge::ReadDoc;
 
 use super::json::Json;
 use super::patch::{Patch, PatchStep};
@@ -17,13 +20,36 @@ use crate::limits::{
     CHANGE_DEPENDENCIES_MAX, CHANGE_MESSAGE_BYTES_MAX, CHANGE_TIME_SECONDS_MAX, COUNTER_START_MAX,
     COUNTER_STEP_MAX, DOCUMENT_DEPTH_MAX,
 };
-pub(super) use commit::message;
-use commit::{Finish, hashes};
+use commit::{Finish, Start, hashes};
 pub(super) use made::{Made, admit, change_of, op_id};
 pub(super) use steps::patched;
 
 /// Most heads that one change merges: its actor's own last change may come on top.
 pub(super) const MERGED_HEADS_MAX: usize = CHANGE_DEPENDENCIES_MAX - 1;
+
+/// Most members that a deletion leaves for the next write to remove: they count against that write's limits.
+const KEPT_MEMBERS_MAX: usize = 10_000;
+
+/// How a document is deleted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Deletion {
+    /// The change removes every member of the root. A concurrent edit brings back only what it wrote.
+    Clear,
+    /// The change only marks the document as deleted, and creating it again removes the old members. A concurrent edit
+    /// brings back the whole document. Release 0.1.0 does not remove them, so every writer must be newer.
+    Mark,
+}
+
+impl Deletion {
+    /// Whether an edit first removes all of the root's `members`.
+    pub(super) fn clears(self, edit: &Edit, is_deleted: bool, members: impl FnOnce() -> usize) -> bool {
+        match edit {
+            Edit::Remove => !is_deleted && (self == Self::Clear || members() > KEPT_MEMBERS_MAX),
+            _ => is_deleted,
+        }
+    }
+}
 
 /// Who writes, and what the change says of itself.
 #[derive(Debug, Clone, Copy)]
@@ -32,7 +58,8 @@ pub struct Commit<'a> {
     pub actor: Actor,
     /// Wall-clock time, in seconds since 1970.
     pub time_seconds: i64,
-    /// A message, such as that of a re-issued change. Deletions have their own.
+    /// A message, such as that of a re-issued change. Deletions have their own. It takes the place of the
+    /// tag by which equal concurrent writes count once; an empty one gives a change without a message.
     pub message: Option<&'a str>,
 }
 
@@ -95,7 +122,7 @@ pub enum Edit {
         /// By how much; may be negative.
         by: i64,
     },
-    /// Settles a conflict: one value in place of every value at `pointer`. At the root it settles a
+    /// Settles a conflict: one value in place of every value and lost edit at `pointer`. At the root it settles a
     /// deletion that ran into edits, in favour of the edits.
     Resolve {
         /// Where.
@@ -108,7 +135,7 @@ pub enum Edit {
         /// The heads.
         to: Vec<ChangeHash>,
     },
-    /// Deletes the document: removes every member of the root.
+    /// Deletes the document; see [`Deletion`].
     Remove,
 }
 
@@ -149,31 +176,31 @@ pub struct Edited {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EditError {
     /// The root of a document is an object.
-    #[error("the root of a document is a plain object")]
+    #[error("a document must be a JSON object")]
     RootNotObject,
     /// What should hold the value does not exist.
-    #[error("nothing at {0}, so nothing can be put into it; create it first")]
+    #[error("the parent {0} does not exist; create it first")]
     MissingParent(Pointer),
     /// What should hold the value is neither an object nor a list.
-    #[error("{0} is neither an object nor a list, so nothing can be put into it")]
+    #[error("{0} is neither an object nor a list")]
     NotAContainer(Pointer),
     /// A list has no such position.
     #[error("the list has no position {0}; use a smaller one, or `-` to append")]
     NoPosition(Pointer),
     /// The value to increment is no counter.
-    #[error("{0} is no counter; a counter is written {{\"$counter\": 0}}")]
+    #[error("{0} is not a counter; create one with {{\"$counter\": 0}}")]
     NotACounter(Pointer),
     /// Nothing is there to be changed or removed.
     #[error("nothing at {0}")]
     NotFound(Pointer),
     /// The value is no text.
-    #[error("{0} is no text; a text is written {{\"$text\": \"\"}}")]
+    #[error("{0} is not a text; create one with {{\"$text\": \"\"}}")]
     NotAText(Pointer),
     /// The value is no list.
-    #[error("{0} is no list")]
+    #[error("{0} is not a list")]
     NotAList(Pointer),
     /// A text has no such position.
-    #[error("the text at {pointer} has {length} characters, too few for this position")]
+    #[error("position out of range: the text at {pointer} has {length} characters")]
     TextTooShort {
         /// The text.
         pointer: Pointer,
@@ -181,7 +208,7 @@ pub enum EditError {
         length: usize,
     },
     /// A patch tests for a value that is not there. Nothing was written.
-    #[error("the patch expects another value at {0}")]
+    #[error("the patch's test failed at {0}")]
     TestFailed(Pointer),
     /// A value cannot be moved into itself.
     #[error("{0} cannot be moved into itself")]
@@ -196,29 +223,29 @@ pub enum EditError {
     #[error("the document would have more than {DOCUMENT_DEPTH_MAX} levels below its root")]
     TooDeep,
     /// The value holds a number that is infinite or none, which JSON cannot say.
-    #[error("a number that is not finite; store it as a string")]
+    #[error("the number is not finite; store it as a string")]
     NotFinite,
     /// The change would exceed the limits of one change.
     #[error("the edit is too large for one change; split it")]
     TooLarge,
     /// The message is too long.
-    #[error("a message of {0} bytes, where {CHANGE_MESSAGE_BYTES_MAX} are allowed")]
+    #[error("the message has {0} bytes; the limit is {CHANGE_MESSAGE_BYTES_MAX}")]
     MessageTooLong(usize),
     /// The message belongs to deletions.
-    #[error("the message {DELETION_MESSAGE:?} belongs to deletions")]
+    #[error("the message {DELETION_MESSAGE:?} is reserved for deletions")]
     ReservedMessage,
     /// The document has no such change.
     #[error("the document has no change {0} to compare with; read it again")]
     UnknownBase(ChangeHash),
     /// The document has used up its operation counters, or holds as much as a node builds of one. It can be deleted still.
-    #[error("the document holds as much as one can; continue in a new one")]
+    #[error("the document's history has reached its size limit; copy its value to a new document")]
     Exhausted,
     /// The document must be built anew from its changes.
-    #[error("the document must be built anew from its changes: automerge failed on it")]
+    #[error("internal error: automerge failed and the document must be rebuilt; try again")]
     Damaged,
     /// Automerge failed or produced what the validator refuses: a defect of this program. The
     /// document may have to be built anew ([`Document::is_damaged`]).
-    #[error("automerge fails on the edit: a defect of this program")]
+    #[error("internal error: automerge failed on the edit; please report this bug")]
     Crash,
 }
 
@@ -284,28 +311,48 @@ impl Document {
     /// # Errors
     /// [`EditError`] when the edit cannot be made.
     pub fn edit(&mut self, commit: Commit<'_>, edit: &Edit) -> Result<Edited, EditError> {
+        self.edit_with(commit, edit, Deletion::Clear)
+    }
+
+    /// As [`Document::edit`], with a choice of how to delete.
+    ///
+    /// # Errors
+    /// [`EditError`] when the edit cannot be made.
+    pub fn edit_with(
+        &mut self,
+        commit: Commit<'_>,
+        edit: &Edit,
+        deletion: Deletion,
+    ) -> Result<Edited, EditError> {
         if self.damaged {
             return Err(EditError::Damaged);
         }
         if let Edit::Revert { to } = edit {
             let edit = self.going_back(to)?;
-            return self.edit(commit, &edit);
+            return self.edit_with(commit, &edit, deletion);
         }
         let commit = checked(commit, edit)?;
         let base = match edit {
-            Edit::Put { base: Some(heads), .. } => Some(self.known_heads(heads)?),
+            Edit::Put { base: Some(heads), .. } => {
+                self.known_heads(heads).map(|()| Some(heads.as_slice()))?
+            }
             _ => None,
         };
-        // The present is cheaper to read, when that is what the client read.
-        let base = base.as_deref().filter(|base| !same_heads(base, &self.automerge.get_heads()));
+        let is_deleted = self.is_deleted(None);
+        // The present is cheaper to read, when that is what the client read. A deleted document comes back whole.
+        let base = base.filter(|base| !is_deleted && !same_heads(base, &self.heads()));
+        let start = Start {
+            base,
+            clears: deletion.clears(edit, is_deleted, || self.automerge.length(automerge::ROOT)),
+        };
         let mut changes = Vec::new();
         if self.index.heads_count() > MERGED_HEADS_MAX {
-            if self.attempt(commit, edit, base, Finish::Rollback)?.is_none() {
+            if self.attempt(commit, edit, start, Finish::Rollback)?.is_none() {
                 return Ok(Edited::default());
             }
             changes = self.merge_heads(commit, edit)?;
         }
-        match self.attempt(commit, edit, base, Finish::Commit) {
+        match self.attempt(commit, edit, start, Finish::Commit) {
             Ok(None) => Ok(Edited { changes, created: false }),
             Ok(Some(outcome)) => {
                 changes.extend(outcome.change);
@@ -331,7 +378,7 @@ impl Document {
 }
 
 /// Whether the heads are those of the present document, which are sorted and distinct.
-fn same_heads(heads: &[automerge::ChangeHash], present: &[automerge::ChangeHash]) -> bool {
+fn same_heads(heads: &[ChangeHash], present: &[ChangeHash]) -> bool {
     heads.len() == present.len() && present.iter().all(|head| heads.contains(head))
 }
 

@@ -1,25 +1,31 @@
 //! What the validator knows of a document: its changes as a graph, and for every operation the
 //! object and key it belongs to and what it does.
 //!
-//! Promises: about a dozen bytes an operation; whether an operation lies in a change's causal past
+//! Promises: 32 bytes an operation; whether an operation lies in a change's causal past
 //! is answered from a clock; taking back the change that was being added leaves no trace but
 //! its actor's place. Leaves out the rules, which `validate` has, and the values, which automerge has.
 
 mod clocks;
 mod past;
+mod races;
 
 pub use past::PastChange;
+pub(super) use races::Place;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
+use super::digest;
+use super::tag::{Intent, Tag};
 use crate::history::{Counted, Held};
 use crate::id::{Actor, ChangeHash};
+use races::Races;
 
 /// Estimated bytes of an empty document, of a change and of an operation, in automerge and here,
 /// from the resident memory of documents of 1 to 20,000 changes and of up to 90,000 operations.
 const DOCUMENT_BYTES: usize = 22 * 1024;
-const CHANGE_BYTES: usize = 320;
-pub(crate) const OP_BYTES: usize = 48;
+const CHANGE_BYTES: usize = 360;
+pub(crate) const OP_BYTES: usize = 68;
 /// The same of the name of a member, beside its text.
 const NAME_BYTES: usize = 48;
 
@@ -28,9 +34,12 @@ pub(super) type OpRef = u32;
 /// An object's place in [`Index::objects`]; the root is 0.
 pub(super) type ObjectRef = u32;
 /// A change's place in [`Index::nodes`].
-type NodeRef = u32;
+pub(super) type NodeRef = u32;
 /// An actor's place in [`Index::runs`].
 pub(super) type ActorRef = u32;
+
+/// Stands for no operation or key, and sorts after all of them.
+pub(super) const NONE: u32 = u32::MAX;
 
 /// The root object.
 pub(super) const ROOT: ObjectRef = 0;
@@ -68,12 +77,21 @@ pub(super) struct Op {
     pub(super) key: u32,
     pub(super) effect: Effect,
     pub(super) insert: bool,
+    pub(super) change: NodeRef,
+    /// The element that an insertion follows, or the value that another operation found before its change; or [`NONE`].
+    pub(super) link: OpRef,
+    /// The same actor's previous operation at this place, or [`NONE`].
+    pub(super) previous: OpRef,
+    /// [`digest::of_action`]. For an object it includes everything that the same change put into it.
+    pub(super) content: u64,
 }
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Object {
     pub(super) kind: Kind,
     pub(super) depth: u8,
+    /// The operation that made it; [`NONE`] for the root.
+    pub(super) maker: OpRef,
 }
 
 /// The operations of one change: consecutive counters, consecutive places.
@@ -85,8 +103,12 @@ struct Run {
 }
 
 #[derive(Debug, Clone)]
-struct Node {
-    actor: ActorRef,
+pub(super) struct Node {
+    pub(super) hash: ChangeHash,
+    pub(super) actor: ActorRef,
+    pub(super) intent: Intent,
+    first_op: OpRef,
+    start_op: u32,
     seq: u64,
     /// Largest operation counter of the change, or one less than its first when it has none.
     max_op: u32,
@@ -99,6 +121,12 @@ struct Node {
     dependencies: Box<[NodeRef]>,
 }
 
+impl Node {
+    pub(super) fn is_empty(&self) -> bool {
+        self.max_op < self.start_op
+    }
+}
+
 /// An actor's last change.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Tip {
@@ -106,24 +134,26 @@ pub(super) struct Tip {
     pub(super) hash: ChangeHash,
 }
 
-/// Per actor the largest operation counter in a causal past; zero where there is none.
+/// Per actor the largest sequence number in a causal past; zero where there is none.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Clock(Vec<u32>);
 
 impl Clock {
-    pub(super) fn covers(&self, actor: ActorRef, counter: u32) -> bool {
-        self.0.get(actor as usize).is_some_and(|max| counter <= *max)
+    /// What both clocks cover.
+    pub(super) fn meet(self, other: Self) -> Self {
+        Self(self.0.into_iter().zip(other.0).map(|(mine, theirs)| mine.min(theirs)).collect())
     }
 
-    fn raise(&mut self, actor: ActorRef, counter: u32) {
+    fn raise(&mut self, actor: ActorRef, seq: u64) {
         let place = actor as usize;
         if self.0.len() <= place {
             self.0.resize(place + 1, 0);
         }
-        self.0[place] = self.0[place].max(counter);
+        // An actor has no more changes than the document, and those are numbered in 32 bits.
+        self.0[place] = self.0[place].max(seq as u32);
     }
 
-    fn merge(&mut self, other: &Self) {
+    pub(super) fn merge(&mut self, other: &Self) {
         if self.0.len() < other.0.len() {
             self.0.resize(other.0.len(), 0);
         }
@@ -141,6 +171,7 @@ pub(super) struct NewChange<'a> {
     pub(super) start_op: u32,
     pub(super) dependencies: &'a [ChangeHash],
     pub(super) deletion: bool,
+    pub(super) tag: Tag,
     pub(super) time: i64,
     pub(super) bytes: u32,
 }
@@ -150,17 +181,21 @@ pub(super) struct NewChange<'a> {
 pub(super) struct Mark {
     ops: usize,
     objects: usize,
+    names: usize,
 }
 
 #[derive(Debug, Clone)]
 pub(super) struct Index {
     actors: BTreeMap<Actor, ActorRef>,
-    tips: Vec<Option<Tip>>,
+    /// Each actor with its changes, oldest first.
+    authors: Vec<(Actor, Vec<NodeRef>)>,
     runs: Vec<Vec<Run>>,
     ops: Vec<Op>,
-    names: BTreeMap<String, u32>,
-    /// Names that the change being added brought.
-    new_names: Vec<String>,
+    names: BTreeMap<Arc<str>, u32>,
+    spellings: Vec<Arc<str>>,
+    /// Objects and counters that the change being added names as predecessors, each with the operation that does.
+    new_targets: Vec<(OpRef, OpRef)>,
+    races: Races,
     name_bytes: usize,
     objects: Vec<Object>,
     /// The object each make operation made.
@@ -178,13 +213,15 @@ impl Index {
     pub(super) fn new() -> Self {
         Self {
             actors: BTreeMap::new(),
-            tips: Vec::new(),
+            authors: Vec::new(),
             runs: Vec::new(),
             ops: Vec::new(),
             names: BTreeMap::new(),
-            new_names: Vec::new(),
+            spellings: Vec::new(),
+            new_targets: Vec::new(),
+            races: Races::default(),
             name_bytes: 0,
-            objects: vec![Object { kind: Kind::Map, depth: 0 }],
+            objects: vec![Object { kind: Kind::Map, depth: 0, maker: NONE }],
             made: BTreeMap::new(),
             nodes: Vec::new(),
             by_hash: BTreeMap::new(),
@@ -239,7 +276,7 @@ impl Index {
         let clocks = self.clocks.len() * self.runs.len() * size_of::<u32>();
         let graph = self.nodes.len() * CHANGE_BYTES + clocks;
         let names = self.names.len() * NAME_BYTES + self.name_bytes;
-        graph + self.ops.len() * OP_BYTES + names + self.held.bytes as usize
+        graph + self.ops.len() * OP_BYTES + names + self.races.approximate_bytes() + self.held.bytes as usize
     }
 
     /// Whether there are heads and each of them is a known deletion.
@@ -265,13 +302,47 @@ impl Index {
 
     /// The actor that made a change.
     pub(super) fn author(&self, change: &ChangeHash) -> Option<Actor> {
-        let node = self.by_hash.get(change)?;
-        let wanted = self.nodes[*node as usize].actor;
-        self.actors.iter().find(|(_, place)| **place == wanted).map(|(actor, _)| *actor)
+        self.node_of(change).map(|node| self.actor_of(node))
+    }
+
+    pub(super) fn actor_of(&self, change: NodeRef) -> Actor {
+        self.authors[self.node(change).actor as usize].0
     }
 
     pub(super) fn tip(&self, actor: Actor) -> Option<Tip> {
-        self.tips[*self.actors.get(&actor)? as usize]
+        let last = self.node(*self.authors[self.actor(actor)? as usize].1.last()?);
+        Some(Tip { seq: last.seq, hash: last.hash })
+    }
+
+    /// Each actor's changes, oldest first.
+    pub(super) fn changes_by_actor(&self) -> impl Iterator<Item = &[NodeRef]> {
+        self.authors.iter().map(|(_, changes)| changes.as_slice())
+    }
+
+    pub(super) fn node_of(&self, hash: &ChangeHash) -> Option<NodeRef> {
+        self.by_hash.get(hash).copied()
+    }
+
+    pub(super) fn node(&self, change: NodeRef) -> &Node {
+        &self.nodes[change as usize]
+    }
+
+    /// Orders changes the same way on every node, each after its causal past.
+    pub(super) fn rank(&self, change: NodeRef) -> (u32, Actor) {
+        (self.node(change).step, self.actor_of(change))
+    }
+
+    pub(super) fn is_deleted(&self) -> bool {
+        !self.heads.is_empty() && self.heads.values().all(|head| self.node(*head).deletion)
+    }
+
+    /// Whether the document was absent or deleted for the author of a change.
+    pub(super) fn creates(&self, change: NodeRef) -> bool {
+        let dependencies = self.node(change).dependencies.iter().copied();
+        let (deletions, others): (Vec<_>, Vec<_>) = dependencies.partition(|node| self.node(*node).deletion);
+        // The author's previous change is a dependency even if it was not a head.
+        let deleted = self.clock(deletions);
+        others.into_iter().all(|other| self.covers(&deleted, other))
     }
 
     /// The actor's place, given one if it has none yet.
@@ -280,7 +351,7 @@ impl Index {
         let place = *self.actors.entry(actor).or_insert(next);
         if place == next {
             self.runs.push(Vec::new());
-            self.tips.push(None);
+            self.authors.push((actor, Vec::new()));
         }
         place
     }
@@ -310,11 +381,26 @@ impl Index {
         self.made.get(&op).copied()
     }
 
-    /// The element of a list or text that an operation inserted or changed.
-    pub(super) fn element(&self, id: (u64, Actor)) -> Option<OpRef> {
-        let (counter, actor) = id;
-        let op = self.find(self.actor(actor)?, u32::try_from(counter).ok()?)?;
-        Some(self.op(op).key)
+    /// The operation with this counter and actor.
+    pub(super) fn op_named(&self, (counter, actor): (u64, Actor)) -> Option<OpRef> {
+        self.find(self.actor(actor)?, u32::try_from(counter).ok()?)
+    }
+
+    /// Counter and actor of an operation.
+    pub(super) fn id(&self, op: OpRef) -> (u64, Actor) {
+        let change = self.op(op).change;
+        let node = self.node(change);
+        (u64::from(node.start_op + (op - node.first_op)), self.actor_of(change))
+    }
+
+    /// The key of a member's name.
+    pub(super) fn key(&self, name: &str) -> Option<u32> {
+        self.names.get(name).copied()
+    }
+
+    /// The name of a member's key.
+    pub(super) fn name(&self, key: u32) -> &str {
+        &self.spellings[key as usize]
     }
 
     pub(super) fn intern(&mut self, name: &str) -> u32 {
@@ -322,21 +408,22 @@ impl Index {
             return *place;
         }
         let place = self.names.len() as u32;
-        self.names.insert(name.to_owned(), place);
+        let name: Arc<str> = name.into();
+        self.names.insert(name.clone(), place);
         self.name_bytes += name.len();
-        self.new_names.push(name.to_owned());
+        self.spellings.push(name);
         place
     }
 
     /// Where a change begins to be added.
     pub(super) fn mark(&mut self) -> Mark {
-        self.new_names.clear();
-        Mark { ops: self.ops.len(), objects: self.objects.len() }
+        self.new_targets.clear();
+        Mark { ops: self.ops.len(), objects: self.objects.len(), names: self.names.len() }
     }
 
     /// Takes back every operation, object and name since `mark`, the last one made.
     pub(super) fn reset(&mut self, mark: Mark) {
-        for name in std::mem::take(&mut self.new_names) {
+        for name in self.spellings.split_off(mark.names) {
             self.names.remove(&name);
             self.name_bytes -= name.len();
         }
@@ -350,7 +437,25 @@ impl Index {
         self.ops.len() as OpRef
     }
 
+    /// Notes that the next operation names an object or counter as a predecessor.
+    pub(super) fn push_target(&mut self, value: OpRef) {
+        self.new_targets.push((value, self.next_op()));
+    }
+
     pub(super) fn push_op(&mut self, op: Op, makes: Option<Object>) {
+        let holder = self.object(op.object);
+        let (mut maker, mut word) = (holder.maker, None);
+        while maker != NONE && self.op(maker).change == op.change {
+            let word = *word.get_or_insert_with(|| {
+                let name = if holder.kind == Kind::Map { self.name(op.key) } else { "" };
+                [u64::from(holder.depth), op.content]
+                    .into_iter()
+                    .fold(digest::of_bytes(name.as_bytes()), digest::fold)
+            });
+            let made = &mut self.ops[maker as usize];
+            made.content = digest::fold(made.content, word);
+            maker = self.objects[made.object as usize].maker;
+        }
         if let Some(object) = makes {
             self.made.insert(self.next_op(), self.objects.len() as ObjectRef);
             self.objects.push(object);
@@ -368,6 +473,10 @@ impl Index {
             change.dependencies.iter().filter_map(|hash| self.by_hash.get(hash).copied()).collect();
         let before = dependencies.iter().map(|node| self.nodes[*node as usize].step).max();
         self.nodes.push(Node {
+            hash: change.hash,
+            intent: change.tag.intent,
+            first_op: mark.ops as OpRef,
+            start_op: change.start_op,
             actor,
             seq: change.seq,
             max_op,
@@ -384,7 +493,7 @@ impl Index {
         }
         self.heads.insert(change.hash, node);
         self.by_hash.insert(change.hash, node);
-        self.tips[actor as usize] = Some(Tip { seq: change.seq, hash: change.hash });
+        self.authors[actor as usize].1.push(node);
         self.held.add(&Counted {
             hash: &change.hash,
             seq: change.seq,
@@ -393,8 +502,8 @@ impl Index {
             ops: u64::from(length),
             bytes: change.bytes,
         });
-        self.new_names = Vec::new();
-        clock.raise(actor, max_op);
+        clock.raise(actor, change.seq);
+        self.record(node, &clock, &change.tag.settlements);
         self.clocks.insert(node, clock);
         self.forget_clock(node);
     }

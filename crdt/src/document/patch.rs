@@ -65,13 +65,13 @@ pub enum PatchError {
     #[error("a JSON Patch is an array of operations")]
     NotAList,
     /// More steps than one patch may have.
-    #[error("{0} operations, where a patch may have {PATCH_STEPS_MAX}")]
+    #[error("the patch has {0} operations; the limit is {PATCH_STEPS_MAX}")]
     TooManySteps(usize),
     /// One operation is not an object.
     #[error("operation {0} is not an object")]
     NotAnObject(usize),
     /// A member that the operation needs is absent or no string.
-    #[error("operation {step} lacks the member {member:?}, or it is no string")]
+    #[error("operation {step} lacks the member {member:?}, or it is not a string")]
     Missing {
         /// Place of the operation in the patch, from 0.
         step: usize,
@@ -79,7 +79,7 @@ pub enum PatchError {
         member: &'static str,
     },
     /// There is no such operation.
-    #[error("operation {step} is {op:?}, which is none of add, remove, replace, move, copy and test")]
+    #[error("operation {step} is {op:?}, but must be add, remove, replace, move, copy or test")]
     UnknownOperation {
         /// Place of the operation in the patch, from 0.
         step: usize,

@@ -17,9 +17,10 @@ use super::edit::{self, MERGED_HEADS_MAX};
 use super::index::Index;
 use super::json::Json;
 use super::pointer::Pointer;
-use super::read::{Node, View};
+use super::read::{Entry, Node, View};
 use super::room::Room;
-use super::{Commit, Document, Edit, EditError, Edited};
+use super::tag::{Intent, Tag};
+use super::{Commit, Deletion, Document, Edit, EditError, Edited};
 use crate::id::ChangeHash;
 use draft::Draft;
 
@@ -98,17 +99,29 @@ impl PlainDocument {
     /// # Errors
     /// [`EditError`] when the edit cannot be made, whatever the document holds.
     pub fn edit(&mut self, commit: Commit<'_>, edit: &Edit) -> Result<Option<Edited>, EditError> {
-        let commit = edit::checked(commit, edit)?;
-        Ok(self.change(commit, edit))
+        self.edit_with(commit, edit, Deletion::Clear)
     }
 
-    fn change(&mut self, commit: Commit<'_>, edit: &Edit) -> Option<Edited> {
+    pub(crate) fn edit_with(
+        &mut self,
+        commit: Commit<'_>,
+        edit: &Edit,
+        deletion: Deletion,
+    ) -> Result<Option<Edited>, EditError> {
+        let commit = edit::checked(commit, edit)?;
+        Ok(self.change(commit, edit, deletion))
+    }
+
+    fn change(&mut self, commit: Commit<'_>, edit: &Edit, deletion: Deletion) -> Option<Edited> {
         if self.index.heads_count() > MERGED_HEADS_MAX {
             return None;
         }
         let heads = self.index.heads();
         let exists = !heads.is_empty() && !self.index.all_deletions(&heads);
         let mut draft = Draft::new(commit.actor, self.index.heads_max_op());
+        if deletion.clears(edit, self.index.is_deleted(), || self.members.len()) {
+            draft.change_members(&ObjectId::Root, &mut self.members, &BTreeMap::new())?;
+        }
         let created = match edit {
             Edit::Put { value: Json::Map(wanted), base }
                 if base.as_ref().is_none_or(|base| *base == heads) =>
@@ -132,22 +145,21 @@ impl PlainDocument {
                 false
             }
             Edit::Increment { pointer, by } => self.increment(&mut draft, pointer, *by)?,
-            Edit::Remove => {
-                draft.change_members(&ObjectId::Root, &mut self.members, &BTreeMap::new())?;
-                false
-            }
+            Edit::Remove => false,
             _ => return None,
         };
         let operations = draft.operations();
-        if operations.is_empty() {
-            // One that comes into being, or is gone, without a change of its members takes an empty change.
-            return (exists != matches!(edit, Edit::Remove)).then(Edited::default);
+        // One that comes into being, or is gone, without a change of its members takes an empty change.
+        if operations.is_empty() && exists != matches!(edit, Edit::Remove) {
+            return Some(Edited::default());
         }
-        if operations.len() as u64 > self.room.left(self.index.held(), matches!(edit, Edit::Remove)) {
+        if operations.len().max(1) as u64 > self.room.left(self.index.held(), matches!(edit, Edit::Remove)) {
             // The whole document refuses it, as it is.
             return None;
         }
-        let commit = Commit { message: edit::message(commit, edit), ..commit };
+        let message =
+            Tag { intent: Intent::of(edit, created), ..Tag::default() }.message(commit.message, edit);
+        let commit = Commit { message: message.as_deref(), ..commit };
         let change = edit::change_of(operations, commit, heads, &self.index);
         let change = edit::admit(&change, &mut self.index).ok()?;
         Some(Edited { changes: vec![change], created })
@@ -166,14 +178,10 @@ impl PlainDocument {
     fn increment(&mut self, draft: &mut Draft, pointer: &Pointer, by: i64) -> Option<bool> {
         let (parent, key) = pointer.split_last()?;
         let (map, members) = self.map(parent.steps())?;
-        let wanted = match members.get(key).map(|member| &member.value) {
-            Some(Value::Scalar(Json::Counter(count))) => count.checked_add(by)?,
-            Some(_) => return None,
-            None => by,
-        };
-        let created = !members.contains_key(key);
-        draft.change_member(&map, members, key, &Json::Counter(wanted))?;
-        Some(created)
+        match members.get_mut(key) {
+            Some(member) => draft.increment(&map, key, member, by).map(|()| false),
+            None => draft.change_member(&map, members, key, &Json::Counter(by)).map(|()| true),
+        }
     }
 
     /// The map a path leads to.
@@ -226,8 +234,10 @@ fn members(
     room: &mut usize,
 ) -> Result<Option<Members>, automerge::AutomergeError> {
     let mut found = Members::new();
-    for (key, entry) in view.members(std::slice::from_ref(map))? {
-        let ([(node, id)], Some(left)) = (entry.values.as_slice(), room.checked_sub(1)) else {
+    let maps = std::slice::from_ref(map);
+    for (key, live) in view.live_members(maps)? {
+        let entry = view.scope.merge(&view.places(maps, &key), live).entry;
+        let (Some(Entry { node, id, is_plain: true, .. }), Some(left)) = (&entry, room.checked_sub(1)) else {
             return Ok(None);
         };
         *room = left;

@@ -7,10 +7,10 @@ use std::str::FromStr;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PointerError {
     /// It does not start with a slash.
-    #[error("a pointer is empty or starts with `/`; this one is {0:?}")]
+    #[error("invalid pointer {0:?}: it must be empty or start with `/`")]
     NoSlash(String),
     /// A `~` without `0` or `1` after it.
-    #[error("`~` in a pointer is written `~0`, and `/` inside a name `~1`; this one is {0:?}")]
+    #[error("invalid pointer {0:?}: write `~` as `~0`, and `/` inside a name as `~1`")]
     BadEscape(String),
 }
 

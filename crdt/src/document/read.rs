@@ -1,7 +1,6 @@
 //! Reading a document: values, paths into it, now or at earlier heads.
 //!
-//! Where a place holds several concurrent maps, it reads as their union by member, the winner's
-//! value first, so that nobody's subtree vanishes from sight. Elsewhere the winner is read.
+//! Automerge gives the live values of each place, and the rules in `merge` decide what is shown of them.
 //! Recursion is bounded by the depth rule of the validator.
 
 use std::collections::BTreeMap;
@@ -9,7 +8,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use automerge::{ObjId, ObjType, ReadDoc, Value, ValueRef};
 
+use super::digest;
+use super::index::{Kind, OpRef, Place};
 use super::json::Json;
+use super::merge::{Element, Scope, Spot};
 use super::pointer::{Pointer, list_position};
 use super::{Document, bridge};
 use crate::id::ChangeHash;
@@ -18,156 +20,248 @@ use crate::id::ChangeHash;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
     /// The document has no such change.
-    #[error("the document has no change {0} to be read at")]
+    #[error("the document has no change {0}")]
     UnknownHead(ChangeHash),
     /// The pointer leads nowhere.
     #[error("nothing at {0}")]
     NotFound(Pointer),
     /// The document must be built anew from its changes.
-    #[error("the document must be built anew from its changes: automerge failed on it")]
+    #[error("internal error: automerge failed and the document must be rebuilt; try again")]
     Damaged,
     /// Automerge panicked or contradicted itself; the document is as it was.
-    #[error("automerge fails to read the document")]
+    #[error("internal error: automerge could not read the document")]
     Crash,
 }
 
-/// What lies at a place.
+/// What lies at a place. Concurrent objects that read as one are listed together, the winner first.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Node {
     Scalar(Json),
-    /// One map, or several concurrent ones with the winner first.
     Map(Vec<ObjId>),
-    List(ObjId),
-    Text(ObjId),
+    List(Vec<ObjId>),
+    Text(Vec<ObjId>),
 }
 
-/// A place: what is read there, and every value that is there, the winner first.
-#[derive(Debug, Clone)]
-pub(super) struct Entry {
-    pub(super) node: Node,
-    pub(super) values: Vec<(Node, ObjId)>,
-}
+impl Node {
+    /// The object that these operations made, which must read as one.
+    pub(super) fn made_by(scope: &Scope<'_>, makers: &[OpRef]) -> Option<Self> {
+        let ids = makers.iter().map(|op| bridge::object_id(scope.index.id(*op))).collect();
+        Some(match scope.index.object(scope.index.made(*makers.first()?)?).kind {
+            Kind::Map => Self::Map(ids),
+            Kind::List => Self::List(ids),
+            Kind::Text => Self::Text(ids),
+        })
+    }
 
-impl Entry {
-    /// The winner of `values`, united with the other maps among them when it is a map.
-    fn new(values: Vec<(Node, ObjId)>) -> Option<Self> {
-        let (winner, _) = values.first()?;
-        let node = match winner {
-            Node::Map(_) => Node::Map(values.iter().flat_map(|(node, _)| maps(node)).cloned().collect()),
-            other => other.clone(),
-        };
-        Some(Self { node, values })
+    pub(super) fn objects(&self) -> &[ObjId] {
+        match self {
+            Self::Scalar(_) => &[],
+            Self::Map(ids) | Self::List(ids) | Self::Text(ids) => ids,
+        }
     }
 }
 
-fn maps(node: &Node) -> &[ObjId] {
-    match node {
-        Node::Map(maps) => maps,
-        _ => &[],
+/// Values with the operations that wrote them, the winner first.
+pub(super) type Values = Vec<(Node, ObjId)>;
+
+/// What is shown at a place, and what lost against it.
+#[derive(Debug, Clone)]
+pub(super) struct Entry {
+    pub(super) node: Node,
+    /// The operation that wrote it.
+    pub(super) id: ObjId,
+    /// Concurrent values, equal ones included.
+    pub(super) rivals: Values,
+    /// Whether automerge holds exactly this value there, and no other.
+    pub(super) is_plain: bool,
+}
+
+impl Entry {
+    pub(super) fn new(mut values: Values, is_plain: bool) -> Option<Self> {
+        let (node, id) = (!values.is_empty()).then(|| values.remove(0))?;
+        Some(Self { node, id, rivals: values, is_plain })
     }
 }
 
 /// Reads a document or a transaction, now or at earlier heads.
 pub(super) struct View<'a, R> {
     pub(super) doc: &'a R,
-    pub(super) at: Option<&'a [automerge::ChangeHash]>,
+    pub(super) scope: &'a Scope<'a>,
 }
 
-type Crashed = automerge::AutomergeError;
+pub(super) type Crashed = automerge::AutomergeError;
 
 impl<R: ReadDoc> View<'_, R> {
-    pub(super) fn root(&self) -> Node {
-        Node::Map(vec![automerge::ROOT])
+    /// The same document at other heads.
+    pub(super) fn within<'b>(&'b self, scope: &'b Scope<'b>) -> View<'b, R> {
+        View { doc: self.doc, scope }
     }
 
-    /// The members of concurrent maps, the winner first.
+    fn at(&self) -> Option<&[automerge::ChangeHash]> {
+        self.scope.heads.as_deref()
+    }
+
+    pub(super) fn root(&self) -> Entry {
+        let maps = if self.scope.is_deleted { Vec::new() } else { vec![automerge::ROOT] };
+        Entry { node: Node::Map(maps), id: automerge::ROOT, rivals: Vec::new(), is_plain: true }
+    }
+
+    /// The members of maps that read as one.
     pub(super) fn members(&self, maps: &[ObjId]) -> Result<BTreeMap<String, Entry>, Crashed> {
-        let mut found: BTreeMap<String, Vec<(Node, ObjId)>> = BTreeMap::new();
-        for map in maps {
-            let items = match self.at {
-                Some(heads) => self.doc.map_range_at(map, .., heads),
-                None => self.doc.map_range(map, ..),
-            };
-            for item in items {
-                let key = item.key.to_string();
-                if item.conflict {
-                    let values = self.values(map, key.as_str())?;
-                    found.entry(key).or_default().extend(values);
-                } else {
-                    let id = item.id();
-                    found.entry(key).or_default().push((node(item.value, &id), id));
-                }
-            }
-        }
-        Ok(found.into_iter().filter_map(|(key, values)| Some((key, Entry::new(values)?))).collect())
+        let merged = self.live_members(maps)?.into_iter().filter_map(|(key, values)| {
+            let entry = self.scope.merge(&self.places(maps, &key), values).entry?;
+            Some((key, entry))
+        });
+        Ok(merged.collect())
     }
 
-    /// One member of concurrent maps.
+    /// One of them.
     pub(super) fn member(&self, maps: &[ObjId], key: &str) -> Result<Option<Entry>, Crashed> {
-        let mut values = Vec::new();
-        for map in maps {
-            values.extend(self.values(map, key)?);
-        }
-        Ok(Entry::new(values))
+        Ok(self.scope.merge(&self.places(maps, key), self.live_member(maps, key)?).entry)
+    }
+
+    /// A member's place in each of the maps.
+    pub(super) fn places(&self, maps: &[ObjId], key: &str) -> Vec<Place> {
+        let key = self.scope.index.key(key);
+        maps.iter().filter_map(|map| self.scope.object(map).zip(key)).collect()
     }
 
     /// The elements of a list.
-    pub(super) fn elements(&self, list: &ObjId) -> Result<Vec<Entry>, Crashed> {
-        let items = match self.at {
-            Some(heads) => self.doc.list_range_at(list, .., heads),
-            None => self.doc.list_range(list, ..),
+    pub(super) fn elements(&self, lists: &[ObjId]) -> Result<Vec<Entry>, Crashed> {
+        let live = lists.iter().map(|list| self.live_elements(list)).collect::<Result<Vec<_>, _>>()?;
+        let Some(layout) = self.layout(lists)? else {
+            return Ok(live.into_iter().flatten().filter_map(|values| self.lone_element(values)).collect());
         };
-        let mut entries = Vec::new();
-        for item in items {
-            let id = item.id();
-            let values = if item.conflict {
-                self.values(list, item.index)?
-            } else {
-                vec![(node(item.value, &id), id)]
-            };
-            entries.extend(Entry::new(values));
-        }
-        Ok(entries)
+        let entry = |element: &Element| {
+            let values = element.spots.iter().flat_map(|spot| live[spot.copy][spot.position].iter().cloned());
+            self.scope.merge(&element.places, values.collect()).entry
+        };
+        Ok(layout.elements.iter().filter_map(entry).collect())
     }
 
     /// One element of a list.
-    pub(super) fn element(&self, list: &ObjId, position: usize) -> Result<Option<Entry>, Crashed> {
-        if position >= self.length(list) {
+    pub(super) fn element(&self, lists: &[ObjId], position: usize) -> Result<Option<Entry>, Crashed> {
+        if position >= self.length(lists)? {
             return Ok(None);
         }
-        Ok(Entry::new(self.values(list, position)?))
-    }
-
-    pub(super) fn length(&self, sequence: &ObjId) -> usize {
-        match self.at {
-            Some(heads) => self.doc.length_at(sequence, heads),
-            None => self.doc.length(sequence),
-        }
-    }
-
-    /// The operations that inserted the elements of a list or text, in order.
-    pub(super) fn ids(&self, sequence: &ObjId) -> Vec<ObjId> {
-        let items = match self.at {
-            Some(heads) => self.doc.list_range_at(sequence, .., heads),
-            None => self.doc.list_range(sequence, ..),
+        let Some(layout) = self.layout(lists)? else {
+            return Ok(self.lone_element(self.values(&lists[0], position)?));
         };
-        items.map(|item| item.id()).collect()
+        let Element { places, spots } = &layout.elements[position];
+        Ok(self.scope.merge(places, self.live_element(lists, spots)?).entry)
     }
 
-    pub(super) fn text(&self, text: &ObjId) -> Result<String, Crashed> {
-        match self.at {
+    fn lone_element(&self, values: Values) -> Option<Entry> {
+        let place = self.scope.op(&values.first()?.1).map(|op| self.scope.index.place(op));
+        self.scope.merge(place.as_slice(), values).entry
+    }
+
+    pub(super) fn length(&self, sequences: &[ObjId]) -> Result<usize, Crashed> {
+        Ok(match (self.layout(sequences)?, self.at()) {
+            (Some(layout), _) => layout.elements.len(),
+            (None, Some(heads)) => self.doc.length_at(&sequences[0], heads),
+            (None, None) => self.doc.length(&sequences[0]),
+        })
+    }
+
+    /// For each element of a list or text, the operations that inserted it and its copies.
+    pub(super) fn insertions(&self, sequences: &[ObjId]) -> Result<Vec<Vec<OpRef>>, Crashed> {
+        if let Some(layout) = self.layout(sequences)? {
+            let keys = |element: &Element| element.places.iter().map(|(_, key)| *key).collect();
+            return Ok(layout.elements.iter().map(keys).collect());
+        }
+        let key = |id| self.scope.op(&id).map(|op| self.scope.index.op(op).key);
+        Ok(self.items(&sequences[0]).map(|item| key(item.id()).into_iter().collect()).collect())
+    }
+
+    pub(super) fn text(&self, texts: &[ObjId]) -> Result<String, Crashed> {
+        let Some(layout) = self.layout(texts)? else { return self.live_text(&texts[0]) };
+        let live = texts.iter().map(|text| Ok(self.live_text(text)?.chars().collect()));
+        let live: Vec<Vec<char>> = live.collect::<Result<_, Crashed>>()?;
+        let spots = layout.elements.iter().filter_map(|element| element.spots.first());
+        Ok(spots.map(|spot| live[spot.copy][spot.position]).collect())
+    }
+
+    fn live_text(&self, text: &ObjId) -> Result<String, Crashed> {
+        match self.at() {
             Some(heads) => self.doc.text_at(text, heads),
             None => self.doc.text(text),
         }
     }
 
-    /// Every value at a key or position, the winner first.
-    fn values(
+    /// What automerge holds in the maps, before the merge rules.
+    pub(super) fn live_members(&self, maps: &[ObjId]) -> Result<BTreeMap<String, Values>, Crashed> {
+        let mut found: BTreeMap<String, Values> = BTreeMap::new();
+        for map in maps {
+            let items = match self.at() {
+                Some(heads) => self.doc.map_range_at(map, .., heads),
+                None => self.doc.map_range(map, ..),
+            };
+            for item in items {
+                let (values, id) = (found.entry(item.key.to_string()).or_default(), item.id());
+                if item.conflict {
+                    values.extend(self.values(map, item.key.as_ref())?);
+                } else {
+                    values.push((node(item.value, &id), id));
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    pub(super) fn live_member(&self, maps: &[ObjId], key: &str) -> Result<Values, Crashed> {
+        Ok(maps.iter().map(|map| self.values(map, key)).collect::<Result<Vec<_>, _>>()?.concat())
+    }
+
+    /// What automerge holds in a list or text, before the merge rules.
+    pub(super) fn live_elements(&self, list: &ObjId) -> Result<Vec<Values>, Crashed> {
+        let values = self.items(list).map(|item| {
+            let id = item.id();
+            if item.conflict { self.values(list, item.index) } else { Ok(vec![(node(item.value, &id), id)]) }
+        });
+        values.collect()
+    }
+
+    pub(super) fn live_element(&self, lists: &[ObjId], spots: &[Spot]) -> Result<Values, Crashed> {
+        let values = spots.iter().map(|spot| self.values(&lists[spot.copy], spot.position));
+        Ok(values.collect::<Result<Vec<_>, _>>()?.concat())
+    }
+
+    fn items(&self, list: &ObjId) -> automerge::iter::ListRange<'_> {
+        match self.at() {
+            Some(heads) => self.doc.list_range_at(list, .., heads),
+            None => self.doc.list_range(list, ..),
+        }
+    }
+
+    /// A digest of an object as automerge alone shows it. The merge rules use it, so it must not use them.
+    pub(super) fn unmerged_digest(&self, maker: OpRef) -> Result<u64, Crashed> {
+        Node::made_by(self.scope, &[maker]).map_or(Ok(0), |node| Ok(digest::of_json(&self.unmerged(&node)?)))
+    }
+
+    fn unmerged(&self, node: &Node) -> Result<Json, Crashed> {
+        let winner = |values: Values| values.first().map_or(Ok(Json::Null), |(node, _)| self.unmerged(node));
+        Ok(match node {
+            Node::Scalar(scalar) => scalar.clone(),
+            Node::Text(ids) => Json::Text(self.live_text(&ids[0])?),
+            Node::List(ids) => {
+                Json::List(self.live_elements(&ids[0])?.into_iter().map(winner).collect::<Result<_, _>>()?)
+            }
+            Node::Map(ids) => {
+                let members =
+                    self.live_members(ids)?.into_iter().map(|(key, values)| Ok((key, winner(values)?)));
+                Json::Map(members.collect::<Result<_, Crashed>>()?)
+            }
+        })
+    }
+
+    /// Every live value at a key or position of one object.
+    pub(super) fn values(
         &self,
         object: &ObjId,
         place: impl Into<automerge::Prop>,
-    ) -> Result<Vec<(Node, ObjId)>, Crashed> {
-        let values = match self.at {
+    ) -> Result<Values, Crashed> {
+        let values = match self.at() {
             Some(heads) => self.doc.get_all_at(object, place, heads),
             None => self.doc.get_all(object, place),
         }?;
@@ -200,30 +294,31 @@ impl<R: ReadDoc> View<'_, R> {
 
     /// What a path leads to.
     pub(super) fn find(&self, steps: &[String]) -> Result<Option<Entry>, Crashed> {
-        let mut entry = Entry { node: self.root(), values: Vec::new() };
+        let mut entry = self.root();
         for step in steps {
-            let inner = match &entry.node {
-                Node::Map(maps) => self.member(maps, step)?,
-                Node::List(list) => match list_position(step) {
-                    Some(position) => self.element(list, position)?,
-                    None => None,
-                },
-                Node::Scalar(_) | Node::Text(_) => None,
-            };
-            match inner {
+            match self.child(&entry.node, step)? {
                 Some(inner) => entry = inner,
                 None => return Ok(None),
             }
         }
         Ok(Some(entry))
     }
+
+    /// What one step of a path leads to.
+    pub(super) fn child(&self, node: &Node, step: &str) -> Result<Option<Entry>, Crashed> {
+        match (node, list_position(step)) {
+            (Node::Map(maps), _) => self.member(maps, step),
+            (Node::List(lists), Some(position)) => self.element(lists, position),
+            _ => Ok(None),
+        }
+    }
 }
 
 fn object_node(kind: ObjType, id: &ObjId) -> Node {
     match kind {
         ObjType::Map | ObjType::Table => Node::Map(vec![id.clone()]),
-        ObjType::List => Node::List(id.clone()),
-        ObjType::Text => Node::Text(id.clone()),
+        ObjType::List => Node::List(vec![id.clone()]),
+        ObjType::Text => Node::Text(vec![id.clone()]),
     }
 }
 
@@ -241,33 +336,34 @@ impl Document {
     /// # Errors
     /// [`ReadError`] when the heads are unknown or nothing is there.
     pub fn read(&self, pointer: Option<&Pointer>, at: Option<&[ChangeHash]>) -> Result<Json, ReadError> {
-        let at = at.map(|heads| self.known_heads(heads)).transpose()?;
         let steps = pointer.map(Pointer::steps).unwrap_or_default();
-        let found = self.viewed(at.as_deref(), |view| match view.find(steps)? {
+        let found = self.viewed(at, |view| match view.find(steps)? {
             Some(entry) => view.json(&entry.node).map(Some),
             None => Ok(None),
         })?;
         found.ok_or_else(|| ReadError::NotFound(pointer.cloned().unwrap_or_default()))
     }
 
-    /// The heads in automerge's form, if each is a change of this document.
-    pub(super) fn known_heads(&self, heads: &[ChangeHash]) -> Result<Vec<automerge::ChangeHash>, ReadError> {
+    /// Checks that each head is a change of this document.
+    pub(super) fn known_heads(&self, heads: &[ChangeHash]) -> Result<(), ReadError> {
         match heads.iter().find(|hash| !self.contains(hash)) {
             Some(unknown) => Err(ReadError::UnknownHead(*unknown)),
-            None => Ok(heads.iter().map(bridge::automerge_hash).collect()),
+            None => Ok(()),
         }
     }
 
     /// Runs a reading over the document; automerge's failures become an error.
     pub(super) fn viewed<T>(
         &self,
-        at: Option<&[automerge::ChangeHash]>,
+        at: Option<&[ChangeHash]>,
         read: impl FnOnce(&View<'_, automerge::Automerge>) -> Result<T, Crashed>,
     ) -> Result<T, ReadError> {
+        self.known_heads(at.unwrap_or_default())?;
         if self.damaged {
             return Err(ReadError::Damaged);
         }
-        let view = View { doc: &self.automerge, at };
+        let scope = Scope::new(&self.index, at);
+        let view = View { doc: &self.automerge, scope: &scope };
         let outcome = catch_unwind(AssertUnwindSafe(|| read(&view)));
         outcome.ok().and_then(Result::ok).ok_or(ReadError::Crash)
     }

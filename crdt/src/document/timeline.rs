@@ -19,7 +19,7 @@ const CANDIDATES_MAX: usize = 8;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HeadsFault {
     /// It is no hash in hex, and no beginning of one.
-    #[error("{0:?} is no change: write at least {PREFIX_DIGITS_MIN} hex digits of its hash")]
+    #[error("{0:?} is not a change hash; give at least {PREFIX_DIGITS_MIN} hex digits")]
     NotAHash(String),
     /// No change begins with it.
     #[error("the document has no change {0}")]

@@ -9,9 +9,9 @@ mod draft;
 
 use std::collections::BTreeMap;
 
-use automerge::{AutomergeError, ObjId, Prop, ReadDoc};
+use automerge::{AutomergeError, ObjId, ReadDoc};
 
-use super::index::Kind;
+use super::index::{Kind, OpRef, ROOT};
 use super::json::Json;
 use super::pointer::Pointer;
 use super::read::{ReadError, View};
@@ -98,6 +98,8 @@ struct Place {
     pointer: Pointer,
     kind: Kind,
     gone: bool,
+    /// The object, with those that read as one with it.
+    copies: Vec<ObjId>,
 }
 
 /// Where objects and elements lie now, looked up once.
@@ -105,57 +107,62 @@ struct Places<'a> {
     document: &'a Document,
     view: &'a View<'a, automerge::Automerge>,
     objects: BTreeMap<Id, Place>,
-    /// Of each list, the positions of its elements by the validator's name for them.
-    lists: BTreeMap<Id, BTreeMap<u32, usize>>,
+    /// Of each list, the positions of its elements by the operations that inserted them.
+    lists: BTreeMap<Vec<ObjId>, BTreeMap<OpRef, usize>>,
 }
 
 impl Places<'_> {
     fn object(&mut self, object: Option<Id>) -> Result<Place, AutomergeError> {
         let Some(id) = object else {
-            return Ok(Place { pointer: Pointer::root(), kind: Kind::Map, gone: false });
+            let copies = self.view.root().node.objects().to_vec();
+            return Ok(Place { pointer: Pointer::root(), kind: Kind::Map, gone: false, copies });
         };
         if let Some(place) = self.objects.get(&id) {
             return Ok(place.clone());
         }
-        let kind = self.kind(id).ok_or(AutomergeError::NotAnObject)?;
-        let (mut steps, mut gone) = (Vec::new(), false);
-        for parent in self.view.doc.parents(object_id(id))? {
-            gone |= !parent.visible;
-            steps.push(match parent.prop {
-                Prop::Map(key) => key,
-                Prop::Seq(position) => position.to_string(),
-            });
-        }
-        steps.reverse();
-        let place = Place { pointer: steps.into_iter().collect(), kind, gone };
+        let (index, object) = (&self.document.index, bridge::object_id(id));
+        let made = self
+            .view
+            .scope
+            .object(&object)
+            .map(|made| index.object(made))
+            .ok_or(AutomergeError::NotAnObject)?;
+        let (holder, key) = index.place(made.maker);
+        // Recursion is bounded by the depth rule of the validator.
+        let holder = self.object((holder != ROOT).then(|| index.id(index.object(holder).maker)))?;
+        let (step, entry) = if holder.kind == Kind::Map {
+            (index.name(key).to_owned(), self.view.member(&holder.copies, index.name(key))?)
+        } else {
+            let position = match self.position(&holder, key)? {
+                Some(position) => position,
+                None => {
+                    self.view.doc.parents(&object)?.find_map(|parent| parent.prop.as_index()).unwrap_or(0)
+                }
+            };
+            (position.to_string(), self.view.element(&holder.copies, position)?)
+        };
+        let copies =
+            entry.map(|entry| entry.node.objects().to_vec()).filter(|copies| copies.contains(&object));
+        let place = Place {
+            pointer: holder.pointer.child(step),
+            kind: made.kind,
+            gone: holder.gone || copies.is_none(),
+            copies: copies.unwrap_or_else(|| vec![object]),
+        };
         self.objects.insert(id, place.clone());
         Ok(place)
     }
 
-    fn kind(&self, (counter, actor): Id) -> Option<Kind> {
-        let index = &self.document.index;
-        let op = index.find(index.actor(actor)?, u32::try_from(counter).ok()?)?;
-        Some(index.object(index.made(op)?).kind)
-    }
-
     /// The position of a list's element, if it is still there.
-    fn position(&mut self, list: Id, element: Id) -> Option<usize> {
-        let (view, index) = (self.view, &self.document.index);
-        let positions = self.lists.entry(list).or_insert_with(|| {
-            let object = object_id(list);
-            if view.length(&object) > PLACES_MAX {
-                return BTreeMap::new();
-            }
-            let ids = view.ids(&object).into_iter().enumerate();
-            ids.filter_map(|(position, id)| Some((index.element(bridge::op_id(&id)?)?, position))).collect()
-        });
-        positions.get(&index.element(element)?).copied()
+    fn position(&mut self, list: &Place, element: OpRef) -> Result<Option<usize>, AutomergeError> {
+        if !self.lists.contains_key(&list.copies) && self.view.length(&list.copies)? <= PLACES_MAX {
+            let elements = self.view.insertions(&list.copies)?.into_iter().enumerate();
+            let positions =
+                elements.flat_map(|(position, ops)| ops.into_iter().map(move |op| (op, position)));
+            self.lists.insert(list.copies.clone(), positions.collect());
+        }
+        Ok(self.lists.get(&list.copies).and_then(|positions| positions.get(&element)).copied())
     }
-}
-
-/// Automerge's name for an object; the place of the actor in it is a hint that may be wrong.
-fn object_id((counter, actor): Id) -> ObjId {
-    ObjId::Id(counter, bridge::actor_id(actor), 0)
 }
 
 fn tell(places: &mut Places<'_>, bytes: &[u8]) -> Result<Telling, AutomergeError> {
@@ -199,9 +206,9 @@ impl Teller<'_, '_> {
         }
         let object = op.object.map(|id| self.id(id));
         let place = self.places.object(object)?;
-        match (place.kind, object) {
-            (Kind::Text, _) => self.in_text(&place, op),
-            (Kind::List, Some(list)) => self.in_list(list, &place, own, op)?,
+        match place.kind {
+            Kind::Text => self.in_text(&place, op),
+            Kind::List => self.in_list(&place, own, op)?,
             _ => {
                 let Key::Member(key) = op.key else { return Ok(()) };
                 self.at(place.pointer.child(key), place.gone, own.0, op);
@@ -222,18 +229,13 @@ impl Teller<'_, '_> {
         self.drafts.element(holder, spot, own, value);
     }
 
-    fn in_list(
-        &mut self,
-        list: Id,
-        place: &Place,
-        own: Id,
-        op: &Operation<'_, '_>,
-    ) -> Result<(), AutomergeError> {
+    fn in_list(&mut self, place: &Place, own: Id, op: &Operation<'_, '_>) -> Result<(), AutomergeError> {
         let element = match op.key {
             Key::Element(id) if !op.insert => self.id(id),
             _ => own,
         };
-        let position = self.places.position(list, element);
+        let element = self.places.document.index.op_named(element).ok_or(AutomergeError::NotAnObject)?;
+        let position = self.places.position(place, element)?;
         let gone = place.gone || position.is_none();
         let pointer = match position {
             Some(position) if !op.insert => place.pointer.child(position.to_string()),
@@ -260,6 +262,13 @@ impl Teller<'_, '_> {
             },
         };
         let last = self.told.last().map(|(told, _)| told);
+        // One removal deletes every copy of a value.
+        if !gone
+            && deed == Deed::Remove
+            && last.is_some_and(|last| last.pointer == pointer && last.deed == deed)
+        {
+            return;
+        }
         let again = last.is_some_and(|last| {
             draft.is_some() && last.pointer == pointer && matches!(last.deed, Deed::Set(_) | Deed::Remove)
         });

@@ -7,7 +7,11 @@
 //! Leaves out: rules that need no past (`chunk`, `canonical`), and how much of a document a node builds (`room`).
 
 use super::apply::PoisonReason;
-use super::index::{ActorRef, Clock, Effect, Index, Kind, NewChange, Object, ObjectRef, Op, OpRef, ROOT};
+use super::digest;
+use super::index::{
+    ActorRef, Clock, Effect, Index, Kind, NONE, NewChange, NodeRef, Object, ObjectRef, Op, OpRef, ROOT,
+};
+use super::tag::Tag;
 use crate::chunk::{Action, ChangeChunk, Key, OpId, Operation, Operations, OtherForm, Scalar};
 use crate::limits::{COUNTER_START_MAX, COUNTER_STEP_MAX, DOCUMENT_DEPTH_MAX, OP_COUNTER_MAX};
 
@@ -35,6 +39,7 @@ pub(super) fn admit(index: &mut Index, chunk: &ChangeChunk, bytes: &[u8]) -> Res
         start_op,
         dependencies,
         deletion: chunk.deletes(),
+        tag: Tag::parse(chunk.message.as_deref()),
         time: chunk.time,
         bytes: chunk.bytes,
     };
@@ -103,10 +108,16 @@ impl Checker<'_> {
         }
         let made = match makes {
             None => None,
-            Some(kind) => Some(Object { kind, depth: deeper(holder.depth)? }),
+            Some(kind) => Some(Object { kind, depth: deeper(holder.depth)?, maker: own }),
         };
-        self.check_predecessors(op, object, key, effect, counter)?;
-        self.index.push_op(Op { object, key, effect, insert: op.insert }, made);
+        let replaced = self.check_predecessors(op, object, key, effect, counter)?;
+        let link = match op.key {
+            Key::Element(anchor) if op.insert => self.resolve(anchor).unwrap_or(NONE),
+            _ => replaced,
+        };
+        let (change, content) = (self.index.changes() as NodeRef, digest::of_action(op.action));
+        let op = Op { object, key, effect, insert: op.insert, change, link, previous: NONE, content };
+        self.index.push_op(op, made);
         Ok(())
     }
 
@@ -118,10 +129,7 @@ impl Checker<'_> {
             let place = self.first?.checked_add(counter - self.start_op)?;
             return (place < self.index.next_op()).then_some(place);
         }
-        if !self.clock.covers(actor, counter) {
-            return None;
-        }
-        self.index.find(actor, counter)
+        self.index.find(actor, counter).filter(|op| self.index.covers(self.clock, self.index.op(*op).change))
     }
 
     fn object(&self, object: Option<OpId>) -> Result<ObjectRef, PoisonReason> {
@@ -153,36 +161,43 @@ impl Checker<'_> {
         }
     }
 
+    /// Returns the value that the operation found there before this change, or [`NONE`].
     fn check_predecessors(
-        &self,
+        &mut self,
         op: &Operation<'_, '_>,
         object: ObjectRef,
         key: u32,
         effect: Effect,
         counter: u32,
-    ) -> Result<(), PoisonReason> {
+    ) -> Result<OpRef, PoisonReason> {
         let needed = matches!(effect, Effect::Delete | Effect::Increment);
         if (op.insert && !op.predecessors.is_empty()) || (needed && op.predecessors.is_empty()) {
             return Err(PoisonReason::Predecessor);
         }
         let mut counters = 0;
-        let mut last = None;
+        let (mut last, mut replaced) = (None, NONE);
         for id in op.predecessors {
             // They are in order, so equal ones lie side by side.
             if last == Some(id) || id.counter >= u64::from(counter) {
                 return Err(PoisonReason::Predecessor);
             }
             last = Some(id);
-            let found = self.index.op(self.resolve(*id).ok_or(PoisonReason::Predecessor)?);
+            let value = self.resolve(*id).ok_or(PoisonReason::Predecessor)?;
+            let found = self.index.op(value);
             if found.object != object || found.key != key || !found.effect.is_value() {
                 return Err(PoisonReason::Predecessor);
             }
             counters += usize::from(found.effect == Effect::Counter);
+            let is_own = self.first.is_some_and(|first| value >= first);
+            replaced = if is_own && !found.insert { found.link } else { value };
+            if found.effect != Effect::Scalar {
+                self.index.push_target(value);
+            }
         }
         if effect == Effect::Increment && counters == 0 {
             return Err(PoisonReason::NoCounter);
         }
-        Ok(())
+        Ok(replaced)
     }
 }
 

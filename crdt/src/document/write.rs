@@ -2,12 +2,14 @@
 //! and what it wants.
 //!
 //! Promises: what the client did not change is not touched, so concurrent work of others stays;
-//! an object keeps its identity as long as its kind stays. Nothing here commits.
+//! a member keeps its identity as long as its kind stays, and a list element as long as it is the same
+//! record. Nothing here commits.
 
+mod list;
 mod sequence;
+mod text;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 
 use automerge::legacy::OpType;
 use automerge::transaction::{Transactable, Transaction};
@@ -15,10 +17,12 @@ use automerge::{AutomergeError, ObjId, ObjType, ReadDoc};
 
 use super::bridge;
 use super::edit::Made;
-use super::index::Index;
 use super::json::Json;
+use super::merge::Scope;
+use super::pointer::Pointer;
 use super::read::{Entry, Node, View};
-use crate::limits::{CHANGE_BYTES_MAX, CHANGE_OPS_MAX, COUNTER_STEP_MAX, MAP_MERGE_OPS_MAX};
+use super::tag::{Settlement, Tag};
+use crate::limits::{CHANGE_BYTES_MAX, CHANGE_OPS_MAX, COUNTER_STEP_MAX};
 
 /// Why writing stopped. The transaction must then be rolled back.
 #[derive(Debug)]
@@ -43,8 +47,8 @@ type Written = Result<(), WriteError>;
 pub(super) enum Slot {
     /// A member of one map, or of concurrent ones with the winner first.
     Member { maps: Vec<ObjId>, key: String },
-    /// An element of a list.
-    Element { list: ObjId, position: usize },
+    /// An element of a list, or of its copies, by the position at which it is shown.
+    Element { lists: Vec<ObjId>, position: usize },
 }
 
 /// Where a new value goes.
@@ -56,38 +60,74 @@ enum Target<'a> {
 
 pub(super) struct Writer<'a, 'd> {
     pub(super) tx: &'a mut Transaction<'d>,
-    pub(super) index: &'a Index,
+    pub(super) scope: &'a Scope<'a>,
     /// What the client read, if not the present document.
-    pub(super) base: Option<&'a [automerge::ChangeHash]>,
+    pub(super) base: Option<&'a Scope<'a>>,
     /// Bytes of values written so far: a lower bound of the change's size.
     pub(super) value_bytes: usize,
     /// What was written into members of maps.
     pub(super) made: Made,
+    pub(super) tag: Tag,
+    /// Whether a conflict was settled, which takes a change even without operations.
+    pub(super) settles: bool,
 }
 
 impl<'d> Writer<'_, 'd> {
     pub(super) fn view(&self) -> View<'_, Transaction<'d>> {
-        View { doc: &*self.tx, at: None }
+        View { doc: &*self.tx, scope: self.scope }
     }
 
     fn base_view(&self) -> View<'_, Transaction<'d>> {
-        View { doc: &*self.tx, at: self.base }
+        View { doc: &*self.tx, scope: self.base.unwrap_or(self.scope) }
+    }
+
+    pub(super) fn settle(&mut self, settlement: Settlement) {
+        self.tag.settlements.insert(settlement);
+        self.settles = true;
+    }
+
+    /// What a pointer leads to, in order to write into it.
+    pub(super) fn enter(&mut self, pointer: &Pointer) -> Result<Option<Node>, WriteError> {
+        let mut node = self.view().root().node;
+        for step in pointer.steps() {
+            let Some(entry) = self.view().child(&node, step)? else { return Ok(None) };
+            self.discard_equal_rivals(&entry)?;
+            node = entry.node;
+        }
+        Ok(Some(node))
+    }
+
+    /// A hidden object that equals the shown one is no conflict, and must not become one when the shown one is edited.
+    fn discard_equal_rivals(&mut self, entry: &Entry) -> Written {
+        let scope = self.scope;
+        for (rival, _) in entry.rivals.iter().filter(|(rival, _)| !rival.objects().is_empty()) {
+            if self.view().json(rival)? == self.view().json(&entry.node)? {
+                let makers = rival.objects().iter().filter_map(|id| scope.op(id));
+                self.tag.settlements.extend(makers.map(|op| Settlement::Discard(scope.short_id(op))));
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes the document what the client wants.
+    pub(super) fn change_root(&mut self, wanted: &BTreeMap<String, Json>) -> Written {
+        let read = self.base_view().root().node;
+        self.change_map(Some(read.objects()), &[automerge::ROOT], wanted)
+    }
+
+    /// Removes every member of the root.
+    pub(super) fn clear(&mut self) -> Written {
+        let keys = self.view().live_members(&[automerge::ROOT])?.into_keys();
+        keys.into_iter().try_for_each(|key| self.remove_member(&[automerge::ROOT], &key))
     }
 
     /// Makes the maps at a place what the client wants, given what it read there.
-    pub(super) fn change_map(
+    fn change_map(
         &mut self,
         base: Option<&[ObjId]>,
         present: &[ObjId],
         target: &BTreeMap<String, Json>,
     ) -> Written {
-        if present.len() > 1 {
-            let read = base.map(|maps| self.base_view().json(&Node::Map(maps.to_vec()))).transpose()?;
-            if matches!(&read, Some(Json::Map(members)) if members == target) {
-                return Ok(());
-            }
-            self.merge(present)?;
-        }
         let present_members = self.view().members(present)?;
         let base_members = match (base, self.base) {
             (None, _) => Default::default(),
@@ -100,7 +140,9 @@ impl<'d> Writer<'_, 'd> {
             let slot = Slot::Member { maps: present.to_vec(), key: key.clone() };
             match target.get(key) {
                 Some(wanted) => self.change(&slot, base, now, wanted)?,
-                None => self.remove_unless_newer(&slot, base, now)?,
+                None if self.is_unchanged(base, now)? => self.remove_member(present, key)?,
+                // Somebody has written there since the client read it.
+                None => {}
             }
         }
         Ok(())
@@ -114,25 +156,37 @@ impl<'d> Writer<'_, 'd> {
         now: Option<&Entry>,
         wanted: &Json,
     ) -> Written {
+        now.map_or(Ok(()), |now| self.discard_equal_rivals(now))?;
         let node = |entry: Option<&Entry>| entry.map(|entry| entry.node.clone());
         match (wanted, node(base), node(now)) {
             (Json::Map(members), Some(Node::Map(read)), Some(Node::Map(maps))) => {
                 self.change_map(Some(&read), &maps, members)
             }
             (Json::Map(members), _, Some(Node::Map(maps))) => self.change_map(None, &maps, members),
-            (Json::List(items), Some(Node::List(read)), Some(Node::List(list))) if read == list => {
-                self.change_list(&list, items)
+            (Json::List(items), Some(Node::List(read)), Some(Node::List(list)))
+                if self.takes_difference(&read, &list)? =>
+            {
+                self.change_list(&read, &list, items)
             }
-            (Json::Text(wanted), Some(Node::Text(read)), Some(Node::Text(text))) if read == text => {
-                self.change_text(&text, wanted)
+            (Json::Text(wanted), Some(Node::Text(read)), Some(Node::Text(text)))
+                if self.takes_difference(&read, &text)? =>
+            {
+                self.change_text(&read, &text, wanted)
             }
             (
                 Json::Counter(wanted),
                 Some(Node::Scalar(Json::Counter(read))),
-                Some(Node::Scalar(Json::Counter(_))),
-            ) => {
-                let by = wanted.checked_sub(read).ok_or(WriteError::CounterOverflow)?;
-                self.increment(slot, now, by)
+                Some(Node::Scalar(Json::Counter(present))),
+            ) if *wanted != read => {
+                check_step(wanted.checked_sub(read))?;
+                // Increments since the client read stay. Where somebody set the counter meanwhile, those since then.
+                let set = self.base.zip(now).and_then(|(base, now)| {
+                    base.op(&now.id).filter(|op| base.is_declared(*op) && !base.includes(base.change(*op)))
+                });
+                let start = set.map_or(read, |op| self.scope.index.op(op).content.cast_signed());
+                let value = present.checked_sub(start).and_then(|since| wanted.checked_add(since));
+                let value = Json::Counter(value.ok_or(WriteError::CounterOverflow)?);
+                if start == *wanted { Ok(()) } else { self.replace(slot, &value) }
             }
             (wanted, read, present) => self.replace_if_changed(slot, (read, present), now, wanted),
         }
@@ -150,7 +204,7 @@ impl<'d> Writer<'_, 'd> {
         {
             return Ok(());
         }
-        let settled = now.is_some_and(|entry| entry.values.len() == 1);
+        let settled = now.is_some_and(|entry| entry.rivals.is_empty());
         if let Some(present) = present
             && settled
             && self.view().json(&present)? == *wanted
@@ -161,25 +215,29 @@ impl<'d> Writer<'_, 'd> {
     }
 
     /// Adds `by` to the counter at a place.
-    pub(super) fn increment(&mut self, slot: &Slot, now: Option<&Entry>, by: i64) -> Written {
+    pub(super) fn increment(&mut self, slot: &Slot, now: &Entry, by: i64) -> Written {
         if by == 0 {
             return Ok(());
         }
-        if by.unsigned_abs() > COUNTER_STEP_MAX.unsigned_abs() {
-            return Err(WriteError::CounterOverflow);
-        }
-        if let Some(Node::Scalar(Json::Counter(value))) = now.map(|entry| &entry.node) {
+        check_step(Some(by))?;
+        if let Node::Scalar(Json::Counter(value)) = now.node {
             value.checked_add(by).ok_or(WriteError::CounterOverflow)?;
         }
+        let holds = |values: Vec<(Node, ObjId)>| values.iter().any(|(_, id)| *id == now.id);
         match slot {
-            Slot::Element { list, position } => self.tx.increment(list, *position, by)?,
+            Slot::Element { lists, position } => {
+                for spot in self.spots(lists, *position)? {
+                    if holds(self.view().values(&lists[spot.copy], spot.position)?) {
+                        self.tx.increment(&lists[spot.copy], spot.position, by)?;
+                    }
+                }
+            }
             Slot::Member { maps, key } => {
                 for map in maps {
-                    if self.tx.get(map, key.as_str())?.is_some() {
+                    if holds(self.view().values(map, key.as_str())?) {
                         self.on_member(map, key, OpType::Increment(by), |tx| {
                             tx.increment(map, key.as_str(), by)
                         })?;
-                        break;
                     }
                 }
             }
@@ -189,21 +247,29 @@ impl<'d> Writer<'_, 'd> {
 
     /// Puts a whole value at a place, in place of every value there.
     pub(super) fn replace(&mut self, slot: &Slot, value: &Json) -> Written {
-        match slot {
-            Slot::Element { list, position } => self.place(&Target::Element(list, *position), value),
+        if !value.counters_fit() {
+            return Err(WriteError::CounterOverflow);
+        }
+        let (target, live) = match slot {
+            Slot::Element { lists, position } => {
+                let spot = self.thin(lists, *position)?;
+                let list = &lists[spot.copy];
+                (Target::Element(list, spot.position), self.view().values(list, spot.position)?)
+            }
             Slot::Member { maps, key } => {
                 let Some((winner, others)) = maps.split_first() else {
                     return Ok(());
                 };
-                self.place(&Target::Member(winner, key), value)?;
-                self.remove_member(others, key)
+                self.remove_member(others, key)?;
+                (Target::Member(winner, key), self.view().values(winner, key.as_str())?)
             }
+        };
+        if let Some((Node::Scalar(old), _)) = live.first()
+            && let Some(stopgap) = stopgap(old, value)
+        {
+            self.place(&target, &stopgap)?;
         }
-    }
-
-    /// Inserts a value into a list.
-    pub(super) fn insert(&mut self, list: &ObjId, position: usize, value: &Json) -> Written {
-        self.place(&Target::Insert(list, position), value)
+        self.place(&target, value)
     }
 
     /// Removes a member from every one of concurrent maps.
@@ -235,69 +301,10 @@ impl<'d> Writer<'_, 'd> {
         Ok(written)
     }
 
-    /// Removes an element of a list.
-    pub(super) fn remove_element(&mut self, list: &ObjId, position: usize) -> Written {
-        Ok(self.tx.delete(list, position)?)
-    }
-
-    /// Replaces characters of a text, which must be there.
-    pub(super) fn splice(&mut self, text: &ObjId, gone: Range<usize>, insert: &str) -> Written {
-        self.charge_bytes(insert.len(), insert.chars().count() + gone.len())?;
-        let count = isize::try_from(gone.len()).map_err(|_| WriteError::TooLarge)?;
-        Ok(self.tx.splice_text(text, gone.start, count, insert)?)
-    }
-
-    /// Removes what the client removed, unless somebody has put a value there that it did not see.
-    fn remove_unless_newer(&mut self, slot: &Slot, base: Option<&Entry>, now: Option<&Entry>) -> Written {
-        let (Some(base), Some(now)) = (base, now) else {
-            return Ok(());
-        };
-        if self.is_newer(base, now)? {
-            return Ok(());
-        }
-        match slot {
-            Slot::Element { list, position } => self.tx.delete(list, *position)?,
-            Slot::Member { maps, key } => self.remove_member(maps, key)?,
-        }
-        Ok(())
-    }
-
-    fn is_newer(&self, base: &Entry, now: &Entry) -> Result<bool, WriteError> {
-        let seen = |id: &ObjId| base.values.iter().any(|(_, known)| known == id);
-        if now.values.iter().all(|(_, id)| seen(id)) {
-            return Ok(false);
-        }
-        Ok(self.base_view().json(&base.node)? != self.view().json(&now.node)?)
-    }
-
-    /// Moves what only the losers among concurrent maps have into the winner, so that the winner
-    /// alone reads as their union. Where several have one member, nothing moves: that is a conflict
-    /// for people to see, or a place of concurrent maps of its own. What is too much for one write
-    /// stays where it is, where it is still read and written.
-    pub(super) fn merge(&mut self, maps: &[ObjId]) -> Written {
-        let Some((winner, losers)) = maps.split_first() else {
-            return Ok(());
-        };
-        let mut budget = MAP_MERGE_OPS_MAX;
-        for loser in losers {
-            for (key, entry) in self.view().members(std::slice::from_ref(loser))? {
-                if self.tx.get(winner, key.as_str())?.is_some() {
-                    continue;
-                }
-                let value = self.view().json(&entry.node)?;
-                if !value.counters_fit() {
-                    continue;
-                }
-                // Its own deletion comes on top.
-                let Some(left) = budget.checked_sub(value.ops() + 1) else {
-                    continue;
-                };
-                budget = left;
-                self.place(&Target::Member(winner, &key), &value)?;
-                self.on_member(loser, &key, OpType::Delete, |tx| tx.delete(loser, key.as_str()))?;
-            }
-        }
-        Ok(())
+    /// Whether a value is still what the client read.
+    fn is_unchanged(&self, base: Option<&Entry>, now: Option<&Entry>) -> Result<bool, WriteError> {
+        let Some((base, now)) = base.zip(now) else { return Ok(false) };
+        Ok(self.base.is_none() || self.base_view().json(&base.node)? == self.view().json(&now.node)?)
     }
 
     /// Writes a whole value. Recursion is bounded by the depth of the value, checked before.
@@ -361,4 +368,19 @@ impl<'d> Writer<'_, 'd> {
         }
         Ok(())
     }
+}
+
+/// A value to write between `old` and `new`, where automerge might take them for equal and write no new value.
+pub(super) fn stopgap(old: &Json, new: &Json) -> Option<Json> {
+    match (old, new) {
+        (Json::Null, Json::Null) => Some(Json::Bool(false)),
+        (Json::Counter(_), Json::Counter(_)) => Some(Json::Null),
+        _ => (old == new).then_some(Json::Null),
+    }
+}
+
+fn check_step(by: Option<i64>) -> Written {
+    by.filter(|by| by.unsigned_abs() <= COUNTER_STEP_MAX.unsigned_abs())
+        .map(drop)
+        .ok_or(WriteError::CounterOverflow)
 }

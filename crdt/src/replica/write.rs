@@ -7,7 +7,8 @@ use super::request;
 use super::space::OwnIncarnation;
 use super::step::{Run, Step, Touch};
 use crate::codec;
-use crate::document::{Commit, Edit, EditError, Edited, LocalChange, has_room};
+use crate::document::{Commit, Deletion, Edit, EditError, Edited, LocalChange, has_room};
+use crate::feature::Feature;
 use crate::id::{Actor, DocumentName, Position, SpaceId};
 use crate::incarnation::VerifiedIncarnation;
 use crate::limits::{DOCUMENT_OBJECTS_ADVISED, REQUEST_ID_BYTES_MAX, REQUEST_MEMORY};
@@ -157,12 +158,16 @@ impl Core {
         step: &mut Step<'_>,
         write: &Write,
     ) -> Result<(Actor, Result<Edited, EditError>), Refusal> {
+        let may_mark = matches!(write.edit, Edit::Remove)
+            && self.space(write.space)?.presence.lacking(Feature::ALL).next().is_none()
+            && !is_planted("delete-by-clearing");
+        let deletion = if may_mark { Deletion::Mark } else { Deletion::Clear };
         loop {
             // Building can find poison among the own changes, and this process then goes on as another actor.
             let actor = self.own_actor(step, write.space)?;
             let commit = Commit { actor, time_seconds: step.now.wall.0.div_euclid(1_000), message: None };
             let view = self.loaded_view(write.space, &write.document)?;
-            match view.edit(commit, &write.edit).transpose() {
+            match view.edit_with(commit, &write.edit, deletion).transpose() {
                 Some(edited) => return Ok((actor, edited)),
                 // Once built it says so no more.
                 None => self.build(step, write.space, &write.document)?,

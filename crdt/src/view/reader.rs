@@ -150,6 +150,11 @@ impl Reader {
         self.views.lock().unwrap_or_else(PoisonError::into_inner).drop_idle(DOCUMENTS_SPARED_BYTES);
     }
 
+    /// Whether a document is in the cache. Asking does not keep it there.
+    pub fn is_built(&self, key: &DocumentKey) -> bool {
+        self.views.lock().unwrap_or_else(PoisonError::into_inner).holds(key)
+    }
+
     /// How much is built, and what the budget has cost so far.
     pub fn built(&self) -> Built {
         self.views.lock().unwrap_or_else(PoisonError::into_inner).built()

@@ -88,7 +88,7 @@ impl<'a> Witness<'a> {
             let verified =
                 VerifiedIncarnation::verify(stored).map_err(|fault| corrupt(&fault.to_string()))?;
             if verified.actor() != actor || verified.space() != self.space {
-                return Err(corrupt("another one lies in its place"));
+                return Err(corrupt("the stored record belongs to another actor"));
             }
             self.incarnations.insert(actor, verified);
         }
@@ -179,10 +179,10 @@ impl<'a> Witness<'a> {
         }
         let place = usize::try_from(change.seq - current.first_seq).ok();
         let bytes = place.and_then(|place| current.delta.changes.get(place));
-        let bytes = bytes.ok_or_else(|| corrupt("a delta is shorter than it says"))?.to_vec();
+        let bytes = bytes.ok_or_else(|| corrupt("a delta is truncated"))?.to_vec();
         let chunk = ChangeChunk::parse_stored(&bytes).map_err(|error| corrupt(&error.to_string()))?;
         if chunk.hash != change.hash || chunk.actor != change.actor || chunk.seq != change.seq {
-            return Err(corrupt("another change lies in the place of one that is shown"));
+            return Err(corrupt("a stored change does not match its expected hash"));
         }
         let delta_last = current.first_seq + current.delta.changes.len() as u64 - 1;
         let (delta_first, signature) = (current.first_seq, Signature(current.delta.signature));

@@ -1,7 +1,7 @@
 //! A document as this node writes it.
 
 use super::BuiltView;
-use crate::document::{Commit, Edit, EditError, Edited, PlainDocument, Poison};
+use crate::document::{Commit, Deletion, Edit, EditError, Edited, PlainDocument, Poison};
 use crate::id::{Actor, ChangeHash, DocumentName};
 use crate::store::tables::SpaceIndex;
 use crate::store::{StoreError, StoreRead};
@@ -67,9 +67,18 @@ impl WriterView {
     /// # Errors
     /// [`EditError`] when it cannot be made.
     pub fn edit(&mut self, commit: Commit<'_>, edit: &Edit) -> Result<Option<Edited>, EditError> {
+        self.edit_with(commit, edit, Deletion::Clear)
+    }
+
+    pub(crate) fn edit_with(
+        &mut self,
+        commit: Commit<'_>,
+        edit: &Edit,
+        deletion: Deletion,
+    ) -> Result<Option<Edited>, EditError> {
         match self {
-            Self::Plain(plain) => plain.edit(commit, edit),
-            Self::Built(view) => view.document_mut().edit(commit, edit).map(Some),
+            Self::Plain(plain) => plain.edit_with(commit, edit, deletion),
+            Self::Built(view) => view.document_mut().edit_with(commit, edit, deletion).map(Some),
         }
     }
 

@@ -33,7 +33,7 @@ pub fn changes() -> Vec<Vec<u8>> {
     let actor = incarnation().actor();
     let mut changes = Vec::new();
     for text in [r#"{"a": 1}"#, r#"{"a": 1, "n": {"$counter": 3}}"#] {
-        let commit = Commit { actor, time_seconds: 1_700_000_000, message: None };
+        let commit = Commit { actor, time_seconds: 1_700_000_000, message: Some("") };
         let edit = Edit::Put { value: Json::parse(text).unwrap(), base: None };
         changes.extend(document.edit(commit, &edit).unwrap().changes.into_iter().map(|change| change.bytes));
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
-use starling_crdt::document::{Commit, Document, Edit, Json, canonical};
+use starling_crdt::document::{Commit, Deletion, Document, Edit, Json, canonical};
 use starling_crdt::id::{Actor, ChangeHash};
 
 const REPLICAS: usize = 3;
@@ -14,6 +14,8 @@ enum Action {
         edit: Edit,
         on_old_base: usize,
     },
+    /// Makes an edit, and so does the next replica.
+    Both(Edit),
     /// Hears of the first so many changes of another.
     Hear {
         from: usize,
@@ -61,6 +63,7 @@ fn edit() -> impl Strategy<Value = Edit> {
 fn action() -> impl Strategy<Value = (usize, Action)> {
     let act = prop_oneof![
         3 => (edit(), 0_usize..4).prop_map(|(edit, on_old_base)| Action::Edit { edit, on_old_base }),
+        1 => edit().prop_map(Action::Both),
         2 => (0..REPLICAS, 0_usize..20).prop_map(|(from, count)| Action::Hear { from, count }),
     ];
     (0..REPLICAS, act)
@@ -95,7 +98,8 @@ impl Replica {
         }
         let commit = Commit { actor: Actor([actor as u8 + 1; 16]), time_seconds: 0, message: None };
         let before = (self.document.heads(), self.document.read(None, None));
-        match self.document.edit(commit, &edit) {
+        let deletion = if actor == 0 { Deletion::Clear } else { Deletion::Mark };
+        match self.document.edit_with(commit, &edit, deletion) {
             Err(_) => prop_assert_eq!((self.document.heads(), self.document.read(None, None)), before),
             Ok(edited) => {
                 prop_assert!(edited.changes.len() <= 1);
@@ -186,6 +190,11 @@ proptest! {
             replicas[*who].remember();
             match action {
                 Action::Edit { edit, on_old_base } => replicas[*who].edit(*who, edit, *on_old_base)?,
+                Action::Both(edit) => {
+                    for who in [*who, (who + 1) % REPLICAS] {
+                        replicas[who].edit(who, edit, 0)?;
+                    }
+                }
                 Action::Hear { from, count } => {
                     let heard: Vec<_> = replicas[*from].log.iter().take(*count).cloned().collect();
                     replicas[*who].hear(&heard)?;
@@ -210,7 +219,7 @@ proptest! {
         for replica in &replicas {
             prop_assert_eq!(replica.document.heads(), replicas[0].document.heads());
             prop_assert_eq!(&replica.document.read(None, None).expect("readable"), &shown);
-            prop_assert_eq!(replica.document.conflicts(), replicas[0].document.conflicts());
+            prop_assert_eq!(Ok(replica.document.conflicts().expect("readable")), replicas[0].document.conflicts());
             prop_assert_eq!(replica.document.is_deleted(None), replicas[0].document.is_deleted(None));
             for (heads, read) in replica.past.iter().zip(&replica.read) {
                 prop_assert_eq!(&replica.document.read(None, Some(heads)).expect("readable"), read);

@@ -201,7 +201,7 @@ fn deletion_and_recreation_share_one_history() {
 }
 
 #[test]
-fn concurrent_maps_read_as_their_union_and_merge_on_the_next_write() {
+fn concurrent_maps_read_as_their_union_and_are_written_as_one() {
     let (mut a, mut b) = pair("{}");
     let from_a = a.set("/limits", r#"{"cpu": 1, "deep": {"a": 1}, "both": "a"}"#);
     let from_b = b.set("/limits", r#"{"mem": 2, "deep": {"b": 2}, "both": "b"}"#);
@@ -365,7 +365,7 @@ fn a_huge_concurrent_map_does_not_make_honest_writes_large() {
     b.receive(&huge);
     let changes = b.set("/m/mine", "2");
     let moved = starling_crdt::chunk::ChangeChunk::parse(&changes[0]).expect("sound").ops;
-    assert!((2..=1_001).contains(&moved), "{moved} operations");
+    assert_eq!(moved, 1);
     a.receive(&changes);
     for replica in [&a, &b] {
         let Ok(Json::Map(members)) = replica.document.read(Some(&pointer("/m")), None) else {
@@ -381,7 +381,7 @@ fn a_huge_concurrent_map_does_not_make_honest_writes_large() {
 }
 
 #[test]
-fn a_member_of_a_losing_map_that_is_too_large_to_move_is_written_where_it_is() {
+fn a_member_of_a_losing_map_is_written_where_it_is() {
     let (mut a, mut b) = pair("{}");
     let members: Vec<String> = (0..2_000).map(|n| format!(r#""k{n}": {n}"#)).collect();
     let from_a = a.set("/m", &format!(r#"{{"big": {{{}}}, "small": 1}}"#, members.join(",")));

@@ -218,7 +218,7 @@ fn refusals_name_the_place_and_the_reason() {
         ("", "the text ends inside a value at line 1, column 1"),
         ("01", "expected a number without leading zeros at line 1, column 1"),
         ("{\"a\":1} x", "expected the end of the text at line 1, column 9"),
-        ("\"\\ud800\"", "a string escape that JSON does not have at line 1, column 2"),
+        ("\"\\ud800\"", "invalid string escape at line 1, column 2"),
         (
             "{\"x\": {\"$counter\": 1.5}}",
             "$counter needs a whole number that fits 64 bits with sign at line 1, column 7",

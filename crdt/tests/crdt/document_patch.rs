@@ -132,7 +132,10 @@ fn patches_made_at_once_on_two_nodes_both_hold() {
         ),
     );
     let both = copy(&start, &[&one.expect("written"), &two.expect("written")]);
-    let expected = r#"{"list":["a","here","b","there"],"map":{"x":5,"y":2,"z":3},"n":{"$counter":111}}"#;
+    let expected = r#"{"list":["a","here","b","there"],"map":{"x":5,"y":2,"z":3},"n":{"$counter":101}}"#;
+    let counters: Vec<_> =
+        both.conflicts().expect("readable").remove(0).values.into_iter().map(|listed| listed.value).collect();
+    assert_eq!(counters, [101, 11].map(|value| Some(Json::Counter(value))));
     assert_eq!(shown(&both), json(expected));
 }
 

@@ -22,6 +22,7 @@ mod hostile;
 mod leave;
 mod liars;
 mod mend;
+mod merging;
 mod no_room;
 mod old_rules;
 mod protocol_golden;

@@ -124,7 +124,7 @@ fn records() -> Vec<(&'static str, Vec<u8>)> {
 
 /// The document's changes 1 and 2, and another change 1 of the same actor.
 fn fork_proof() -> ForkProof {
-    let commit = Commit { actor: incarnation().actor(), time_seconds: 1_700_000_000, message: None };
+    let commit = Commit { actor: incarnation().actor(), time_seconds: 1_700_000_000, message: Some("") };
     let edit = Edit::Put { value: Json::parse(r#"{"a": 2}"#).unwrap(), base: None };
     let other = Document::new().edit(commit, &edit).unwrap();
     let other = other.changes.into_iter().map(|change| change.bytes).collect();

@@ -10,6 +10,8 @@ use automerge::{Change, ExpandedChange, ReadDoc};
 use super::made::{self, Made};
 use super::{Commit, Edit, EditError, LocalChange, MERGED_HEADS_MAX, steps};
 use crate::chunk::ChangeChunk;
+use crate::document::merge::Scope;
+use crate::document::tag::{Intent, Tag};
 use crate::document::write::Writer;
 use crate::document::{DELETION_MESSAGE, Document, PoisonReason, bridge};
 use crate::id::ChangeHash;
@@ -21,6 +23,15 @@ pub(super) enum Finish {
     Commit,
     /// Only whether the edit changes anything was asked.
     Rollback,
+}
+
+/// What an edit starts from.
+#[derive(Clone, Copy)]
+pub(super) struct Start<'a> {
+    /// What the client read, if not the present document.
+    pub(super) base: Option<&'a [ChangeHash]>,
+    /// Whether every member of the root is removed first.
+    pub(super) clears: bool,
 }
 
 /// An edit that changes the document; without its change when it was only tried.
@@ -35,24 +46,39 @@ impl Document {
         &mut self,
         commit: Commit<'_>,
         edit: &Edit,
-        base: Option<&[automerge::ChangeHash]>,
+        start: Start<'_>,
         finish: Finish,
     ) -> Result<Option<Outcome>, EditError> {
         let exists = self.index.heads_count() > 0 && !self.is_deleted(None);
-        let settles = self.settles_deletion(edit);
         let counters_left = self.counters_left();
         let room = self.room.left(self.index.held(), matches!(edit, Edit::Remove));
         self.automerge.set_actor(bridge::actor_id(commit.actor));
         let mut tx = self.automerge.transaction();
-        let mut writer =
-            Writer { tx: &mut tx, index: &self.index, base, value_bytes: 0, made: Made::default() };
-        let Ok(written) = catch_unwind(AssertUnwindSafe(|| steps::write(&mut writer, edit))) else {
+        let mut scope = Scope::new(&self.index, None);
+        scope.is_deleted = false;
+        let base = start.base.map(|heads| Scope::new(&self.index, Some(heads)));
+        let mut writer = Writer {
+            tx: &mut tx,
+            scope: &scope,
+            base: base.as_ref(),
+            value_bytes: 0,
+            made: Made::default(),
+            tag: Tag { intent: Intent::of(edit, false), ..Tag::default() },
+            settles: false,
+        };
+        let write = || {
+            if start.clears {
+                writer.clear()?;
+            }
+            steps::write(&mut writer, edit)
+        };
+        let Ok(written) = catch_unwind(AssertUnwindSafe(write)) else {
             // Dropping the transaction would roll it back, which may panic again and abort.
             std::mem::forget(tx);
             self.damaged = true;
             return Err(EditError::Crash);
         };
-        let made = std::mem::take(&mut writer.made);
+        let Writer { made, mut tag, settles, .. } = writer;
         let ops = tx.pending_ops();
         let created = match written {
             Ok(created) if (ops as u64) < counters_left => created,
@@ -76,7 +102,11 @@ impl Document {
             tx.rollback();
             return Ok(Some(Outcome { change: None, created }));
         }
-        let commit = Commit { message: message(commit, edit), ..commit };
+        if created {
+            tag.intent = Intent::Increment;
+        }
+        let message = tag.message(commit.message, edit);
+        let commit = Commit { message: message.as_deref(), ..commit };
         let options = options(commit);
         let hash = if ops > 0 {
             catch_unwind(AssertUnwindSafe(|| tx.commit_with(options).0)).ok().flatten()
@@ -163,13 +193,6 @@ impl Document {
         Ok(merges)
     }
 
-    /// Whether the edit decides between a deletion and edits beside it, which takes a change even when
-    /// no member changes.
-    fn settles_deletion(&self, edit: &Edit) -> bool {
-        let at_root = matches!(edit, Edit::Resolve { pointer, .. } if pointer.is_root());
-        at_root && !self.is_deleted(None) && self.heads().iter().any(|head| self.is_deleted(Some(&[*head])))
-    }
-
     /// Operation counters left, the next change's first included.
     fn counters_left(&self) -> u64 {
         let used = self.index.heads_max_op();
@@ -202,11 +225,6 @@ impl Document {
 
 pub(super) fn hashes(changes: &[LocalChange]) -> Vec<ChangeHash> {
     changes.iter().map(|change| change.chunk.hash).collect()
-}
-
-/// What the change of an edit says of itself.
-pub(in crate::document) fn message<'a>(commit: Commit<'a>, edit: &Edit) -> Option<&'a str> {
-    if matches!(edit, Edit::Remove) { Some(DELETION_MESSAGE) } else { commit.message }
 }
 
 fn options(commit: Commit<'_>) -> CommitOptions {

@@ -10,6 +10,7 @@ use crate::document::json::Json;
 use crate::document::patch::{Patch, PatchStep};
 use crate::document::pointer::Pointer;
 use crate::document::read::Node;
+use crate::document::tag::Intent;
 use crate::document::write::Writer;
 use crate::limits::{DOCUMENT_DEPTH_MAX, PATCH_READ_BYTES_MAX};
 
@@ -60,7 +61,11 @@ fn write_step(writer: &mut Writer<'_, '_>, step: &PatchStep, reads: &mut Reads) 
             }
             check_moved(path, &value)?;
             unset(writer, from)?;
-            add(writer, path, &value)
+            // The same move on two nodes is one move.
+            let intent = writer.tag.intent;
+            add(writer, path, &value)?;
+            writer.tag.intent = intent;
+            Ok(())
         }
         PatchStep::Copy { from, path } => {
             let value = reads.existing(writer, from)?;
@@ -80,6 +85,7 @@ fn add(writer: &mut Writer<'_, '_>, path: &Pointer, value: &Json) -> Result<(), 
         && let Some(entry) = writer.view().find(parent.steps())?
         && matches!(entry.node, Node::List(_))
     {
+        writer.tag.intent = Intent::Add;
         return insert(writer, path, value);
     }
     set(writer, path, value)

@@ -3,19 +3,18 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use automerge::ROOT;
-
-use super::{Edit, EditError, patch};
+use super::{Edit, EditError, patch, resolve};
 use crate::document::json::Json;
 use crate::document::pointer::{Pointer, list_position};
 use crate::document::read::Node;
+use crate::document::tag::Intent;
 use crate::document::write::{Slot, Writer};
 
 /// Writes the edit; whether an increment created its counter.
 pub(super) fn write(writer: &mut Writer<'_, '_>, edit: &Edit) -> Result<bool, EditError> {
     match edit {
         Edit::Put { value: Json::Map(members), .. } => {
-            writer.change_map(Some(&[ROOT]), &[ROOT], members)?;
+            writer.change_root(members)?;
             Ok(false)
         }
         Edit::Put { .. } => Err(EditError::RootNotObject),
@@ -28,15 +27,11 @@ pub(super) fn write(writer: &mut Writer<'_, '_>, edit: &Edit) -> Result<bool, Ed
         Edit::Merge { pointer, patch } => merge_patch(writer, pointer, patch).map(|()| false),
         Edit::Patch(patch) => patch::write(writer, patch).map(|()| false),
         Edit::Increment { pointer, by } => increment(writer, pointer, *by),
-        Edit::Resolve { pointer, value } => resolve(writer, pointer, value.as_ref()).map(|()| false),
+        Edit::Resolve { pointer, value } => resolve::write(writer, pointer, value.as_ref()).map(|()| false),
         // Taken apart before a transaction begins.
         Edit::Revert { .. } => Err(EditError::Crash),
-        Edit::Remove => {
-            for key in writer.view().members(&[ROOT])?.into_keys() {
-                writer.remove_member(&[ROOT], &key)?;
-            }
-            Ok(false)
-        }
+        // The caller has cleared the root, if that is wanted.
+        Edit::Remove => Ok(false),
     }
 }
 
@@ -45,61 +40,29 @@ pub(super) fn set(writer: &mut Writer<'_, '_>, pointer: &Pointer, value: &Json) 
         let Json::Map(members) = value else {
             return Err(EditError::RootNotObject);
         };
-        return Ok(writer.change_map(Some(&[ROOT]), &[ROOT], members)?);
+        return Ok(writer.change_root(members)?);
     };
     match container(writer, &parent)? {
         Node::Map(maps) => {
-            let mut now = writer.view().member(&maps, step)?;
-            if maps.len() > 1 {
-                if let Some(entry) = &now
-                    && writer.view().json(&entry.node)? == *value
-                {
-                    return Ok(());
-                }
-                writer.merge(&maps)?;
-                now = writer.view().member(&maps, step)?;
-            }
+            let now = writer.view().member(&maps, step)?;
             let slot = Slot::Member { maps, key: step.to_owned() };
             Ok(writer.change(&slot, now.as_ref(), now.as_ref(), value)?)
         }
-        Node::List(list) => match list_place(writer.view().length(&list), step) {
-            Some(Place::End(position)) => Ok(writer.insert(&list, position, value)?),
+        Node::List(list) => match list_place(writer.view().length(&list)?, step) {
+            Some(Place::End(position)) => {
+                if step == "-" {
+                    writer.tag.intent = Intent::Add;
+                }
+                Ok(writer.insert(&list, position, value)?)
+            }
             Some(Place::At(position)) => {
-                let now = writer.view().element(&list, position)?;
-                let slot = Slot::Element { list, position };
-                Ok(writer.change(&slot, now.as_ref(), now.as_ref(), value)?)
+                let now = writer.view().element(&list, position)?.ok_or(EditError::Crash)?;
+                Ok(writer.set_element(&list, position, &now, value)?)
             }
             None => Err(EditError::NoPosition(pointer.clone())),
         },
         Node::Scalar(_) | Node::Text(_) => Err(EditError::NotAContainer(parent)),
     }
-}
-
-/// Puts one value in place of several, even where it is the one that is shown already.
-fn resolve(writer: &mut Writer<'_, '_>, pointer: &Pointer, value: Option<&Json>) -> Result<(), EditError> {
-    let Some((parent, step)) = pointer.split_last() else {
-        return value.map_or(Ok(()), |value| set(writer, pointer, value));
-    };
-    let found = writer.view().find(pointer.steps())?;
-    let shown = found.as_ref().map(|entry| writer.view().json(&entry.node)).transpose()?;
-    let contested = found.is_some_and(|entry| entry.values.len() > 1);
-    let value = value.or(shown.as_ref()).ok_or_else(|| EditError::NotFound(pointer.clone()))?;
-    if !contested || shown.as_ref() != Some(value) {
-        return set(writer, pointer, value);
-    }
-    let slot = match container(writer, &parent)? {
-        Node::Map(maps) => Slot::Member { maps, key: step.to_owned() },
-        Node::List(list) => match list_position(step) {
-            Some(position) => Slot::Element { list, position },
-            None => return Err(EditError::NoPosition(pointer.clone())),
-        },
-        Node::Scalar(_) | Node::Text(_) => return Err(EditError::NotAContainer(parent)),
-    };
-    // Automerge would take a value that is shown already for a removal of the others, which history could
-    // not tell from a removal of the value.
-    let other = if *value == Json::Null { Json::Bool(false) } else { Json::Null };
-    writer.replace(&slot, &other)?;
-    Ok(writer.replace(&slot, value)?)
 }
 
 fn increment(writer: &mut Writer<'_, '_>, pointer: &Pointer, by: i64) -> Result<bool, EditError> {
@@ -111,29 +74,26 @@ fn increment(writer: &mut Writer<'_, '_>, pointer: &Pointer, by: i64) -> Result<
             let now = writer.view().member(&maps, step)?;
             (Slot::Member { maps, key: step.to_owned() }, now)
         }
-        Node::List(list) => match list_place(writer.view().length(&list), step) {
+        Node::List(list) => match list_place(writer.view().length(&list)?, step) {
             Some(Place::End(position)) => {
                 writer.insert(&list, position, &Json::Counter(by))?;
                 return Ok(true);
             }
             Some(Place::At(position)) => {
                 let now = writer.view().element(&list, position)?;
-                (Slot::Element { list, position }, now)
+                (Slot::Element { lists: list, position }, now)
             }
             None => return Err(EditError::NoPosition(pointer.clone())),
         },
         Node::Scalar(_) | Node::Text(_) => return Err(EditError::NotAContainer(parent)),
     };
-    match now.as_ref().map(|entry| &entry.node) {
-        Some(Node::Scalar(Json::Counter(_))) => {
-            writer.increment(&slot, now.as_ref(), by)?;
+    match now {
+        Some(now) if matches!(now.node, Node::Scalar(Json::Counter(_))) => {
+            writer.increment(&slot, &now, by)?;
             Ok(false)
         }
         Some(_) => Err(EditError::NotACounter(pointer.clone())),
         None => {
-            if let Slot::Member { maps, .. } = &slot {
-                writer.merge(maps)?;
-            }
             writer.replace(&slot, &Json::Counter(by))?;
             Ok(true)
         }
@@ -146,11 +106,10 @@ pub(super) fn unset(writer: &mut Writer<'_, '_>, pointer: &Pointer) -> Result<()
     };
     match container(writer, &parent)? {
         Node::Map(maps) if writer.view().member(&maps, step)?.is_some() => {
-            writer.merge(&maps)?;
             Ok(writer.remove_member(&maps, step)?)
         }
-        Node::List(list) => match list_place(writer.view().length(&list), step) {
-            Some(Place::At(position)) => Ok(writer.remove_element(&list, position)?),
+        Node::List(list) => match list_place(writer.view().length(&list)?, step) {
+            Some(Place::At(position)) => Ok(writer.remove_elements(&list, position..position + 1)?),
             _ => Err(EditError::NotFound(pointer.clone())),
         },
         Node::Map(_) | Node::Scalar(_) | Node::Text(_) => Err(EditError::NotFound(pointer.clone())),
@@ -164,7 +123,7 @@ pub(super) fn insert(writer: &mut Writer<'_, '_>, pointer: &Pointer, value: &Jso
     let Node::List(list) = container(writer, &parent)? else {
         return Err(EditError::NotAList(parent));
     };
-    match list_place(writer.view().length(&list), step) {
+    match list_place(writer.view().length(&list)?, step) {
         Some(Place::At(position) | Place::End(position)) => Ok(writer.insert(&list, position, value)?),
         None => Err(EditError::NoPosition(pointer.clone())),
     }
@@ -176,13 +135,12 @@ fn splice(
     gone: Range<usize>,
     insert: &str,
 ) -> Result<(), EditError> {
-    let found = writer.view().find(pointer.steps())?;
-    let text = match found.map(|entry| entry.node) {
+    let text = match writer.enter(pointer)? {
         Some(Node::Text(text)) => text,
         Some(_) => return Err(EditError::NotAText(pointer.clone())),
         None => return Err(EditError::NotFound(pointer.clone())),
     };
-    let length = writer.view().length(&text);
+    let length = writer.view().length(&text)?;
     if gone.end > length {
         return Err(EditError::TextTooShort { pointer: pointer.clone(), length });
     }
@@ -215,9 +173,8 @@ pub(in crate::document) fn patched(present: Option<Json>, patch: &Json) -> Json 
 }
 
 /// What holds the place an edit is about.
-fn container(writer: &Writer<'_, '_>, parent: &Pointer) -> Result<Node, EditError> {
-    let entry = writer.view().find(parent.steps())?;
-    entry.map(|entry| entry.node).ok_or_else(|| EditError::MissingParent(parent.clone()))
+fn container(writer: &mut Writer<'_, '_>, parent: &Pointer) -> Result<Node, EditError> {
+    writer.enter(parent)?.ok_or_else(|| EditError::MissingParent(parent.clone()))
 }
 
 /// Where a step leads in a list.

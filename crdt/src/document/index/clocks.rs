@@ -38,6 +38,16 @@ impl Index {
         clock
     }
 
+    /// The clock of these changes and their past, without keeping anything.
+    pub(in crate::document) fn clock(&self, changes: impl IntoIterator<Item = NodeRef>) -> Clock {
+        self.walk(changes.into_iter().collect(), |_, _| false).unwrap_or_default()
+    }
+
+    pub(in crate::document) fn covers(&self, clock: &Clock, change: NodeRef) -> bool {
+        let node = self.node(change);
+        clock.0.get(node.actor as usize).is_some_and(|seq| node.seq <= u64::from(*seq))
+    }
+
     /// Finds the clock of a change and keeps it, with others on a long way.
     fn keep_clock(&mut self, tip: NodeRef) {
         let mut wanted = vec![tip];
@@ -80,8 +90,8 @@ impl Index {
                 ahead.retain(|node| !self.clocks.contains_key(node));
                 return Err(ahead);
             }
-            let Node { actor, max_op, dependencies, .. } = &self.nodes[node as usize];
-            clock.raise(*actor, *max_op);
+            let Node { actor, seq, dependencies, .. } = &self.nodes[node as usize];
+            clock.raise(*actor, *seq);
             ahead.extend(dependencies.iter().copied());
             passed += 1;
         }
@@ -115,6 +125,7 @@ mod tests {
             start_op: seq + 1,
             dependencies,
             deletion: false,
+            tag: Default::default(),
             time: 0,
             bytes: 0,
         };

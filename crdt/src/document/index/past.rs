@@ -35,10 +35,6 @@ impl Index {
     /// The changes that are in, or below, the given ones; all without any given. In no useful order.
     pub(in crate::document) fn past_changes(&self, at: Option<&[ChangeHash]>) -> Vec<PastChange> {
         let below = at.map(|heads| self.below(heads));
-        let mut actors = vec![Actor([0; 16]); self.runs.len()];
-        for (actor, place) in &self.actors {
-            actors[*place as usize] = *actor;
-        }
         let kept = |node: &NodeRef| below.as_ref().is_none_or(|below| below.contains(node));
         let nodes = self.by_hash.iter().filter(|(_, node)| kept(node));
         nodes
@@ -46,7 +42,7 @@ impl Index {
                 let node = &self.nodes[*place as usize];
                 PastChange {
                     hash: *hash,
-                    actor: actors[node.actor as usize],
+                    actor: self.actor_of(*place),
                     seq: node.seq,
                     time_seconds: node.time,
                     step: node.step,
@@ -71,7 +67,7 @@ impl Index {
 
     /// Every actor that made a change.
     pub(in crate::document) fn all_actors(&self) -> impl Iterator<Item = Actor> + '_ {
-        self.actors.iter().filter(|(_, place)| self.tips[**place as usize].is_some()).map(|(actor, _)| *actor)
+        self.actors.keys().copied().filter(|actor| self.tip(*actor).is_some())
     }
 
     /// Heads of the largest part of the graph of which every change claims a time up to this one: a

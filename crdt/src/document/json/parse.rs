@@ -35,7 +35,7 @@ pub enum JsonErrorKind {
     #[error("bytes that are not UTF-8")]
     NotUtf8,
     /// An escape in a string is none of JSON's, or half of a surrogate pair.
-    #[error("a string escape that JSON does not have")]
+    #[error("invalid string escape")]
     Escape,
     /// A whole number beyond 64 bits.
     #[error("the whole number {0} does not fit 64 bits; write it as a string to keep its digits")]

@@ -8,6 +8,7 @@ use automerge::{ActorId, ObjType, ScalarValue};
 use super::{Member, Members, Value};
 use crate::document::bridge;
 use crate::document::json::Json;
+use crate::document::write::stopgap;
 use crate::id::Actor;
 use crate::limits::COUNTER_STEP_MAX;
 
@@ -89,23 +90,38 @@ impl Draft {
             (Value::Map(inner), Json::Map(wanted)) => {
                 return self.change_members(&ObjectId::Id(member.id.clone()), inner, wanted);
             }
-            (Value::Scalar(Json::Counter(count)), Json::Counter(wanted)) => {
-                let by = wanted.checked_sub(*count)?;
-                if by.unsigned_abs() > COUNTER_STEP_MAX.unsigned_abs() {
-                    return None;
-                }
-                if by != 0 {
-                    self.push(OpType::Increment(by), map, Key::Map(key.into()), Some(&member.id))?;
-                    *count = *wanted;
-                }
-                return Some(());
+            (Value::Scalar(Json::Counter(count)), Json::Counter(wanted))
+                if count.abs_diff(*wanted) > COUNTER_STEP_MAX.unsigned_abs() =>
+            {
+                return None;
             }
             (Value::Scalar(value), wanted) if value == wanted => return Some(()),
             // Whether they are equal takes the elements.
             (Value::Sequence, Json::List(_) | Json::Text(_)) => return None,
             _ => {}
         }
+        if let Value::Scalar(old) = &member.value
+            && let Some(stopgap) = stopgap(old, wanted)
+        {
+            *member = self.place(map, key, Some(&member.id), &stopgap)?;
+        }
         *member = self.place(map, key, Some(&member.id), wanted)?;
+        Some(())
+    }
+
+    /// Adds to a member, which must be a counter.
+    pub(super) fn increment(
+        &mut self,
+        map: &ObjectId,
+        key: &str,
+        member: &mut Member,
+        by: i64,
+    ) -> Option<()> {
+        let Value::Scalar(Json::Counter(count)) = &mut member.value else { return None };
+        *count = count.checked_add(by)?;
+        if by != 0 {
+            self.push(OpType::Increment(by), map, Key::Map(key.into()), Some(&member.id))?;
+        }
         Some(())
     }
 

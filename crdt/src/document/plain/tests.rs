@@ -53,18 +53,18 @@ struct Twins {
 
 impl Twins {
     fn edit(&mut self, actor: u8, edit: &Edit) -> Result<(), TestCaseError> {
-        let plain = self.plain.as_mut().map(|plain| plain.edit(by(actor), edit));
-        let whole = self.whole.edit(by(actor), edit);
+        let deletion = if actor == 0 { Deletion::Mark } else { Deletion::Clear };
+        let plain = self.plain.as_mut().map(|plain| plain.edit_with(by(actor), edit, deletion));
+        let whole = self.whole.edit_with(by(actor), edit, deletion);
         match plain {
             Some(Ok(Some(edited))) => {
                 prop_assert_eq!(Ok(&edited), whole.as_ref());
                 self.made += edited.changes.len();
                 let plain = self.plain.as_ref().expect("it was edited");
                 prop_assert_eq!(plain.heads(), self.whole.heads());
-                prop_assert_eq!(
-                    json(&plain.members).map(Ok),
-                    json(&plain.members).map(|_| self.whole.read(None, None))
-                );
+                let shown =
+                    if plain.index.is_deleted() { json(&Members::new()) } else { json(&plain.members) };
+                prop_assert_eq!(shown.clone().map(Ok), shown.map(|_| self.whole.read(None, None)));
             }
             Some(Err(error)) => prop_assert_eq!(Err(error), whole),
             Some(Ok(None)) | None => self.plain = PlainDocument::take(&mut self.whole.clone()),

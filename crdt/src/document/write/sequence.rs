@@ -1,113 +1,140 @@
-//! Differences of lists and texts, carried over from what the client read to the present.
+//! Insertions and deletions at the shown positions of a list or text, applied to every copy.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use automerge::ObjId;
 use automerge::transaction::Transactable;
 
-use super::{Slot, Writer, Written, bridge};
-use crate::document::diff::{self, Hunk};
-use crate::document::index::Index;
+use super::{Target, WriteError, Writer, Written};
 use crate::document::json::Json;
-use crate::limits::SEQUENCE_DIFF_EDITS_MAX;
+use crate::document::merge::{Layout, Spot};
+use crate::limits::CHANGE_OPS_MAX;
 
-/// Where the elements that the client read are now; absent for those deleted since.
-struct Places(Vec<Option<usize>>);
+/// How a list or text changed since the client read it.
+pub(super) struct Drift {
+    /// Where each element that the client read is now; none for those deleted since.
+    pub(super) positions: Vec<Option<usize>>,
+    /// Positions of the elements that declarative writes added since, ascending.
+    pub(super) declared: Vec<usize>,
+    /// The present length.
+    pub(super) length: usize,
+}
 
-impl Places {
-    fn unchanged(length: usize) -> Self {
-        Self((0..length).map(Some).collect())
-    }
-
-    /// Follows elements by the operations that inserted them. Elements keep their order for ever.
-    fn follow(index: &Index, read: &[ObjId], now: &[ObjId]) -> Self {
-        let element = |id: &ObjId| index.element(bridge::op_id(id)?);
-        let places = now.iter().enumerate().filter_map(|(place, id)| Some((element(id)?, place)));
-        let places: BTreeMap<_, _> = places.collect();
-        Self(read.iter().map(|id| places.get(&element(id)?).copied()).collect())
-    }
-
+impl Drift {
     /// Where something goes that follows the first `count` elements the client read.
-    fn after(&self, count: usize) -> usize {
-        self.0[..count].iter().rev().find_map(|place| *place).map_or(0, |place| place + 1)
+    pub(super) fn after(&self, count: usize) -> usize {
+        self.positions[..count].iter().rev().find_map(|position| *position).map_or(0, |position| position + 1)
+    }
+
+    /// What now lies between the neighbours of a range that the client read.
+    pub(super) fn gap(&self, read: &Range<usize>) -> Range<usize> {
+        let start = self.after(read.start);
+        let end = self.positions[read.end..].iter().find_map(|position| *position).unwrap_or(self.length);
+        start..end.max(start)
     }
 }
 
 impl Writer<'_, '_> {
-    pub(super) fn change_list(&mut self, list: &ObjId, wanted: &[Json]) -> Written {
-        let read = self.base_view().elements(list)?;
-        let values: Vec<Json> =
-            read.iter().map(|entry| self.base_view().json(&entry.node)).collect::<Result<_, _>>()?;
-        let hunks = diff::hunks(&values, wanted, SEQUENCE_DIFF_EDITS_MAX);
-        let places = match self.base {
-            _ if hunks.is_empty() => return Ok(()),
-            None => Places::unchanged(read.len()),
-            Some(_) => {
-                let ids: Vec<ObjId> = read.iter().map(|entry| entry.values[0].1.clone()).collect();
-                Places::follow(self.index, &ids, &self.view().ids(list))
-            }
+    /// Follows elements by the operations that inserted them.
+    pub(super) fn drift(&self, read: &[ObjId], now: &[ObjId]) -> Result<Drift, WriteError> {
+        let length = self.view().length(now)?;
+        let Some(base) = self.base else {
+            return Ok(Drift { positions: (0..length).map(Some).collect(), declared: Vec::new(), length });
         };
-        // From the end to the start, so that places further left stay what they are.
-        for Hunk { old, new } in hunks.into_iter().rev() {
-            let kept = old.len().min(new.len());
-            for gone in (old.start + kept..old.end).rev() {
-                if let Some(position) = places.0[gone] {
-                    let now = self.view().element(list, position)?;
-                    let slot = Slot::Element { list: list.clone(), position };
-                    self.remove_unless_newer(&slot, Some(&read[gone]), now.as_ref())?;
-                }
+        let (mut by_insertion, mut declared) = (BTreeMap::new(), Vec::new());
+        for (position, ops) in self.view().insertions(now)?.into_iter().enumerate() {
+            if ops.iter().all(|op| base.is_declared(*op) && !base.includes(base.change(*op))) {
+                declared.push(position);
             }
-            let position = places.after(old.start + kept);
-            for (offset, value) in wanted[new.start + kept..new.end].iter().enumerate() {
-                self.insert(list, position + offset, value)?;
-            }
-            for offset in (0..kept).rev() {
-                let (place, value) = (old.start + offset, &wanted[new.start + offset]);
-                match places.0[place] {
-                    None => self.insert(list, places.after(place), value)?,
-                    Some(position) => {
-                        let now = self.view().element(list, position)?;
-                        let slot = Slot::Element { list: list.clone(), position };
-                        self.change(&slot, Some(&read[place]), now.as_ref(), value)?;
-                    }
-                }
-            }
+            by_insertion.extend(ops.into_iter().map(|op| (op, position)));
         }
-        Ok(())
+        let read = self.base_view().insertions(read)?.into_iter();
+        let positions = read.map(|ops| ops.iter().find_map(|op| by_insertion.get(op).copied())).collect();
+        Ok(Drift { positions, declared, length })
     }
 
-    pub(super) fn change_text(&mut self, text: &ObjId, wanted: &str) -> Written {
-        let read: Vec<char> = self.base_view().text(text)?.chars().collect();
-        let wanted: Vec<char> = wanted.chars().collect();
-        let hunks = diff::hunks(&read, &wanted, SEQUENCE_DIFF_EDITS_MAX);
-        let places = match self.base {
-            _ if hunks.is_empty() => return Ok(()),
-            None => Places::unchanged(read.len()),
-            Some(_) => Places::follow(self.index, &self.base_view().ids(text), &self.view().ids(text)),
+    /// Whether the client's version of a list or text can be applied as a difference. Otherwise it replaces the object.
+    pub(super) fn takes_difference(&self, read: &[ObjId], now: &[ObjId]) -> Result<bool, WriteError> {
+        let is_sound = |layout: &Layout| {
+            let copies: usize = layout.elements.iter().map(|element| element.spots.len() - 1).sum();
+            !layout.is_partial && copies as u64 <= CHANGE_OPS_MAX / 2
         };
-        for Hunk { old, new } in hunks.into_iter().rev() {
-            let inserted: String = wanted[new].iter().collect();
-            self.charge_bytes(inserted.len(), inserted.chars().count() + old.len())?;
-            for run in runs(&places.0[old.clone()]).into_iter().rev() {
-                let count = isize::try_from(run.len()).unwrap_or(isize::MAX);
-                self.tx.splice_text(text, run.start, count, "")?;
-            }
-            if !inserted.is_empty() {
-                self.tx.splice_text(text, places.after(old.start), 0, &inserted)?;
-            }
-        }
-        Ok(())
+        Ok(read.iter().any(|id| now.contains(id))
+            && self.view().layout(now)?.is_none_or(|layout| is_sound(&layout)))
     }
-}
 
-/// The places that are still there, as runs of neighbours.
-fn runs(places: &[Option<usize>]) -> Vec<std::ops::Range<usize>> {
-    let mut runs: Vec<std::ops::Range<usize>> = Vec::new();
-    for place in places.iter().flatten() {
-        match runs.last_mut() {
-            Some(run) if run.end == *place => run.end += 1,
-            _ => runs.push(*place..place + 1),
-        }
+    /// Inserts a value into a list.
+    pub(in crate::document) fn insert(&mut self, lists: &[ObjId], position: usize, value: &Json) -> Written {
+        let spot = self.open(lists, position, 1)?;
+        self.place(&Target::Insert(&lists[spot.copy], spot.position), value)
     }
-    runs
+
+    /// Removes elements of a list, which must be there.
+    pub(in crate::document) fn remove_elements(&mut self, lists: &[ObjId], range: Range<usize>) -> Written {
+        let gone = self.take(lists, range)?;
+        self.delete(lists, &gone)
+    }
+
+    /// Replaces characters of a text, which must be there.
+    pub(in crate::document) fn splice(
+        &mut self,
+        texts: &[ObjId],
+        gone: Range<usize>,
+        insert: &str,
+    ) -> Written {
+        let count = insert.chars().count();
+        self.charge_bytes(insert.len(), count + gone.len())?;
+        if !self.scope.has_copies(texts) {
+            return Ok(self.tx.splice_text(&texts[0], gone.start, gone.len().cast_signed(), insert)?);
+        }
+        if count + gone.len() == 0 {
+            return Ok(());
+        }
+        let spots = self.take(texts, gone.clone())?;
+        for run in spots.chunk_by(|one, next| *next == Spot { position: one.position + 1, ..*one }).rev() {
+            self.tx.splice_text(&texts[run[0].copy], run[0].position, run.len().cast_signed(), "")?;
+        }
+        let spot = self.open(texts, gone.start, count)?;
+        Ok(self.tx.splice_text(&texts[spot.copy], spot.position, 0, insert)?)
+    }
+
+    /// The live copies of an element.
+    pub(super) fn spots(&self, lists: &[ObjId], position: usize) -> Result<Vec<Spot>, WriteError> {
+        let layout = self.view().layout(lists)?;
+        Ok(layout.map_or_else(
+            || vec![Spot { copy: 0, position }],
+            |layout| layout.elements[position].spots.clone(),
+        ))
+    }
+
+    /// Deletes all copies of an element but one, and returns that one.
+    pub(super) fn thin(&mut self, lists: &[ObjId], position: usize) -> Result<Spot, WriteError> {
+        let gone = self.view().rearrange(lists, |layout| layout.thin(position))?;
+        self.delete(lists, &gone.unwrap_or_default())?;
+        Ok(self.spots(lists, position)?[0])
+    }
+
+    /// Returns where to insert `count` elements that are to be shown from `position` on.
+    fn open(&self, sequences: &[ObjId], position: usize, count: usize) -> Result<Spot, WriteError> {
+        let before = position.checked_sub(1).map(|before| self.spots(sequences, before)).transpose()?;
+        let spot = before.map_or(Spot { copy: 0, position: 0 }, |spots| Spot {
+            position: spots[0].position + 1,
+            ..spots[0]
+        });
+        self.view().rearrange(sequences, |layout| layout.insert(position, spot, count))?;
+        Ok(spot)
+    }
+
+    /// Returns what to delete so that a range is no longer shown.
+    fn take(&mut self, sequences: &[ObjId], range: Range<usize>) -> Result<Vec<Spot>, WriteError> {
+        let gone = self.view().rearrange(sequences, |layout| layout.remove(range.clone()))?;
+        let gone = gone.unwrap_or_else(|| range.map(|position| Spot { copy: 0, position }).collect());
+        self.charge_bytes(0, gone.len())?;
+        Ok(gone)
+    }
+
+    fn delete(&mut self, lists: &[ObjId], spots: &[Spot]) -> Written {
+        Ok(spots.iter().rev().try_for_each(|spot| self.tx.delete(&lists[spot.copy], spot.position))?)
+    }
 }

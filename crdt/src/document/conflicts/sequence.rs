@@ -1,0 +1,226 @@
+//! Conflicts of a whole list or text.
+//!
+//! A removed element has no position to point at, so its conflict is reported at the list. Each alternative is a whole
+//! list or text, which `resolve` accepts as it is.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use automerge::{ObjId, ReadDoc};
+
+use super::lost::Lost;
+use crate::document::index::{Clock, Effect, NodeRef, OpRef};
+use crate::document::json::Json;
+use crate::document::merge::{Element, Survey};
+use crate::document::read::{Crashed, Node, View};
+use crate::document::record;
+use crate::document::tag::{Intent, Settlement};
+
+/// Removed elements of one list that are compared with the shown ones. Past that, lost edits are listed without the
+/// comparison, and moves are not recognised.
+const COMPARED_MAX: usize = 1_000;
+
+/// Something that the list or text could be instead of what is shown.
+pub(in crate::document) struct Alternative {
+    /// The change that asks for it.
+    pub(super) change: NodeRef,
+    /// The change that it lost against.
+    pub(super) winner: NodeRef,
+    proposal: Proposal,
+}
+
+enum Proposal {
+    /// A removed element comes back at this position.
+    Insert(usize, Node),
+    /// A moved element gets the edits made at its old position.
+    Replace(usize, Node),
+    /// A moved element goes, since it was also removed or moved elsewhere.
+    Remove(usize),
+    /// The version that the change left.
+    Version,
+}
+
+#[derive(Default)]
+pub(in crate::document) struct Findings {
+    pub(in crate::document) alternatives: Vec<Alternative>,
+    /// What was lost at the shown elements, by position.
+    pub(in crate::document) lost: BTreeMap<usize, Vec<Lost>>,
+}
+
+impl<R: ReadDoc> View<'_, R> {
+    /// The open conflicts of a list or text; none for other values.
+    pub(in crate::document) fn examine_sequence(&self, node: &Node) -> Result<Findings, Crashed> {
+        let (scope, mut findings) = (self.scope, Findings::default());
+        let (Node::List(ids) | Node::Text(ids)) = node else { return Ok(findings) };
+        let mut raced =
+            ids.iter().filter_map(|id| scope.object(id)).flat_map(|list| scope.index.raced_in(list));
+        if !scope.has_copies(ids) && raced.next().is_none() {
+            return Ok(findings);
+        }
+        let makers: Vec<OpRef> = ids.iter().filter_map(|id| scope.op(id)).collect();
+        let is_open = |changes: &[NodeRef]| {
+            !makers
+                .iter()
+                .any(|maker| scope.is_settled(Settlement::Sequence(scope.short_id(*maker)), changes))
+        };
+        let (survey, shown) = (self.survey(ids)?, self.json(node)?);
+        if let Json::List(items) = &shown {
+            findings = self.examine_elements(ids, &survey, items, &is_open)?;
+        }
+        let mut versions = survey.clashes.clone();
+        versions.extend(self.missed_version(node, &makers, &survey, &shown)?);
+        let mut listed = BTreeSet::new();
+        for [winner, change] in versions.into_iter().filter(|changes| is_open(changes)) {
+            if listed.insert(change) && (survey.is_partial || self.version(node, change)? != shown) {
+                findings.alternatives.push(Alternative { change, winner, proposal: Proposal::Version });
+            }
+        }
+        Ok(findings)
+    }
+
+    fn examine_elements(
+        &self,
+        lists: &[ObjId],
+        survey: &Survey,
+        items: &[Json],
+        is_open: &dyn Fn(&[NodeRef]) -> bool,
+    ) -> Result<Findings, Crashed> {
+        let shown: Vec<&Element> =
+            survey.elements.iter().filter(|(_, shown)| *shown).map(|(element, _)| element).collect();
+        let (mut findings, mut position, mut compared) = (Findings::default(), 0, 0..COMPARED_MAX);
+        for (element, is_shown) in &survey.elements {
+            let (_, lost) = self.examine(&element.places, self.live_element(lists, &element.spots)?);
+            if *is_shown {
+                findings.lost.insert(position, lost);
+                position += 1;
+                continue;
+            }
+            for Lost { removal, changes, node, .. } in lost {
+                let winner = self.scope.change(removal);
+                for change in changes.into_iter().filter(|change| is_open(&[*change, winner])) {
+                    let value = compared.next().map(|_| self.json(&node)).transpose()?;
+                    // Only an element that the editor had not seen can be the same one, moved.
+                    let is_new = |at: &usize| {
+                        shown[*at]
+                            .places
+                            .iter()
+                            .all(|(_, op)| !self.scope.knows(change, self.scope.change(*op)))
+                    };
+                    let proposal =
+                        match value.as_ref().and_then(|value| record::find(items, value)).filter(is_new) {
+                            Some(moved) if Some(&items[moved]) == value.as_ref() => continue,
+                            Some(moved) => Proposal::Replace(moved, node.clone()),
+                            None => Proposal::Insert(position, node.clone()),
+                        };
+                    findings.alternatives.push(Alternative { change, winner, proposal });
+                }
+            }
+            let ops = self.scope.unseen(&element.places, &Clock::default());
+            let deletions = ops.iter().filter(|op| self.scope.index.op(**op).effect == Effect::Delete);
+            let deleters: BTreeSet<NodeRef> = deletions.map(|op| self.scope.change(*op)).collect();
+            let mut deleters: Vec<NodeRef> = deleters.into_iter().collect();
+            deleters.sort_by_key(|change| self.scope.index.rank(*change));
+            if deleters.len() > 1 && is_open(&deleters) && compared.next().is_some() {
+                findings.alternatives.extend(self.disputed_moves(&ops, &deleters, &shown, items)?);
+            }
+        }
+        Ok(findings)
+    }
+
+    /// Of an element that several changes deleted: those that inserted it again where another one did not.
+    fn disputed_moves(
+        &self,
+        ops: &[OpRef],
+        deleters: &[NodeRef],
+        shown: &[&Element],
+        items: &[Json],
+    ) -> Result<Vec<Alternative>, Crashed> {
+        let (scope, mut found) = (self.scope, Vec::new());
+        let Some(value) = ops.iter().copied().rfind(|op| scope.index.op(*op).effect.is_value()) else {
+            return Ok(found);
+        };
+        let object = Node::made_by(scope, &[value]).map(|node| self.json(&node)).transpose()?;
+        for (position, element) in shown.iter().enumerate() {
+            let insertions = || element.places.iter().map(|(_, op)| *op);
+            let Some(moved) = insertions().find(|op| deleters.contains(&scope.change(*op))) else { continue };
+            let is_same = match &object {
+                Some(object) => record::find(&items[position..=position], object).is_some(),
+                None => scope.content(moved) == scope.content(value),
+            };
+            let disagrees = |deleter: &NodeRef| {
+                insertions()
+                    .map(|op| scope.change(op))
+                    .all(|mover| !scope.knows(mover, *deleter) && !scope.knows(*deleter, mover))
+            };
+            if is_same && let Some(change) = deleters.iter().copied().find(disagrees) {
+                found.push(Alternative {
+                    change,
+                    winner: scope.change(moved),
+                    proposal: Proposal::Remove(position),
+                });
+            }
+        }
+        Ok(found)
+    }
+
+    /// The latest writers, if the merge may be wrong: the search for copies gave up, or they all declared one version by
+    /// different steps and another one is shown.
+    fn missed_version(
+        &self,
+        node: &Node,
+        makers: &[OpRef],
+        survey: &Survey,
+        shown: &Json,
+    ) -> Result<Option<[NodeRef; 2]>, Crashed> {
+        let (scope, index) = (self.scope, self.scope.index);
+        let edits: BTreeSet<NodeRef> = makers.iter().flat_map(|maker| scope.last_edits(*maker)).collect();
+        let mut tips: Vec<NodeRef> = Vec::new();
+        for edit in edits.into_iter().rev() {
+            if !tips.iter().any(|tip| scope.knows(*tip, edit)) {
+                tips.push(edit);
+            }
+        }
+        tips.sort_by_key(|tip| index.rank(*tip));
+        let Some(ends) = tips.last().zip(tips.first()).map(|(last, first)| [*last, *first]) else {
+            return Ok(None);
+        };
+        if survey.is_partial {
+            return Ok(Some(ends));
+        }
+        let is_apart = |edit: &&NodeRef| !tips.iter().all(|tip| scope.knows(*tip, **edit));
+        let mut apart = makers
+            .iter()
+            .flat_map(|maker| index.edits(*maker))
+            .flat_map(|edits| edits.iter().rev().take_while(is_apart));
+        if tips.len() < 2 || apart.any(|edit| index.node(*edit).intent != Intent::Set) {
+            return Ok(None);
+        }
+        let version = self.version(node, tips[0])?;
+        for tip in &tips[1..] {
+            if version == *shown || self.version(node, *tip)? != version {
+                return Ok(None);
+            }
+        }
+        Ok(Some(ends))
+    }
+
+    fn version(&self, node: &Node, change: NodeRef) -> Result<Json, Crashed> {
+        self.within(&self.scope.after(change)).json(node)
+    }
+
+    /// The whole list or text, as an alternative would have it.
+    pub(super) fn proposed(
+        &self,
+        node: &Node,
+        shown: &Json,
+        alternative: &Alternative,
+    ) -> Result<Json, Crashed> {
+        let mut value = shown.clone();
+        match (&alternative.proposal, &mut value) {
+            (Proposal::Insert(at, lost), Json::List(items)) => items.insert(*at, self.json(lost)?),
+            (Proposal::Replace(at, lost), Json::List(items)) => items[*at] = self.json(lost)?,
+            (Proposal::Remove(at), Json::List(items)) => drop(items.remove(*at)),
+            _ => return self.version(node, alternative.change),
+        }
+        Ok(value)
+    }
+}

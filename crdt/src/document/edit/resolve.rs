@@ -1,0 +1,59 @@
+//! What `resolve` writes: the chosen value, and a settlement for everything that `conflicts` lists at its place.
+
+use super::EditError;
+use super::steps::set;
+use crate::document::conflicts::{Revival, hidden};
+use crate::document::json::Json;
+use crate::document::pointer::{Pointer, list_position};
+use crate::document::read::Node;
+use crate::document::tag::Settlement;
+use crate::document::write::{Slot, Writer};
+
+pub(super) fn write(
+    writer: &mut Writer<'_, '_>,
+    pointer: &Pointer,
+    value: Option<&Json>,
+) -> Result<(), EditError> {
+    let scope = writer.scope;
+    let Some((parent, step)) = pointer.split_last() else {
+        if Revival::find(scope).is_some() {
+            writer.settle(Settlement::Document);
+        }
+        return value.map_or(Ok(()), |value| set(writer, pointer, value));
+    };
+    let missing = || EditError::NotFound(pointer.clone());
+    let holder = writer.enter(&parent)?;
+    let view = writer.view();
+    let (slot, (entry, lost)) = match (&holder, list_position(step)) {
+        (Some(Node::Map(maps)), _) => {
+            let found = view.examine(&view.places(maps, step), view.live_member(maps, step)?);
+            (Slot::Member { maps: maps.clone(), key: step.to_owned() }, found)
+        }
+        (Some(list @ Node::List(lists)), Some(position)) => {
+            let lost = view.examine_sequence(list)?.lost.remove(&position).unwrap_or_default();
+            (Slot::Element { lists: lists.clone(), position }, (view.element(lists, position)?, lost))
+        }
+        _ => return set(writer, pointer, value.ok_or_else(missing)?),
+    };
+    for lost in &lost {
+        writer.settle(Settlement::Discard(scope.short_id(lost.value)));
+    }
+    if let Some(entry) = &entry {
+        let view = writer.view();
+        let is_disputed = !view.examine_sequence(&entry.node)?.alternatives.is_empty();
+        let is_partial =
+            is_disputed && view.layout(entry.node.objects())?.is_some_and(|layout| layout.is_partial);
+        if is_partial || !hidden(&view, entry)?.is_empty() {
+            let shown = view.json(&entry.node)?;
+            return Ok(writer.replace(&slot, value.unwrap_or(&shown))?);
+        }
+        if let Some(maker) = scope.op(&entry.id).filter(|_| is_disputed) {
+            writer.settle(Settlement::Sequence(scope.short_id(maker)));
+        }
+    }
+    match value {
+        Some(value) => set(writer, pointer, value),
+        None if entry.is_none() && lost.is_empty() => Err(missing()),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,180 @@
+//! What the merge rules ask of history, recorded as changes are applied: who wrote where, and which writes raced.
+//!
+//! Every answer follows from the set of changes, whatever their order of arrival, and costs what one place holds,
+//! never a scan of the document's history. The rules themselves are in `merge`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{ActorRef, Clock, Effect, Index, Kind, NONE, NodeRef, ObjectRef, OpRef};
+use crate::document::tag::{Intent, Settlement};
+
+/// A member of a map or an element of a list: an object and an [`super::Op::key`].
+pub(in crate::document) type Place = (ObjectRef, u32);
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Races {
+    /// Each actor's last operation at each place; [`super::Op::previous`] leads to its earlier ones. Insertions, and
+    /// all operations in a text, share the key [`NONE`].
+    last: BTreeMap<(Place, ActorRef), OpRef>,
+    /// Places with concurrent operations.
+    contested: BTreeSet<Place>,
+    /// For each object or counter, each actor's changes that edited it at any depth after it was created.
+    edits: BTreeMap<(OpRef, ActorRef), Vec<NodeRef>>,
+    /// Objects and counters with concurrent edits.
+    shared: BTreeSet<OpRef>,
+    /// Lists and texts that a declarative write changed after they were created.
+    rewritten: BTreeSet<ObjectRef>,
+    /// Objects and counters, each with an operation that removed or replaced it.
+    removals: BTreeSet<(OpRef, OpRef)>,
+    /// Objects and counters with an edit that one of their removals had not seen.
+    raced: BTreeSet<(Place, OpRef)>,
+    settlements: BTreeSet<(Settlement, NodeRef)>,
+    /// Each actor's last deletion of the document.
+    deletions: BTreeMap<ActorRef, NodeRef>,
+}
+
+/// Estimated bytes of one entry of these tables.
+const ENTRY_BYTES: usize = 32;
+
+impl Races {
+    pub(super) fn approximate_bytes(&self) -> usize {
+        (self.last.len() + 3 * self.edits.len() + self.removals.len() + self.settlements.len()) * ENTRY_BYTES
+    }
+}
+
+impl Index {
+    /// Records the newest change. `clock` covers it and its past.
+    pub(super) fn record(&mut self, change: NodeRef, clock: &Clock, settlements: &BTreeSet<Settlement>) {
+        let node = &self.nodes[change as usize];
+        let (actor, first, intent) = (node.actor, node.first_op, node.intent);
+        if node.deletion {
+            self.races.deletions.insert(actor, change);
+        }
+        self.races.settlements.extend(settlements.iter().map(|settlement| (*settlement, change)));
+        let mut last_object = NONE;
+        for op in first..self.next_op() {
+            self.record_write(op, actor, clock);
+            let object = self.op(op).object;
+            let holder = self.object(object);
+            if std::mem::replace(&mut last_object, object) != object && holder.maker < first {
+                if holder.kind != Kind::Map && matches!(intent, Intent::Set | Intent::Add) {
+                    self.races.rewritten.insert(object);
+                }
+                self.record_edit(holder.maker, change, clock);
+            }
+        }
+        for (value, op) in std::mem::take(&mut self.new_targets) {
+            if self.op(op).effect == Effect::Increment && self.op(value).effect == Effect::Counter {
+                self.record_edit(value, change, clock);
+                continue;
+            }
+            self.races.removals.insert((value, op));
+            if self.has_unseen_edit(value, clock) {
+                self.races.raced.insert((self.place(value), value));
+            }
+        }
+    }
+
+    fn record_write(&mut self, op: OpRef, actor: ActorRef, clock: &Clock) {
+        let found = self.op(op);
+        let has_no_place = found.insert || self.object(found.object).kind == Kind::Text;
+        let place = (found.object, if has_no_place { NONE } else { found.key });
+        let previous = self.races.last.insert((place, actor), op);
+        self.ops[op as usize].previous = previous.unwrap_or(NONE);
+        // A change that leaves one head has seen everything.
+        if self.heads.len() > 1
+            && previous.is_none_or(|previous| self.op(previous).change != found.change)
+            && self.unseen_at(place, clock).next().is_some()
+        {
+            self.races.contested.insert(place);
+        }
+    }
+
+    /// Records that a change edited a value, and with it everything that contains the value.
+    fn record_edit(&mut self, mut value: OpRef, change: NodeRef, clock: &Clock) {
+        let actor = self.nodes[change as usize].actor;
+        while value != NONE {
+            let changes = self.races.edits.entry((value, actor)).or_default();
+            if changes.last() == Some(&change) {
+                return;
+            }
+            changes.push(change);
+            if self.has_unseen_edit(value, clock) {
+                self.races.shared.insert(value);
+            }
+            if self.removals(value).next().is_some() {
+                self.races.raced.insert((self.place(value), value));
+            }
+            value = self.object(self.op(value).object).maker;
+        }
+    }
+
+    fn has_unseen_edit(&self, value: OpRef, clock: &Clock) -> bool {
+        self.heads.len() > 1
+            && self.edits(value).filter_map(<[_]>::last).any(|edit| !self.covers(clock, *edit))
+    }
+
+    fn chain(&self, last: OpRef) -> impl Iterator<Item = OpRef> {
+        std::iter::successors(Some(last), |op| Some(self.op(*op).previous).filter(|op| *op != NONE))
+    }
+
+    pub(in crate::document) fn place(&self, op: OpRef) -> Place {
+        let op = self.op(op);
+        (op.object, op.key)
+    }
+
+    /// The operations at a place that a clock does not cover, without the insertion of a list element.
+    pub(in crate::document) fn unseen_at(&self, place: Place, clock: &Clock) -> impl Iterator<Item = OpRef> {
+        let chains = self.races.last.range((place, 0)..=(place, NONE));
+        chains.flat_map(move |(_, last)| {
+            self.chain(*last).take_while(move |op| !self.covers(clock, self.op(*op).change))
+        })
+    }
+
+    /// Every operation directly in a list or text, in no useful order.
+    pub(in crate::document) fn ops_in(&self, object: ObjectRef) -> impl Iterator<Item = OpRef> {
+        self.races
+            .last
+            .range(((object, 0), 0)..=((object, NONE), NONE))
+            .flat_map(|(_, last)| self.chain(*last))
+    }
+
+    pub(in crate::document) fn is_contested(&self, place: Place) -> bool {
+        self.races.contested.contains(&place)
+    }
+
+    /// Whether a list or text had both concurrent edits and a declarative write.
+    pub(in crate::document) fn may_hold_copies(&self, object: ObjectRef) -> bool {
+        self.races.rewritten.contains(&object) && self.races.shared.contains(&self.object(object).maker)
+    }
+
+    /// For each actor that edited an object or counter, those changes, oldest first.
+    pub(in crate::document) fn edits(&self, value: OpRef) -> impl Iterator<Item = &[NodeRef]> {
+        self.races.edits.range((value, 0)..=(value, NONE)).map(|(_, changes)| changes.as_slice())
+    }
+
+    /// The operations that removed or replaced an object or counter.
+    pub(in crate::document) fn removals(&self, value: OpRef) -> impl Iterator<Item = OpRef> {
+        self.races.removals.range((value, 0)..=(value, NONE)).map(|(_, removal)| *removal)
+    }
+
+    /// The values at a place that were edited and removed concurrently.
+    pub(in crate::document) fn raced_at(&self, place: Place) -> impl Iterator<Item = OpRef> {
+        self.races.raced.range((place, 0)..=(place, NONE)).map(|(_, value)| *value)
+    }
+
+    /// The same for all places of an object.
+    pub(in crate::document) fn raced_in(&self, object: ObjectRef) -> impl Iterator<Item = OpRef> {
+        self.races.raced.range(((object, 0), 0)..=((object, NONE), NONE)).map(|(_, value)| *value)
+    }
+
+    /// The changes that carry a settlement.
+    pub(in crate::document) fn settled_by(&self, settlement: Settlement) -> impl Iterator<Item = NodeRef> {
+        self.races.settlements.range((settlement, 0)..=(settlement, NONE)).map(|(_, change)| *change)
+    }
+
+    /// Each actor's last deletion of the document.
+    pub(in crate::document) fn deletions(&self) -> impl Iterator<Item = NodeRef> {
+        self.races.deletions.values().copied()
+    }
+}

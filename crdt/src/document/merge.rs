@@ -1,0 +1,136 @@
+//! The merge rules: what is shown where concurrent writes meet.
+//!
+//! Automerge decides which operations are live. These rules decide, on top of that, which of them are *copies*: equal
+//! values written concurrently by declarative changes. Copies are shown once, and a later edit of one applies to all.
+//! Every result is a function of the set of changes. See `docs/decisions/0060-merge-rules.md`.
+
+mod layout;
+mod place;
+mod replay;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use automerge::ObjId;
+
+use super::bridge;
+use super::index::{Clock, Index, NodeRef, ObjectRef, OpRef, ROOT};
+use super::tag::{Intent, Settlement, ShortId};
+use crate::id::ChangeHash;
+pub(super) use layout::{Element, Layout, Spot, Survey};
+
+/// Clocks cached during one read. When the cache is full it is emptied.
+const CLOCKS_MAX: usize = 4_096;
+
+/// The history that one read or edit sees, with what was worked out about it so far.
+pub(super) struct Scope<'a> {
+    pub(super) index: &'a Index,
+    /// The heads read at; none for the present.
+    pub(super) heads: Option<Vec<automerge::ChangeHash>>,
+    /// Whether the document reads as empty, whatever its root still holds.
+    pub(super) is_deleted: bool,
+    limit: Option<Clock>,
+    clocks: RefCell<BTreeMap<NodeRef, Rc<Clock>>>,
+    layouts: RefCell<BTreeMap<Vec<ObjId>, Rc<Layout>>>,
+}
+
+impl<'a> Scope<'a> {
+    /// Of the present, or of earlier heads, which must be known.
+    pub(super) fn new(index: &'a Index, at: Option<&[ChangeHash]>) -> Self {
+        Self {
+            index,
+            heads: at.map(|heads| heads.iter().map(bridge::automerge_hash).collect()),
+            is_deleted: at.map_or_else(|| index.is_deleted(), |heads| index.all_deletions(heads)),
+            limit: at.map(|heads| index.clock(heads.iter().filter_map(|hash| index.node_of(hash)))),
+            clocks: RefCell::default(),
+            layouts: RefCell::default(),
+        }
+    }
+
+    /// Of the document as one change left it.
+    pub(super) fn after(&self, change: NodeRef) -> Self {
+        Self::new(self.index, Some(&[self.index.node(change).hash]))
+    }
+
+    pub(super) fn includes(&self, change: NodeRef) -> bool {
+        self.limit.as_ref().is_none_or(|limit| self.index.covers(limit, change))
+    }
+
+    /// Covers a change and its causal past.
+    pub(super) fn clock(&self, change: NodeRef) -> Rc<Clock> {
+        let mut clocks = self.clocks.borrow_mut();
+        if clocks.len() >= CLOCKS_MAX {
+            clocks.clear();
+        }
+        clocks.entry(change).or_insert_with(|| Rc::new(self.index.clock([change]))).clone()
+    }
+
+    /// Whether `other` is `change` or in its causal past.
+    pub(super) fn knows(&self, change: NodeRef, other: NodeRef) -> bool {
+        // Changes are numbered in a causal order.
+        other <= change
+            && (self.index.node(change).actor == self.index.node(other).actor
+                || self.index.covers(&self.clock(change), other))
+    }
+
+    /// Whether the author of an operation had seen another one.
+    pub(super) fn saw(&self, op: OpRef, other: OpRef) -> bool {
+        other <= op && self.knows(self.change(op), self.change(other))
+    }
+
+    pub(super) fn concurrent(&self, one: OpRef, other: OpRef) -> bool {
+        !self.saw(one, other) && !self.saw(other, one)
+    }
+
+    pub(super) fn change(&self, op: OpRef) -> NodeRef {
+        self.index.op(op).change
+    }
+
+    pub(super) fn intent(&self, op: OpRef) -> Intent {
+        self.index.node(self.change(op)).intent
+    }
+
+    /// Whether an operation states a value, so that it can have copies.
+    pub(super) fn is_declared(&self, op: OpRef) -> bool {
+        match self.intent(op) {
+            Intent::Set => true,
+            Intent::Add => !self.index.op(op).insert || self.is_initial(op),
+            Intent::Explicit | Intent::Increment => false,
+        }
+    }
+
+    /// Whether an operation is in the change that created its object.
+    pub(super) fn is_initial(&self, op: OpRef) -> bool {
+        match self.index.op(op).object {
+            ROOT => self.index.creates(self.change(op)),
+            object => self.change(self.index.object(object).maker) == self.change(op),
+        }
+    }
+
+    /// The operation with this id; none for one of the open transaction.
+    pub(super) fn op(&self, id: &ObjId) -> Option<OpRef> {
+        self.index.op_named(bridge::op_id(id)?)
+    }
+
+    /// The object with this id; none for one of the open transaction.
+    pub(super) fn object(&self, id: &ObjId) -> Option<ObjectRef> {
+        if *id == ObjId::Root { Some(ROOT) } else { self.index.made(self.op(id)?) }
+    }
+
+    pub(super) fn short_id(&self, op: OpRef) -> ShortId {
+        ShortId::new(self.index.id(op))
+    }
+
+    /// Each actor's last change that edited an object or counter.
+    pub(super) fn last_edits(&self, value: OpRef) -> impl Iterator<Item = NodeRef> {
+        let included = |edits: &[NodeRef]| edits.partition_point(|edit| self.includes(*edit));
+        self.index.edits(value).filter_map(move |edits| edits[..included(edits)].last().copied())
+    }
+
+    /// Whether somebody who knew all these changes made the settlement.
+    pub(super) fn is_settled(&self, settlement: Settlement, changes: &[NodeRef]) -> bool {
+        let knows_all = |settler| changes.iter().all(|change| self.knows(settler, *change));
+        self.index.settled_by(settlement).any(|settler| self.includes(settler) && knows_all(settler))
+    }
+}

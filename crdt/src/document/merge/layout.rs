@@ -1,0 +1,169 @@
+//! Where the shown elements of a list or text are in automerge, when some of them have copies.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::rc::Rc;
+
+use automerge::{ObjId, ReadDoc};
+
+use super::Scope;
+use super::replay::replay;
+use crate::document::index::{Effect, Kind, NodeRef, OpRef, Place};
+use crate::document::read::{Crashed, View};
+
+/// A live element in automerge.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::document) struct Spot {
+    /// Which copy of the list or text holds it.
+    pub(in crate::document) copy: usize,
+    pub(in crate::document) position: usize,
+}
+
+/// An element with all its copies.
+#[derive(Debug, Clone, Default)]
+pub(in crate::document) struct Element {
+    /// Every copy, removed ones included.
+    pub(in crate::document) places: Vec<Place>,
+    /// The live copies.
+    pub(in crate::document) spots: Vec<Spot>,
+}
+
+/// Everything that was ever in a list or text.
+#[derive(Default)]
+pub(in crate::document) struct Survey {
+    /// In order, each with whether it is shown.
+    pub(in crate::document) elements: Vec<(Element, bool)>,
+    /// Concurrent changes whose versions of a text could not be merged, the winner first.
+    pub(in crate::document) clashes: Vec<[NodeRef; 2]>,
+    /// Whether the search for copies stopped at its work limit.
+    pub(in crate::document) is_partial: bool,
+    losers: Vec<Spot>,
+}
+
+/// What is shown of a list or text. An edit keeps it up to date, since the index lacks the open transaction.
+#[derive(Debug, Clone)]
+pub(in crate::document) struct Layout {
+    pub(in crate::document) elements: Vec<Element>,
+    /// Characters that lost a clash. The next edit must delete them, or they would show.
+    pub(in crate::document) losers: Vec<Spot>,
+    /// As [`Survey::is_partial`].
+    pub(in crate::document) is_partial: bool,
+}
+
+impl Layout {
+    /// Follows the insertion of `count` elements at `spot`, to be shown from `position` on.
+    pub(in crate::document) fn insert(&mut self, position: usize, spot: Spot, count: usize) {
+        for later in self.spots().filter(|later| later.copy == spot.copy && later.position >= spot.position) {
+            later.position += count;
+        }
+        let element = |position| Element { places: Vec::new(), spots: vec![Spot { position, ..spot }] };
+        self.elements.splice(position..position, (spot.position..spot.position + count).map(element));
+    }
+
+    /// Takes out shown elements and all losers. Returns what to delete, in ascending order.
+    pub(in crate::document) fn remove(&mut self, range: Range<usize>) -> Vec<Spot> {
+        let mut gone = std::mem::take(&mut self.losers);
+        gone.extend(self.elements.drain(range).flat_map(|element| element.spots));
+        self.close(gone)
+    }
+
+    /// Takes out all copies of an element but one. Returns what to delete, in ascending order.
+    pub(in crate::document) fn thin(&mut self, position: usize) -> Vec<Spot> {
+        let gone = self.elements[position].spots.split_off(1);
+        self.close(gone)
+    }
+
+    fn close(&mut self, mut gone: Vec<Spot>) -> Vec<Spot> {
+        gone.sort_unstable();
+        if !gone.is_empty() {
+            for spot in self.spots() {
+                let before = &gone[..gone.partition_point(|gone| gone < spot)];
+                spot.position -= before.len() - before.partition_point(|gone| gone.copy < spot.copy);
+            }
+        }
+        gone
+    }
+
+    fn spots(&mut self) -> impl Iterator<Item = &mut Spot> {
+        self.elements.iter_mut().flat_map(|element| &mut element.spots).chain(&mut self.losers)
+    }
+}
+
+impl Scope<'_> {
+    /// Whether a list or text may read otherwise than automerge has it.
+    pub(in crate::document) fn has_copies(&self, copies: &[ObjId]) -> bool {
+        match copies {
+            [only] => self.object(only).is_some_and(|object| self.index.may_hold_copies(object)),
+            _ => true,
+        }
+    }
+
+    /// Whether a live character is hidden, because a copy was deleted by somebody who had not seen this one.
+    fn is_erased(&self, character: OpRef, ops: &[OpRef]) -> bool {
+        ops.iter().any(|op| self.index.op(*op).effect == Effect::Delete && !self.saw(*op, character))
+    }
+}
+
+impl<R: ReadDoc> View<'_, R> {
+    /// None where positions are automerge's own.
+    pub(in crate::document) fn layout(&self, copies: &[ObjId]) -> Result<Option<Rc<Layout>>, Crashed> {
+        if !self.scope.has_copies(copies) {
+            return Ok(None);
+        }
+        if let Some(known) = self.scope.layouts.borrow().get(copies) {
+            return Ok(Some(known.clone()));
+        }
+        let Survey { elements, losers, is_partial, .. } = self.survey(copies)?;
+        let elements = elements.into_iter().filter_map(|(element, shown)| shown.then_some(element)).collect();
+        let layout = Rc::new(Layout { elements, losers, is_partial });
+        self.scope.layouts.borrow_mut().insert(copies.to_vec(), layout.clone());
+        Ok(Some(layout))
+    }
+
+    /// Updates the layout, if there is one, before automerge is edited to match.
+    pub(in crate::document) fn rearrange<T>(
+        &self,
+        copies: &[ObjId],
+        update: impl FnOnce(&mut Layout) -> T,
+    ) -> Result<Option<T>, Crashed> {
+        self.layout(copies)?;
+        Ok(self.scope.layouts.borrow_mut().get_mut(copies).map(|layout| update(Rc::make_mut(layout))))
+    }
+
+    /// The open transaction must not have edited the list or text yet.
+    pub(in crate::document) fn survey(&self, copies: &[ObjId]) -> Result<Survey, Crashed> {
+        let (scope, index) = (self.scope, self.scope.index);
+        let objects: Vec<_> = copies.iter().filter_map(|id| scope.object(id)).collect();
+        let is_text = objects.iter().any(|object| index.object(*object).kind == Kind::Text);
+        let live = copies.iter().map(|id| self.live_elements(id)).collect::<Result<Vec<_>, _>>()?;
+        let mut spots = BTreeMap::new();
+        for (copy, elements) in live.iter().enumerate() {
+            for (position, values) in elements.iter().enumerate() {
+                let op = values.first().and_then(|(_, id)| scope.op(id));
+                spots.extend(op.map(|op| (index.op(op).key, Spot { copy, position })));
+            }
+        }
+        let replayed = replay(self, &objects, is_text)?;
+        let mut survey =
+            Survey { clashes: replayed.clashes, is_partial: replayed.is_partial, ..Survey::default() };
+        for group in replayed.groups {
+            let inserts = || group.ops.iter().copied().filter(|op| index.op(*op).insert);
+            let kept = inserts()
+                .filter(|op| spots.contains_key(op) && !(is_text && scope.is_erased(*op, &group.ops)));
+            let mut element = Element {
+                places: inserts().map(|op| index.place(op)).collect(),
+                spots: kept.map(|op| spots[&op]).collect(),
+            };
+            element.spots.sort_unstable();
+            if group.is_loser {
+                survey.losers.append(&mut element.spots);
+            }
+            let values = element.spots.iter().flat_map(|spot| live[spot.copy][spot.position].iter().cloned());
+            let is_untouched = is_text || group.ops.len() == element.places.len();
+            let shown = !element.spots.is_empty()
+                && (is_untouched || scope.merge(&element.places, values.collect()).entry.is_some());
+            survey.elements.push((element, shown));
+        }
+        Ok(survey)
+    }
+}

@@ -1,0 +1,194 @@
+//! The rules for one member of a map or one element of a list, across all copies of what holds it.
+
+use automerge::ObjId;
+
+use super::Scope;
+use crate::document::index::{Clock, Effect, Kind, NONE, OpRef, Place};
+use crate::document::json::Json;
+use crate::document::read::{Entry, Node};
+use crate::document::tag::{Intent, Settlement};
+
+/// Live values at one place up to which superseded copies are looked for, and equal writes compared with each. Past
+/// that the values stay a conflict.
+const COPIES_MAX: usize = 256;
+
+/// What the rules make of the live values at a place.
+#[derive(Default)]
+pub(in crate::document) struct Merged {
+    pub(in crate::document) entry: Option<Entry>,
+    pub(in crate::document) superseded: Vec<Superseded>,
+}
+
+/// A live value that is not shown, because a copy of it was removed or overwritten.
+pub(in crate::document) struct Superseded {
+    pub(in crate::document) node: Node,
+    pub(in crate::document) value: OpRef,
+    pub(in crate::document) by: OpRef,
+}
+
+impl Scope<'_> {
+    /// Merges the live values of `places`, given with automerge's winner first.
+    pub(in crate::document) fn merge(&self, places: &[Place], mut values: Vec<(Node, ObjId)>) -> Merged {
+        let is_quiet = match places {
+            [place] => values.len() == 1 && !self.index.is_contested(*place),
+            _ => values.is_empty(),
+        };
+        let ops: Option<Vec<OpRef>> =
+            if is_quiet { None } else { values.iter().map(|(_, id)| self.op(id)).collect() };
+        // A value of the open transaction has replaced all others.
+        let Some(mut ops) = ops else {
+            return Merged { entry: Entry::new(values, true), superseded: Vec::new() };
+        };
+        let mut is_plain = values.len() == 1;
+        let mut superseded = Vec::new();
+        for (rank, by) in self.superseded(places, &ops).into_iter().rev() {
+            superseded.push(Superseded { node: values.remove(rank).0, value: ops.remove(rank), by });
+        }
+        let mut values: Vec<_> = values.into_iter().zip(ops).collect();
+        if values.len() > 1 && !values.iter().all(|(_, op)| self.is_discarded(*op)) {
+            values.retain(|(_, op)| !self.is_discarded(*op));
+        }
+        let is_alone = matches!(places, [place] if is_plain && self.index.raced_at(*place).next().is_none());
+        if !is_alone {
+            is_plain &= !self.count(places, &mut values);
+        }
+        Merged { entry: Entry::new(self.unite(values), is_plain), superseded }
+    }
+
+    /// The operations at these places that a clock does not cover, in the order of their ids.
+    pub(in crate::document) fn unseen(&self, places: &[Place], clock: &Clock) -> Vec<OpRef> {
+        let mut ops = Vec::new();
+        for &(object, key) in places {
+            ops.extend(self.index.unseen_at((object, key), clock));
+            if self.index.object(object).kind != Kind::Map && !self.index.covers(clock, self.change(key)) {
+                ops.push(key);
+            }
+        }
+        ops.retain(|op| self.includes(self.change(*op)));
+        ops.sort_by_cached_key(|op| self.index.id(*op));
+        ops
+    }
+
+    /// The ranks of the live values that are superseded, each with the operation that did it.
+    fn superseded(&self, places: &[Place], live: &[OpRef]) -> Vec<(usize, OpRef)> {
+        let declared = || live.iter().copied().enumerate().filter(|(_, op)| self.is_declared(*op));
+        let clocks = declared().map(|(_, op)| Clock::clone(&self.clock(self.change(op))));
+        let Some(common) = clocks.reduce(Clock::meet).filter(|_| live.len() <= COPIES_MAX) else {
+            return Vec::new();
+        };
+        let mut writes = self.unseen(places, &common);
+        writes.retain(|op| self.index.op(*op).effect != Effect::Increment);
+        let dead: Vec<OpRef> = writes.iter().copied().filter(|op| !live.contains(op)).collect();
+        let superseder = |value: OpRef| {
+            // Where the other side went back to the value that both started from, this write may be the newer one.
+            let replaced = self.replaced(value);
+            if replaced.is_some() && live.iter().any(|op| Some(self.content(*op)) == replaced) {
+                return None;
+            }
+            dead.iter().rev().filter(|op| self.are_copies(value, **op)).take(COPIES_MAX).find_map(|copy| {
+                let place = self.index.place(*copy);
+                let follows =
+                    |op: &OpRef| op != copy && self.index.place(*op) == place && self.saw(*op, *copy);
+                writes.iter().copied().find(|op| follows(op) && !self.saw(*op, value))
+            })
+        };
+        let found: Vec<_> = declared().filter_map(|(rank, op)| Some((rank, superseder(op)?))).collect();
+        // Two sides can each have overwritten a copy of the other's value. Only a removal leaves a place empty.
+        let is_last_removal = |op: &OpRef| {
+            self.index.op(*op).effect == Effect::Delete
+                && !live.iter().any(|value| self.knows(self.change(*value), self.change(*op)))
+        };
+        if found.len() == live.len() && !dead.iter().any(is_last_removal) { Vec::new() } else { found }
+    }
+
+    /// Whether two operations at one place are the same declarative write, made concurrently.
+    fn are_copies(&self, one: OpRef, other: OpRef) -> bool {
+        let is_equal = self.content(one) == self.content(other);
+        let is_same = match (self.index.op(one).insert, self.index.op(other).insert) {
+            // Elements share a place only once they were found to be copies.
+            (true, true) => true,
+            (false, false) => is_equal && self.replaced(one) == self.replaced(other),
+            _ => is_equal,
+        };
+        is_same && self.is_declared(one) && self.is_declared(other) && self.concurrent(one, other)
+    }
+
+    pub(in crate::document) fn content(&self, op: OpRef) -> (Effect, u64) {
+        let op = self.index.op(op);
+        (op.effect, op.content)
+    }
+
+    fn replaced(&self, op: OpRef) -> Option<(Effect, u64)> {
+        let op = self.index.op(op);
+        (!op.insert && op.link != NONE).then(|| self.content(op.link))
+    }
+
+    fn is_discarded(&self, value: OpRef) -> bool {
+        let changes: Vec<_> = self.last_edits(value).chain([self.change(value)]).collect();
+        self.is_settled(Settlement::Discard(self.short_id(value)), &changes)
+    }
+
+    /// Whether a value is a counter that takes over concurrent increments. One without a tag does not.
+    pub(in crate::document) fn is_summed(&self, value: OpRef) -> bool {
+        self.index.op(value).effect == Effect::Counter && self.intent(value) != Intent::Explicit
+    }
+
+    /// Gives each tagged counter its value: what it was set to, plus every increment at the place that no write had
+    /// seen. Returns whether there is such a counter.
+    fn count(&self, places: &[Place], values: &mut Vec<((Node, ObjId), OpRef)>) -> bool {
+        let creates = |op: OpRef| self.is_summed(op) && self.intent(op) == Intent::Increment;
+        if values.iter().any(|(_, op)| self.is_summed(*op) && !creates(*op)) {
+            values.retain(|(_, op)| !creates(*op));
+        }
+        let Some(first) = values.iter().map(|(_, op)| *op).find(|op| self.is_summed(*op)) else {
+            return false;
+        };
+        let amount = |op: OpRef| self.index.op(op).content.cast_signed();
+        let mut seen = Clock::clone(&self.clock(self.change(first)));
+        let adds = |op: &OpRef| self.index.op(*op).effect == Effect::Increment || creates(*op);
+        let (increments, writes): (Vec<_>, Vec<_>) = self.unseen(places, &seen).into_iter().partition(adds);
+        for write in writes.into_iter().rev().map(|op| self.change(op)) {
+            if !self.index.covers(&seen, write) {
+                seen.merge(&self.clock(write));
+            }
+        }
+        let counted = increments.into_iter().filter(|op| !self.index.covers(&seen, self.change(*op)));
+        let sum = counted.map(amount).fold(0, i64::wrapping_add);
+        values.retain(|(_, op)| {
+            *op == first || !self.is_summed(*op) || (!creates(*op) && amount(*op) != amount(first))
+        });
+        for ((node, _), op) in values.iter_mut().filter(|(_, op)| self.is_summed(*op)) {
+            *node = Node::Scalar(Json::Counter(amount(*op).wrapping_add(sum)));
+        }
+        true
+    }
+
+    /// Joins the objects that read as one.
+    fn unite(&self, values: Vec<((Node, ObjId), OpRef)>) -> Vec<(Node, ObjId)> {
+        let mut united: Vec<((Node, ObjId), OpRef)> = Vec::new();
+        for ((node, id), op) in values {
+            match united.iter_mut().take(COPIES_MAX).find(|(_, first)| self.read_as_one(*first, op)) {
+                Some(((Node::Map(ids) | Node::List(ids) | Node::Text(ids), _), _)) => ids.push(id),
+                _ => united.push(((node, id), op)),
+            }
+        }
+        united.into_iter().map(|(value, _)| value).collect()
+    }
+
+    /// Whether two concurrent values at one place are objects that read as one.
+    pub(in crate::document) fn read_as_one(&self, one: OpRef, other: OpRef) -> bool {
+        let kind = |op| self.index.made(op).map(|object| self.index.object(object).kind);
+        if kind(one).is_none() || kind(one) != kind(other) {
+            return false;
+        }
+        let (first, second) = (self.index.op(one), self.index.op(other));
+        let (is_tagged, other_is_tagged) = (self.is_declared(one), self.is_declared(other));
+        let is_equal = is_tagged && other_is_tagged && first.content == second.content;
+        if kind(one) != Some(Kind::Map) {
+            return is_equal;
+        }
+        // Different records that replaced one list element must not be mixed.
+        let is_member = self.index.object(first.object).kind == Kind::Map;
+        is_member || is_equal || (first.insert && second.insert) || !(is_tagged || other_is_tagged)
+    }
+}

@@ -1,0 +1,400 @@
+//! Finds the copies in a list or text by a three-way comparison of concurrent changes.
+//!
+//! The operations are replayed in the order of their ids. After each change, its version is compared with concurrent
+//! versions. A *gap* lies between two elements that both versions show; equal values that both declared in one gap are
+//! copies. A change that has seen all others is compared with nothing, so a local edit never regroups what it read.
+
+mod align;
+mod order;
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use automerge::ReadDoc;
+
+use super::Scope;
+use crate::document::digest;
+use crate::document::index::{Clock, Effect, NodeRef, ObjectRef, OpRef};
+use crate::document::read::{Crashed, View};
+use crate::id::Actor;
+use order::{Group, GroupRef, Order};
+
+/// Steps allowed for one list or text, and further ones for each operation replayed. When they are used up no more
+/// copies are looked for, and the list or text is reported as a conflict.
+const WORK_MAX: usize = 2_000_000;
+const WORK_PER_OP: usize = 256;
+/// Once a sixteenth of the work is used up, a gap also ends after this many elements that both sides knew to be
+/// removed. Otherwise a word that is rewritten every day would cost all its earlier versions each time.
+const STALE_MAX: usize = 16;
+/// Earlier writes of an equal value that are checked for being concurrent.
+const EQUAL_WRITES_MAX: usize = 16;
+
+pub(super) struct Replayed {
+    pub(super) groups: Vec<Group>,
+    pub(super) clashes: Vec<[NodeRef; 2]>,
+    pub(super) is_partial: bool,
+}
+
+/// Replays the copies of one list or text as if they were one object.
+pub(super) fn replay<R: ReadDoc>(
+    view: &View<'_, R>,
+    objects: &[ObjectRef],
+    is_text: bool,
+) -> Result<Replayed, Crashed> {
+    let (scope, index) = (view.scope, view.scope.index);
+    let mut ops: Vec<OpRef> = objects.iter().flat_map(|object| index.ops_in(*object)).collect();
+    ops.retain(|op| index.op(*op).effect != Effect::Increment && scope.includes(scope.change(*op)));
+    ops.sort_by_cached_key(|op| index.id(*op));
+    let mut writers: BTreeMap<Actor, Writer> = BTreeMap::new();
+    for op in &ops {
+        writers.entry(index.id(*op).1).or_default().ops.push(*op);
+    }
+    let mut replay = Replay {
+        view,
+        scope,
+        is_text,
+        order: Order::new(),
+        writers,
+        written: BTreeMap::new(),
+        clashes: Vec::new(),
+        work_left: Cell::new(WORK_MAX),
+    };
+    ops.into_iter().try_for_each(|op| replay.step(op))?;
+    Ok(Replayed { is_partial: !replay.spend(0), groups: replay.order.into_groups(), clashes: replay.clashes })
+}
+
+/// One actor's operations in the list or text, oldest first.
+#[derive(Default)]
+struct Writer {
+    ops: Vec<OpRef>,
+    replayed: usize,
+    /// How many belong to changes that were replayed to their end.
+    finished: usize,
+}
+
+/// The version that one change left.
+struct Side {
+    change: NodeRef,
+    clock: Rc<Clock>,
+}
+
+/// The groups of a gap that only one side shows, each with the operation that gave it its value.
+type Additions = Vec<(GroupRef, OpRef)>;
+
+struct Replay<'a, R> {
+    view: &'a View<'a, R>,
+    scope: &'a Scope<'a>,
+    is_text: bool,
+    order: Order,
+    writers: BTreeMap<Actor, Writer>,
+    /// The changes that declared each value, or each run of characters.
+    written: BTreeMap<u64, Vec<NodeRef>>,
+    clashes: Vec<[NodeRef; 2]>,
+    work_left: Cell<usize>,
+}
+
+impl<R: ReadDoc> Replay<'_, R> {
+    /// Returns whether any work is still allowed.
+    fn spend(&self, steps: usize) -> bool {
+        self.work_left.set(self.work_left.get().saturating_sub(steps));
+        self.work_left.get() > 0
+    }
+
+    fn step(&mut self, op: OpRef) -> Result<(), Crashed> {
+        let (scope, change) = (self.scope, self.scope.change(op));
+        self.order.add(op, scope.index.op(op));
+        let writer = self.writers.entry(scope.index.id(op).1).or_default();
+        writer.replayed += 1;
+        let next = writer.ops.get(writer.replayed).map(|op| scope.change(*op));
+        if next == Some(change) {
+            return Ok(());
+        }
+        let own = writer.ops[writer.finished..writer.replayed].to_vec();
+        writer.finished = writer.replayed;
+        if !self.spend(0) {
+            return Ok(());
+        }
+        self.work_left.set(self.work_left.get().saturating_add(own.len() * WORK_PER_OP));
+        for other in self.wrote_the_same(change, &own) {
+            self.join_copies(&self.sides([change, other]), &own)?;
+        }
+        let latest = self.writers.values().filter_map(|writer| writer.ops[..writer.finished].last());
+        let concurrent = latest.map(|op| scope.change(*op)).filter(|other| !scope.knows(change, *other));
+        // A writer that goes on without having seen the other side is compared when it stops.
+        let others: Vec<_> =
+            concurrent.filter(|other| next.is_none_or(|next| scope.knows(next, *other))).collect();
+        for other in others {
+            // An equal version was compared with the remaining ones already.
+            if !self.spend(self.writers.len()) || self.compare([change, other])? {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Notes what a change declared, and returns concurrent changes that declared some of it too.
+    fn wrote_the_same(&mut self, change: NodeRef, own: &[OpRef]) -> Vec<NodeRef> {
+        let (scope, index, is_text) = (self.scope, self.scope.index, self.is_text);
+        let mut found = BTreeSet::new();
+        for run in own.chunk_by(|one, next| is_text && index.op(*next).link == *one) {
+            if !scope.is_declared(run[0]) || !index.op(run[0]).effect.is_value() {
+                continue;
+            }
+            let content = run.iter().map(|op| index.op(*op).content).fold(0, digest::fold);
+            let changes = self.written.entry(content).or_default();
+            if changes.last() != Some(&change) {
+                let recent = changes.iter().rev().take(EQUAL_WRITES_MAX).copied();
+                let mut concurrent = recent.filter(|other| !scope.knows(change, *other));
+                found.extend([concurrent.next(), concurrent.next_back()].into_iter().flatten());
+                changes.push(change);
+            }
+        }
+        let mut found: Vec<_> = found.into_iter().collect();
+        found.sort_by_key(|change| index.rank(*change));
+        found
+    }
+
+    fn sides(&self, changes: [NodeRef; 2]) -> [Side; 2] {
+        changes.map(|change| Side { change, clock: self.scope.clock(change) })
+    }
+
+    fn sees(&self, side: &Side, op: OpRef) -> bool {
+        self.scope.index.covers(&side.clock, self.scope.change(op))
+    }
+
+    /// Compares everything that only one of two changes knows. Returns whether their versions are equal.
+    fn compare(&mut self, changes: [NodeRef; 2]) -> Result<bool, Crashed> {
+        let sides = self.sides(changes);
+        let mut sites = Vec::new();
+        for Writer { ops, .. } in self.writers.values() {
+            let [one, other] = sides.each_ref().map(|side| ops.partition_point(|op| self.sees(side, *op)));
+            sites.extend(&ops[one.min(other)..one.max(other)]);
+        }
+        self.join_copies(&sides, &sites)?;
+        if self.is_text {
+            for gap in self.gaps(&sides, &sites) {
+                self.check_clash(&sides, &gap);
+            }
+        }
+        Ok(self.groups(sites).into_iter().all(|group| {
+            let [one, other] =
+                sides.each_ref().map(|side| self.shown(side, group).map(|op| self.scope.content(op)));
+            one == other
+        }))
+    }
+
+    fn groups(&self, ops: impl IntoIterator<Item = OpRef>) -> BTreeSet<GroupRef> {
+        let ops = ops.into_iter().take_while(|_| self.spend(1));
+        ops.map(|op| self.order.group_of(self.scope.index.op(op).key)).collect()
+    }
+
+    /// The operation whose value a side shows for a group.
+    fn shown(&self, side: &Side, group: GroupRef) -> Option<OpRef> {
+        let (index, ops) = (self.scope.index, self.order.ops(group));
+        self.spend(1 + ops.len() / 8);
+        let seen = || ops.iter().copied().filter(|op| self.sees(side, *op));
+        let last = seen().max_by_key(|op| index.id(*op))?;
+        if !index.op(last).insert {
+            return Some(last).filter(|op| index.op(*op).effect.is_value());
+        }
+        let concurrent = seen().filter(|op| {
+            !index.op(*op).insert && !self.scope.knows(self.scope.change(last), self.scope.change(*op))
+        });
+        concurrent.max_by_key(|op| index.id(*op)).or(Some(last)).filter(|op| index.op(*op).effect.is_value())
+    }
+
+    fn both_show(&self, sides: &[Side; 2], group: GroupRef) -> bool {
+        sides.iter().all(|side| self.shown(side, group).is_some())
+    }
+
+    /// The gaps in which the declarative ones of these operations lie.
+    fn gaps(&self, sides: &[Side; 2], sites: &[OpRef]) -> Vec<Vec<GroupRef>> {
+        let (mut gaps, mut visited) = (Vec::new(), BTreeSet::new());
+        for group in self.groups(sites.iter().copied().filter(|op| self.scope.is_declared(*op))) {
+            if !visited.contains(&group) && !self.both_show(sides, group) {
+                let is_new = |group: &GroupRef| !visited.contains(group);
+                let mut gap = self.to_edge(sides, self.order.before(group).take_while(is_new));
+                gap.reverse();
+                gap.push(group);
+                gap.extend(self.to_edge(sides, self.order.after(group).take_while(is_new)));
+                visited.extend(gap.iter().copied());
+                gaps.push(gap);
+            }
+        }
+        gaps
+    }
+
+    /// The groups up to the edge of a gap.
+    fn to_edge(&self, sides: &[Side; 2], groups: impl Iterator<Item = GroupRef>) -> Vec<GroupRef> {
+        let (mut found, mut stale) = (Vec::new(), 0);
+        for group in groups.take_while(|group| !self.both_show(sides, *group)) {
+            let is_stale =
+                self.order.ops(group).iter().all(|op| sides.iter().all(|side| self.sees(side, *op)));
+            stale = if is_stale { stale + 1 } else { 0 };
+            if stale > STALE_MAX && self.work_left.get() < WORK_MAX - WORK_MAX / 16 {
+                break;
+            }
+            found.push(group);
+        }
+        found
+    }
+
+    /// What each side declared in a gap without the other side knowing.
+    fn additions(&self, sides: &[Side; 2], gap: &[GroupRef]) -> [Additions; 2] {
+        [0, 1].map(|side| {
+            let is_new = |(group, op): &(GroupRef, OpRef)| {
+                let is_known = |known: &OpRef| {
+                    self.scope.content(*known) == self.scope.content(*op)
+                        && self.sees(&sides[1 - side], *known)
+                };
+                self.scope.is_declared(*op) && !self.order.ops(*group).iter().any(is_known)
+            };
+            gap.iter()
+                .filter_map(|group| Some((*group, self.shown(&sides[side], *group)?)))
+                .filter(is_new)
+                .collect()
+        })
+    }
+
+    fn join_copies(&mut self, sides: &[Side; 2], sites: &[OpRef]) -> Result<(), Crashed> {
+        for gap in self.gaps(sides, sites) {
+            let added = self.additions(sides, &gap);
+            if added.iter().any(Vec::is_empty) {
+                continue;
+            }
+            let pairs = self.pair(sides, &added)?.into_iter();
+            let pairs: Vec<_> = pairs.map(|[one, other]| [added[0][one].0, added[1][other].0]).collect();
+            let paired: BTreeSet<GroupRef> = pairs.iter().flatten().copied().collect();
+            let ranks: BTreeMap<GroupRef, usize> = gap.into_iter().zip(0..).collect();
+            for pair in pairs {
+                // The earlier copy moves to the later one with what was inserted behind it, which keeps both orders.
+                let later = usize::from(ranks[&pair[1]] > ranks[&pair[0]]);
+                let follows = |group: &GroupRef| {
+                    !paired.contains(group)
+                        && !self.order.ops(*group).iter().any(|op| self.sees(&sides[later], *op))
+                };
+                let followers: Vec<_> = self.order.after(pair[1 - later]).take_while(follows).collect();
+                self.order.join(pair[1 - later], pair[later], &followers);
+            }
+        }
+        Ok(())
+    }
+
+    /// The ranks of the additions that are copies of each other.
+    fn pair(&self, sides: &[Side; 2], added: &[Additions; 2]) -> Result<Vec<[usize; 2]>, Crashed> {
+        let content = |op: OpRef| self.scope.index.op(op).content;
+        let contents: [Vec<u64>; 2] =
+            added.each_ref().map(|side| side.iter().map(|(_, op)| content(*op)).collect());
+        if self.is_text {
+            return Ok(align::characters(&contents));
+        }
+        let mut pairs = align::elements(&contents);
+        pairs.extend(self.pair_edited(sides, added, &pairs)?);
+        if !pairs.is_empty() && added.iter().all(|side| pairs.len() < side.len()) {
+            // The sides added different things. A value that the list repeats anyway, such as a flag before each
+            // argument, belongs to each of them.
+            let common = self.order.all().filter(|group| self.both_show(sides, *group));
+            let repeated: BTreeSet<u64> =
+                common.filter_map(|group| self.shown(&sides[0], group)).map(content).collect();
+            pairs.retain(|[one, _]| !repeated.contains(&contents[0][*one]));
+        }
+        Ok(pairs)
+    }
+
+    /// Pairs the remaining objects that differed when they were inserted, and were then edited until they were equal.
+    fn pair_edited(
+        &self,
+        sides: &[Side; 2],
+        added: &[Additions; 2],
+        pairs: &[[usize; 2]],
+    ) -> Result<Vec<[usize; 2]>, Crashed> {
+        let (scope, index) = (self.scope, self.scope.index);
+        let left = [0, 1].map(|side| {
+            let paired: BTreeSet<usize> = pairs.iter().map(|pair| pair[side]).collect();
+            let is_apart =
+                |edit: &NodeRef| scope.includes(*edit) && !scope.knows(*edit, sides[1 - side].change);
+            let last_edit = |op| {
+                let edits =
+                    index.edits(op).filter_map(|edits| edits[..edits.partition_point(is_apart)].last());
+                edits.copied().max_by_key(|edit| index.rank(*edit))
+            };
+            let objects = added[side]
+                .iter()
+                .enumerate()
+                .filter(|(rank, (_, op))| !paired.contains(rank) && index.made(*op).is_some());
+            objects.map(|(rank, (_, op))| (rank, *op, last_edit(*op))).collect::<Vec<_>>()
+        });
+        if left.iter().any(Vec::is_empty) || left.iter().flatten().all(|(_, _, edit)| edit.is_none()) {
+            return Ok(Vec::new());
+        }
+        let mut contents = [Vec::new(), Vec::new()];
+        for (contents, objects) in contents.iter_mut().zip(&left) {
+            for (_, op, edit) in objects.iter().take_while(|_| self.spend(WORK_PER_OP)) {
+                let then = scope.after(edit.unwrap_or(scope.change(*op)));
+                contents.push(self.view.within(&then).unmerged_digest(*op)?);
+            }
+        }
+        Ok(align::elements(&contents)
+            .into_iter()
+            .map(|[one, other]| [left[0][one].0, left[1][other].0])
+            .collect())
+    }
+
+    /// Notes a clash if both sides rewrote the same characters differently, and hides the loser's.
+    fn check_clash(&mut self, sides: &[Side; 2], gap: &[GroupRef]) {
+        let (scope, index) = (self.scope, self.scope.index);
+        let deletions = |group: GroupRef| {
+            self.order.ops(group).iter().copied().filter(|op| !index.op(*op).insert && scope.is_declared(*op))
+        };
+        let both_deleted = |group: &GroupRef| {
+            sides.iter().all(|side| deletions(*group).any(|op| self.sees(side, op)))
+                && !deletions(*group).any(|op| sides.iter().all(|side| self.sees(side, op)))
+        };
+        if !gap.iter().any(both_deleted) {
+            return;
+        }
+        let added = self.additions(sides, gap);
+        let deleters: BTreeSet<_> =
+            gap.iter().flat_map(|group| deletions(*group)).map(|op| scope.change(op)).collect();
+        let rewrote =
+            added.each_ref().map(|side| side.iter().any(|(_, op)| deleters.contains(&scope.change(*op))));
+        // What a side still shows although the other side deleted it.
+        let kept = [0, 1].map(|side| {
+            let is_deleted = |group| deletions(group).any(|op| self.sees(&sides[1 - side], op));
+            gap.iter()
+                .filter(|group| is_deleted(**group) && self.shown(&sides[side], **group).is_some())
+                .count()
+        });
+        let strength = |side: usize| (kept[1 - side], rewrote[side], index.rank(sides[side].change));
+        let winner = usize::from(strength(1) > strength(0));
+        let changes = [sides[winner].change, sides[1 - winner].change];
+        if !rewrote[1 - winner]
+            || self.went_on(changes[0], changes[1])
+            || self.went_on(changes[1], changes[0])
+        {
+            return;
+        }
+        if self.clashes.last() != Some(&changes) {
+            self.clashes.push(changes);
+        }
+        // Whoever edited the text after seeing both sides has deleted what it did not want.
+        let mut latest = self.writers.values().filter_map(|writer| writer.ops.last());
+        if !latest.any(|op| changes.iter().all(|change| scope.knows(scope.change(*op), *change))) {
+            added[1 - winner].iter().for_each(|(group, _)| self.order.hide(*group));
+        }
+    }
+
+    /// Whether anybody edited the version of `change` further without having seen `other`.
+    fn went_on(&self, change: NodeRef, other: NodeRef) -> bool {
+        let scope = self.scope;
+        self.spend(self.writers.len());
+        self.writers.values().any(|Writer { ops, .. }| {
+            let apart = &ops[..ops.partition_point(|op| !scope.knows(scope.change(*op), other))];
+            apart
+                .last()
+                .map(|op| scope.change(*op))
+                .is_some_and(|last| last != change && scope.knows(last, change))
+        })
+    }
+}

@@ -1,0 +1,115 @@
+//! The elements of a list or text in order, removed ones included, with copies gathered in groups.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::document::index::{Effect, NONE, NodeRef, Op, OpRef};
+
+pub(super) type GroupRef = usize;
+
+/// Stands before the first group and after the last.
+const END: GroupRef = 0;
+
+/// One element and its copies.
+#[derive(Default)]
+pub(in crate::document::merge) struct Group {
+    /// Their insertions, overwrites and deletions.
+    pub(in crate::document::merge) ops: Vec<OpRef>,
+    /// Whether it is hidden because it lost a clash.
+    pub(in crate::document::merge) is_loser: bool,
+    before: GroupRef,
+    after: GroupRef,
+}
+
+/// A doubly linked ring of groups.
+pub(super) struct Order {
+    groups: Vec<Group>,
+    by_op: BTreeMap<OpRef, GroupRef>,
+    deleted: BTreeSet<(GroupRef, NodeRef)>,
+}
+
+impl Order {
+    pub(super) fn new() -> Self {
+        Self {
+            groups: vec![Group::default()],
+            by_op: BTreeMap::from([(NONE, END)]),
+            deleted: BTreeSet::new(),
+        }
+    }
+
+    /// Adds an operation. Given in the order of their ids, insertions end up in automerge's order.
+    pub(super) fn add(&mut self, id: OpRef, op: Op) {
+        let group = if op.insert {
+            self.groups.push(Group::default());
+            self.link(self.groups.len() - 1, self.group_of(op.link));
+            self.groups.len() - 1
+        } else {
+            self.group_of(op.key)
+        };
+        // A change deletes every copy, and one of those deletions says it all.
+        if op.effect != Effect::Delete || self.deleted.insert((group, op.change)) {
+            self.groups[group].ops.push(id);
+        }
+        if op.insert {
+            self.by_op.insert(id, group);
+        }
+    }
+
+    /// The group of the element that this operation inserted.
+    pub(super) fn group_of(&self, op: OpRef) -> GroupRef {
+        self.by_op.get(&op).copied().unwrap_or(END)
+    }
+
+    pub(super) fn ops(&self, group: GroupRef) -> &[OpRef] {
+        &self.groups[group].ops
+    }
+
+    pub(super) fn hide(&mut self, group: GroupRef) {
+        self.groups[group].is_loser = true;
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = GroupRef> {
+        self.after(END)
+    }
+
+    pub(super) fn after(&self, group: GroupRef) -> impl Iterator<Item = GroupRef> {
+        let ring = std::iter::successors(Some(group), |group| Some(self.groups[*group].after));
+        ring.skip(1).take_while(|group| *group != END)
+    }
+
+    /// The nearest first.
+    pub(super) fn before(&self, group: GroupRef) -> impl Iterator<Item = GroupRef> {
+        let ring = std::iter::successors(Some(group), |group| Some(self.groups[*group].before));
+        ring.skip(1).take_while(|group| *group != END)
+    }
+
+    /// Makes `group` part of `target`, and moves `followers` behind it.
+    pub(super) fn join(&mut self, group: GroupRef, target: GroupRef, followers: &[GroupRef]) {
+        self.unlink(group);
+        for op in std::mem::take(&mut self.groups[group].ops) {
+            self.by_op.insert(op, target);
+            self.groups[target].ops.push(op);
+        }
+        self.groups[target].is_loser |= self.groups[group].is_loser;
+        for follower in followers.iter().rev() {
+            self.unlink(*follower);
+            self.link(*follower, target);
+        }
+    }
+
+    pub(super) fn into_groups(mut self) -> Vec<Group> {
+        let order: Vec<GroupRef> = self.all().collect();
+        order.into_iter().map(|group| std::mem::take(&mut self.groups[group])).collect()
+    }
+
+    fn link(&mut self, group: GroupRef, before: GroupRef) {
+        let after = std::mem::replace(&mut self.groups[before].after, group);
+        self.groups[after].before = group;
+        (self.groups[group].before, self.groups[group].after) = (before, after);
+    }
+
+    fn unlink(&mut self, group: GroupRef) {
+        let Group { before, after, .. } = self.groups[group];
+        self.groups[before].after = after;
+        self.groups[after].before = before;
+    }
+}

@@ -1,0 +1,117 @@
+//! When an element of a list is evidently the same record before and after a write.
+//!
+//! Only such an element is edited in place. Any other is replaced, so that a concurrent edit cannot land in it.
+
+use std::collections::BTreeMap;
+
+use super::digest;
+use super::json::Json;
+use crate::planted::is_planted;
+
+/// Fields that identify a record on their own. The first one present decides.
+const KEY_FIELDS: [&str; 6] = ["id", "_id", "uuid", "uid", "key", "name"];
+/// Fields that identify a record together, with those that end in one of [`NAMING_SUFFIXES`].
+const NAMING_FIELDS: [&str; 10] =
+    ["user", "login", "email", "host", "address", "sku", "code", "title", "path", "url"];
+const NAMING_SUFFIXES: [&str; 5] = ["name", "Name", "_id", "Id", "ID"];
+
+/// One key for each element of two versions of a list. Elements with equal keys are equal, or the same record.
+pub(super) fn keys(versions: [&[Json]; 2]) -> [Vec<u64>; 2] {
+    let labels = versions.map(|list| list.iter().map(labels).collect::<Vec<_>>());
+    let mut counts: BTreeMap<u64, [usize; 2]> = BTreeMap::new();
+    for (version, labels) in labels.iter().enumerate() {
+        for label in labels.iter().flatten().flatten() {
+            counts.entry(*label).or_default()[version] += 1;
+        }
+    }
+    let is_unique =
+        |label: &u64| !is_planted("edit-any-record") && counts[label].iter().all(|count| *count <= 1);
+    let key = |(value, labels): (&Json, &[Option<u64>; 2])| {
+        labels.iter().flatten().copied().find(is_unique).unwrap_or_else(|| digest::of_json(value))
+    };
+    [0, 1].map(|version| versions[version].iter().zip(&labels[version]).map(key).collect())
+}
+
+/// The position in `list` of the element that is equal to `value`, or the same record.
+pub(super) fn find(list: &[Json], value: &Json) -> Option<usize> {
+    let [keys, wanted] = keys([list, std::slice::from_ref(value)]);
+    keys.iter().position(|key| *key == wanted[0])
+}
+
+/// Whether a text or a counter at one position of a list is a new version of the old one.
+pub(super) fn is_revision(old: &Json, new: &Json) -> bool {
+    match (old, new) {
+        (Json::Counter(_), Json::Counter(_)) => true,
+        (Json::Text(old), Json::Text(new)) => {
+            let start = old.bytes().zip(new.bytes()).take_while(|(a, b)| a == b).count();
+            let end = old.bytes().rev().zip(new.bytes().rev()).take_while(|(a, b)| a == b).count();
+            2 * (start + end) > old.len()
+        }
+        _ => is_planted("edit-any-record"),
+    }
+}
+
+/// What may identify a record, best first: its naming fields, and those together with all its strings.
+fn labels(value: &Json) -> [Option<u64>; 2] {
+    let (kind, mut fields): (u64, Vec<(&str, &Json)>) = match value {
+        Json::Map(members) => (1, members.iter().map(|(name, value)| (name.as_str(), value)).collect()),
+        Json::List(items) => (2, items.iter().map(|item| ("", item)).collect()),
+        _ => return [None, None],
+    };
+    let metadata =
+        fields.iter().find(|(name, _)| *name == "metadata").and_then(|(_, inner)| labels(inner)[0]);
+    fields.retain(|(_, value)| matches!(value, Json::String(_) | Json::Integer(_) | Json::Unsigned(_)));
+    let label = |wanted: &dyn Fn(&str, &Json) -> bool| {
+        let fields = fields.iter().filter(|(name, value)| wanted(name, value));
+        fields
+            .map(|(name, value)| digest::fold(digest::of_bytes(name.as_bytes()), digest::of_json(value)))
+            .reduce(digest::fold)
+    };
+    let has_suffix = |name: &str| NAMING_SUFFIXES.iter().any(|suffix| name.ends_with(suffix));
+    let is_naming = |name: &str| NAMING_FIELDS.iter().any(|field| name.eq_ignore_ascii_case(field));
+    let named =
+        KEY_FIELDS.iter().find_map(|field| label(&|name, _| name.eq_ignore_ascii_case(field))).or_else(
+            || label(&|name, _| is_naming(name)).and(label(&|name, _| is_naming(name) || has_suffix(name))),
+        );
+    let described =
+        label(&|name, value| matches!(value, Json::String(_)) || name == "port" || has_suffix(name));
+    let described = [named, metadata, described.or_else(|| label(&|_, _| true))]
+        .into_iter()
+        .flatten()
+        .reduce(digest::fold);
+    [named, described.map(|label| digest::fold(kind, label))]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_are_the_same_only_on_evidence() {
+        for (list, value, position) in [
+            (r#"[{"id":1,"name":"a"},{"id":2,"name":"b"}]"#, r#"{"id":2,"name":"a"}"#, Some(1)),
+            (r#"[{"name":"a","role":"x"}]"#, r#"{"name":"a","role":"y"}"#, Some(0)),
+            (r#"[{"name":"a","x":1,"y":1}]"#, r#"{"name":"b","x":1,"y":1}"#, None),
+            (
+                r#"[{"name":"a","zone":"p","n":1},{"name":"a","zone":"q"}]"#,
+                r#"{"name":"a","zone":"p"}"#,
+                Some(0),
+            ),
+            (r#"[{"group_id":1,"who":"a"}]"#, r#"{"group_id":1,"who":"b"}"#, None),
+            (r#"[{"item":"milk","count":1}]"#, r#"{"item":"milk","count":2}"#, Some(0)),
+            (r#"[{"proto":"tcp","port":80}]"#, r#"{"proto":"tcp","port":22}"#, None),
+            (r#"[{"till":1,"open":true}]"#, r#"{"till":1,"open":false}"#, Some(0)),
+            (r#"[{"till":1,"open":true}]"#, r#"{"till":2,"open":true}"#, None),
+            (
+                r#"[{"kind":"Pod","metadata":{"name":"a"}}]"#,
+                r#"{"kind":"Pod","metadata":{"name":"b"}}"#,
+                None,
+            ),
+            (r#"[["a",false]]"#, r#"["b",false]"#, None),
+            ("[1,2]", "2", Some(1)),
+        ] {
+            let Ok(Json::List(items)) = Json::parse(list) else { panic!("{list}") };
+            assert_eq!(find(&items, &Json::parse(value).expect("JSON")), position, "{list} {value}");
+        }
+    }
+}

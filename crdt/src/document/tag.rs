@@ -1,0 +1,172 @@
+//! The tag in a change's message: what its author meant, where the operations alone cannot say.
+//!
+//! A tag is the last line of the message: an intent, then any number of settlements, separated by spaces, such as
+//! `~set d12@0a1b2c3d`. Words that are not understood are ignored. Release 0.1.0 ignores the whole line.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use super::{DELETION_MESSAGE, Edit};
+use crate::id::Actor;
+use crate::limits::CHANGE_MESSAGE_BYTES_MAX;
+use crate::planted::is_planted;
+
+/// How the operations of a change merge with equal concurrent ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(super) enum Intent {
+    /// Every operation counts. Changes without a tag are read this way.
+    #[default]
+    Explicit,
+    /// The change states what the values should be, so equal concurrent writes count once.
+    Set,
+    /// Like `Set`, but every element added to an existing list counts.
+    Add,
+    /// The change creates a counter by incrementing it.
+    Increment,
+}
+
+impl Intent {
+    const ALL: [Self; 4] = [Self::Explicit, Self::Set, Self::Add, Self::Increment];
+
+    /// The intent of an edit, given whether it created a counter.
+    pub(super) fn of(edit: &Edit, created: bool) -> Self {
+        match edit {
+            Edit::Increment { .. } if created => Self::Increment,
+            Edit::Increment { .. } | Edit::Unset { .. } | Edit::Splice { .. } | Edit::Remove => {
+                Self::Explicit
+            }
+            Edit::Insert { .. } => Self::Add,
+            Edit::Put { .. }
+            | Edit::Set { .. }
+            | Edit::Merge { .. }
+            | Edit::Patch(_)
+            | Edit::Resolve { .. }
+            | Edit::Revert { .. } => Self::Set,
+        }
+    }
+
+    fn word(self) -> &'static str {
+        match self {
+            Self::Explicit => "~op",
+            Self::Set => "~set",
+            Self::Add => "~add",
+            Self::Increment => "~inc",
+        }
+    }
+}
+
+/// Names an operation by its counter and the first four bytes of its actor.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct ShortId {
+    counter: u64,
+    actor: u32,
+}
+
+impl ShortId {
+    pub(super) fn new((counter, actor): (u64, Actor)) -> Self {
+        let [a, b, c, d, ..] = actor.0;
+        Self { counter, actor: u32::from_be_bytes([a, b, c, d]) }
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let (counter, actor) = text.split_once('@')?;
+        Some(Self { counter: counter.parse().ok()?, actor: u32::from_str_radix(actor, 16).ok()? })
+    }
+}
+
+/// A decision about a conflict. It covers only what is in the causal past of the change that carries it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Settlement {
+    /// The document stays, although it was deleted concurrently with an edit.
+    Document,
+    /// The list or text stays as it is shown.
+    Sequence(ShortId),
+    /// The hidden value is discarded, with the edits in it.
+    Discard(ShortId),
+}
+
+impl Settlement {
+    fn parse(word: &str) -> Option<Self> {
+        match word.split_at_checked(1)? {
+            ("k", "") => Some(Self::Document),
+            ("k", id) => ShortId::parse(id).map(Self::Sequence),
+            ("d", id) => ShortId::parse(id).map(Self::Discard),
+            _ => None,
+        }
+    }
+}
+
+impl fmt::Display for Settlement {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Document => write!(f, "k"),
+            Self::Sequence(id) => write!(f, "k{}@{:08x}", id.counter, id.actor),
+            Self::Discard(id) => write!(f, "d{}@{:08x}", id.counter, id.actor),
+        }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(super) struct Tag {
+    pub(super) intent: Intent,
+    pub(super) settlements: BTreeSet<Settlement>,
+}
+
+impl Tag {
+    pub(super) fn parse(message: Option<&str>) -> Self {
+        let mut words =
+            message.and_then(|message| message.lines().next_back()).unwrap_or_default().split(' ');
+        let first = words.next().filter(|_| !is_planted("ignore-merge-tags"));
+        match Intent::ALL.into_iter().find(|intent| Some(intent.word()) == first) {
+            Some(intent) => Self { intent, settlements: words.filter_map(Settlement::parse).collect() },
+            None => Self::default(),
+        }
+    }
+
+    /// The message of an edit's change. The caller's own message is kept as it is, unless the edit settles something.
+    /// Settlements that do not fit are left out, so their conflicts stay open.
+    pub(super) fn message(&self, own: Option<&str>, edit: &Edit) -> Option<String> {
+        if matches!(edit, Edit::Remove) {
+            return Some(DELETION_MESSAGE.to_owned());
+        }
+        let mut message = own.map_or_else(String::new, |own| format!("{own}\n")) + self.intent.word();
+        let is_needless = self.settlements.is_empty() && (own.is_some() || self.intent == Intent::Explicit);
+        if is_needless || message.len() > CHANGE_MESSAGE_BYTES_MAX {
+            return own.filter(|own| !own.is_empty()).map(str::to_owned);
+        }
+        for word in self.settlements.iter().map(|settlement| format!(" {settlement}")) {
+            if message.len() + word.len() <= CHANGE_MESSAGE_BYTES_MAX {
+                message.push_str(&word);
+            }
+        }
+        Some(message)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const EDIT: Edit = Edit::Revert { to: Vec::new() };
+
+    #[test]
+    fn the_stored_spelling_is_fixed() {
+        let id = ShortId::new((12, Actor([10; 16])));
+        let settlements = [Settlement::Document, Settlement::Sequence(id), Settlement::Discard(id)].into();
+        let tag = Tag { intent: Intent::Set, settlements };
+        let text = "~set k k12@0a0a0a0a d12@0a0a0a0a";
+        assert_eq!(tag.message(None, &EDIT).as_deref(), Some(text));
+        assert_eq!(Tag::parse(Some(&format!("why\n{text} é x1@2 d@"))), tag);
+        assert_eq!(Intent::ALL.map(Intent::word), ["~op", "~set", "~add", "~inc"]);
+        for untagged in ["", "delete", "set k", "~settle k"] {
+            assert_eq!(Tag::parse(Some(untagged)), Tag::default(), "{untagged}");
+        }
+    }
+
+    #[test]
+    fn settlements_that_do_not_fit_are_left_out() {
+        let settlements = (0..500).map(|n| Settlement::Discard(ShortId::new((n, Actor([1; 16]))))).collect();
+        let message = Tag { intent: Intent::Set, settlements }.message(None, &EDIT).expect("a tag");
+        assert!((CHANGE_MESSAGE_BYTES_MAX - 20..=CHANGE_MESSAGE_BYTES_MAX).contains(&message.len()));
+    }
+}

@@ -1,0 +1,242 @@
+//! The difference between two versions of a list, carried over from what the client read to the present.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use automerge::ObjId;
+
+use super::sequence::Drift;
+use super::{Slot, WriteError, Writer, Written};
+use crate::document::diff::{self, Hunk};
+use crate::document::json::Json;
+use crate::document::read::Entry;
+use crate::document::record;
+use crate::limits::SEQUENCE_DIFF_EDITS_MAX;
+
+/// What to do with the present elements, by position.
+#[derive(Default)]
+struct Plan {
+    /// Edited in place, each from the element that the client read at the given position.
+    edits: BTreeMap<usize, (usize, Json)>,
+    overwrites: BTreeMap<usize, Json>,
+    removals: BTreeSet<usize>,
+    insertions: BTreeMap<usize, Vec<Json>>,
+}
+
+impl Writer<'_, '_> {
+    pub(super) fn change_list(&mut self, read: &[ObjId], now: &[ObjId], wanted: &[Json]) -> Written {
+        let entries = self.base_view().elements(read)?;
+        let old: Vec<Json> =
+            entries.iter().map(|entry| self.base_view().json(&entry.node)).collect::<Result<_, _>>()?;
+        if old == wanted {
+            return Ok(());
+        }
+        let present = self.base.map(|_| self.items(now)).transpose()?;
+        let drift = self.drift(read, now)?;
+        let mut plan =
+            Planner::new(&old, wanted, present.as_deref().unwrap_or(&old), &drift, self.replaced(now)?)
+                .plan();
+        let slot = |position| Slot::Element { lists: now.to_vec(), position };
+        // From the end to the start, so that positions further left stay what they are.
+        for position in (0..=drift.length).rev() {
+            if let Some((from, value)) = plan.edits.remove(&position) {
+                let entry = self.view().element(now, position)?;
+                self.change(&slot(position), Some(&entries[from]), entry.as_ref(), &value)?;
+            } else if let Some(value) = plan.overwrites.remove(&position) {
+                self.replace(&slot(position), &value)?;
+            } else if plan.removals.contains(&position) {
+                self.remove_elements(now, position..position + 1)?;
+            }
+            for (offset, value) in plan.insertions.remove(&position).unwrap_or_default().iter().enumerate() {
+                self.insert(now, position + offset, value)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes one element what the client wants: in place if it stays the same record, otherwise by replacing it.
+    pub(in crate::document) fn set_element(
+        &mut self,
+        lists: &[ObjId],
+        position: usize,
+        now: &Entry,
+        wanted: &Json,
+    ) -> Written {
+        let old = self.view().json(&now.node)?;
+        let is_same = old == *wanted
+            || record::is_revision(&old, wanted)
+            || (wanted.depth() > 0 && record::find(&self.items(lists)?, wanted) == Some(position));
+        let slot = Slot::Element { lists: lists.to_vec(), position };
+        if is_same { self.change(&slot, Some(now), Some(now), wanted) } else { self.replace(&slot, wanted) }
+    }
+
+    /// The positions whose object the client has not read.
+    fn replaced(&self, lists: &[ObjId]) -> Result<BTreeSet<usize>, WriteError> {
+        let Some(base) = self.base else { return Ok(BTreeSet::new()) };
+        let is_read = |id: &ObjId| base.op(id).is_some_and(|op| base.includes(base.change(op)));
+        let entries = self.view().elements(lists)?.into_iter().enumerate();
+        Ok(entries.filter(|(_, entry)| !entry.node.objects().iter().any(is_read)).map(|(at, _)| at).collect())
+    }
+
+    fn items(&self, lists: &[ObjId]) -> Result<Vec<Json>, WriteError> {
+        let view = self.view();
+        view.elements(lists)?.iter().map(|entry| Ok(view.json(&entry.node)?)).collect()
+    }
+}
+
+/// Compares the `old` version that the client read with its `new` one, and plans that difference on the `present` one.
+struct Planner<'a> {
+    old: &'a [Json],
+    new: &'a [Json],
+    present: &'a [Json],
+    drift: &'a Drift,
+    /// Elements that others declared since, by position, while nothing the client wants was matched with them.
+    declared: BTreeSet<usize>,
+    /// For each old element that others moved since, where it is now.
+    relocated: BTreeMap<usize, usize>,
+    /// Positions at which others have put a new value since.
+    replaced: BTreeSet<usize>,
+    plan: Plan,
+}
+
+impl<'a> Planner<'a> {
+    fn new(
+        old: &'a [Json],
+        new: &'a [Json],
+        present: &'a [Json],
+        drift: &'a Drift,
+        replaced: BTreeSet<usize>,
+    ) -> Self {
+        let mut relocated = BTreeMap::new();
+        let mut declared: BTreeSet<usize> = drift.declared.iter().copied().collect();
+        if !declared.is_empty() {
+            let [old_keys, keys] = record::keys([old, present]);
+            let mut added: BTreeMap<u64, usize> = declared.iter().map(|at| (keys[*at], *at)).collect();
+            let gone = (0..old.len()).filter(|from| drift.positions[*from].is_none());
+            relocated.extend(gone.filter_map(|from| Some((from, added.remove(&old_keys[from])?))));
+            declared = &declared - &relocated.values().copied().collect();
+        }
+        Self { old, new, present, drift, declared, relocated, replaced, plan: Plan::default() }
+    }
+
+    fn plan(mut self) -> Plan {
+        let [old_keys, new_keys] = record::keys([self.old, self.new]);
+        let hunks = hunks(&old_keys, &new_keys);
+        let mut leaving: BTreeMap<u64, usize> =
+            hunks.iter().flat_map(|hunk| hunk.old.clone()).map(|from| (old_keys[from], from)).collect();
+        let arriving = hunks.iter().flat_map(|hunk| hunk.new.clone());
+        let mut moves: BTreeMap<usize, usize> =
+            arriving.filter_map(|to| Some((to, leaving.remove(&new_keys[to])?))).collect();
+        if is_tuple(&old_keys, &new_keys) {
+            moves.clear();
+        }
+        let moved: BTreeSet<usize> = moves.values().copied().collect();
+        let last = Hunk { old: self.old.len()..self.old.len(), new: self.new.len()..self.new.len() };
+        let mut done = (0, 0);
+        for Hunk { old, new } in hunks.into_iter().chain([last]) {
+            (done.0..old.start).zip(done.1..).for_each(|(from, to)| self.edit(from, to));
+            let (mut replaceable, mut behind) = (old.clone().filter(|from| !moved.contains(from)), old.start);
+            for to in new.clone() {
+                if let Some(from) = moves.get(&to) {
+                    self.relocate(*from, to, behind);
+                } else if let Some(from) = replaceable.next() {
+                    self.overwrite(from, to);
+                    behind = from + 1;
+                } else {
+                    self.insert(to, behind);
+                }
+            }
+            replaceable.for_each(|from| self.remove(from));
+            done = (old.end, new.end);
+        }
+        self.plan
+    }
+
+    fn position(&self, from: usize) -> Option<usize> {
+        self.drift.positions[from].or_else(|| self.relocated.get(&from).copied())
+    }
+
+    /// Where an element is now, unless others have put another record in its place.
+    fn position_of_record(&self, from: usize) -> Option<usize> {
+        let old = &self.old[from];
+        self.position(from).filter(|at| {
+            let present = &self.present[*at];
+            present == old
+                || record::is_revision(old, present)
+                || record::find(std::slice::from_ref(present), old).is_some()
+        })
+    }
+
+    fn edit(&mut self, from: usize, to: usize) {
+        if self.old[from] == self.new[to] {
+            return;
+        }
+        let is_in_place = self.drift.positions[from].filter(|at| !self.replaced.contains(at));
+        match is_in_place.or_else(|| self.position_of_record(from)) {
+            Some(position) => drop(self.plan.edits.insert(position, (from, self.new[to].clone()))),
+            None => self.insert(to, from),
+        }
+    }
+
+    fn overwrite(&mut self, from: usize, to: usize) {
+        let (old, new) = (&self.old[from], &self.new[to]);
+        match self.position(from) {
+            _ if old == new || record::is_revision(old, new) => self.edit(from, to),
+            Some(position) if self.present[position] == *new => {}
+            Some(position) if old.depth() == 0 || self.present[position] == *old => {
+                self.plan.overwrites.insert(position, new.clone());
+            }
+            _ => self.insert(to, from + 1),
+        }
+    }
+
+    /// An element that others changed since stays.
+    fn remove(&mut self, from: usize) {
+        self.plan.removals.extend(self.position(from).filter(|at| self.present[*at] == self.old[from]));
+    }
+
+    /// Inserts behind the first `behind` old elements, unless another write has put the same there since.
+    fn insert(&mut self, to: usize, behind: usize) {
+        let gap = self.drift.gap(&(behind..behind));
+        match self.declared.range(gap.clone()).copied().find(|at| self.present[*at] == self.new[to]) {
+            Some(position) => drop(self.declared.remove(&position)),
+            None => {
+                let matched = gap
+                    .clone()
+                    .rfind(|at| self.drift.declared.binary_search(at).is_ok() && !self.declared.contains(at));
+                self.plan
+                    .insertions
+                    .entry(matched.map_or(gap.start, |at| at + 1))
+                    .or_default()
+                    .push(self.new[to].clone());
+            }
+        }
+    }
+
+    /// Automerge has no move, so the element is removed and inserted again. That would drop what others did with it
+    /// since, so such an element stays where they left it.
+    fn relocate(&mut self, from: usize, to: usize, behind: usize) {
+        if self.drift.positions[from].is_some_and(|at| self.present[at] == self.old[from]) {
+            self.remove(from);
+            self.insert(to, behind);
+        } else {
+            self.edit(from, to);
+        }
+    }
+}
+
+/// Whether positions identify the elements: the length stays, and values repeat, as in a row of flags.
+fn is_tuple(old: &[u64], new: &[u64]) -> bool {
+    old.len() == new.len()
+        && [old, new].iter().any(|keys| keys.iter().collect::<BTreeSet<_>>().len() < keys.len())
+}
+
+/// The shortest difference. Where comparing position by position is as short, that one.
+fn hunks(old: &[u64], new: &[u64]) -> Vec<Hunk> {
+    let shortest = diff::hunks(old, new, SEQUENCE_DIFF_EDITS_MAX);
+    let differing = (0..old.len().min(new.len())).filter(|at| old[*at] != new[*at]);
+    if old.len() == new.len() && differing.clone().count() <= shortest.iter().map(|hunk| hunk.old.len()).sum()
+    {
+        return differing.map(|at| Hunk { old: at..at + 1, new: at..at + 1 }).collect();
+    }
+    shortest
+}

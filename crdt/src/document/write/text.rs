@@ -1,0 +1,81 @@
+//! The difference between two versions of a text, word by word, so that a merge never invents a word.
+
+use std::ops::Range;
+
+use automerge::ObjId;
+
+use super::{Writer, Written};
+use crate::document::diff::{self, Hunk};
+use crate::limits::SEQUENCE_DIFF_EDITS_MAX;
+
+/// From here on are the scripts that do not put spaces between words.
+const CJK_START: char = '\u{2e80}';
+
+impl Writer<'_, '_> {
+    pub(super) fn change_text(&mut self, read: &[ObjId], now: &[ObjId], wanted: &str) -> Written {
+        let old: Vec<char> = self.base_view().text(read)?.chars().collect();
+        let new: Vec<char> = wanted.chars().collect();
+        if old == new {
+            return Ok(());
+        }
+        let drift = self.drift(read, now)?;
+        let present: Vec<char> = self.view().text(now)?.chars().collect();
+        // From the end to the start, so that positions further left stay what they are.
+        let mut end = present.len();
+        for hunk in hunks(&old, &new).into_iter().rev() {
+            let gap = drift.gap(&hunk.old);
+            let mut gone: Vec<usize> = drift.positions[hunk.old.clone()].iter().flatten().copied().collect();
+            let declared: Vec<usize> = drift.declared.iter().copied().filter(|at| gap.contains(at)).collect();
+            let mut inserted: String = new[hunk.new].iter().collect();
+            if declared.iter().map(|at| present[*at]).eq(inserted.chars()) {
+                inserted.clear();
+            } else if gone.len() < hunk.old.len() && !inserted.is_empty() {
+                // Somebody rewrote the same words since. As for any other value, the later write wins.
+                gone.extend(declared);
+            }
+            gone.retain(|at| (gap.start..end).contains(at));
+            gone.sort_unstable();
+            gone.dedup();
+            for run in gone.chunk_by(|one, next| one + 1 == *next).rev() {
+                self.splice(now, run[0]..run[0] + run.len(), "")?;
+            }
+            end = end.min(gap.start);
+            self.splice(now, end..end, &inserted)?;
+        }
+        Ok(())
+    }
+}
+
+/// What differs, in characters. Lines are compared first, so that a new line is not pieced together from old ones.
+fn hunks(old: &[char], new: &[char]) -> Vec<Hunk> {
+    let whole = Hunk { old: 0..old.len(), new: 0..new.len() };
+    let lines = refine(old, new, &whole, |text, at| text[at - 1] == '\n');
+    let words = |hunk| refine(old, new, hunk, |text, at| !is_in_word(text, at - 1) || !is_in_word(text, at));
+    lines.iter().flat_map(words).collect()
+}
+
+/// The differences within a hunk, in units that end where `is_boundary` says.
+fn refine(old: &[char], new: &[char], hunk: &Hunk, is_boundary: fn(&[char], usize) -> bool) -> Vec<Hunk> {
+    let cuts = |text: &[char], range: &Range<usize>| -> Vec<usize> {
+        (range.start..=range.end)
+            .filter(|at| *at == range.start || *at == range.end || is_boundary(text, *at))
+            .collect()
+    };
+    let (old_cuts, new_cuts) = (cuts(old, &hunk.old), cuts(new, &hunk.new));
+    let [old, new] = [(old, &old_cuts), (new, &new_cuts)]
+        .map(|(text, cuts)| cuts.windows(2).map(|cut| &text[cut[0]..cut[1]]).collect::<Vec<_>>());
+    let hunks = diff::hunks(&old, &new, SEQUENCE_DIFF_EDITS_MAX).into_iter();
+    hunks
+        .map(|Hunk { old, new }| Hunk {
+            old: old_cuts[old.start]..old_cuts[old.end],
+            new: new_cuts[new.start]..new_cuts[new.end],
+        })
+        .collect()
+}
+
+/// Versions, addresses and times such as `1.2.3` and `10:30` are one word.
+fn is_in_word(text: &[char], at: usize) -> bool {
+    let is_letter = |at: usize| text.get(at).is_some_and(|c| c.is_alphanumeric() && *c < CJK_START);
+    is_letter(at)
+        || (matches!(text[at], '.' | '-' | '_' | ':') && at > 0 && is_letter(at - 1) && is_letter(at + 1))
+}

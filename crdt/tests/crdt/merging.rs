@@ -1,0 +1,112 @@
+//! Concurrent writes merge as a three-way merge would.
+
+mod cases;
+mod manual;
+mod oracle;
+mod random;
+
+use starling_crdt::document::{Commit, Conflict, Deletion, Document, Edit, Json, Pointer};
+use starling_crdt::id::Actor;
+
+fn json(text: &str) -> Json {
+    Json::parse(text).unwrap_or_else(|error| panic!("{text}: {error}"))
+}
+
+fn pointer(text: &str) -> Pointer {
+    text.parse().unwrap_or_else(|error| panic!("{text}: {error}"))
+}
+
+/// The edit of a command as `docs/merging.md` writes it.
+fn command(text: &str) -> Edit {
+    let (verb, rest) = text.split_once(' ').unwrap_or((text, ""));
+    let (at, value) = rest.split_once(' ').unwrap_or((rest, ""));
+    match verb {
+        "put" => Edit::Put { value: json(rest), base: None },
+        "set" => Edit::Set { pointer: pointer(at), value: json(value) },
+        "insert" => Edit::Insert { pointer: pointer(at), value: json(value) },
+        "inc" => Edit::Increment { pointer: pointer(at), by: value.parse().expect("a number") },
+        "rm" if at.is_empty() => Edit::Remove,
+        "rm" => Edit::Unset { pointer: pointer(at) },
+        "resolve" => Edit::Resolve { pointer: pointer(at), value: None },
+        "splice" => {
+            let words: Vec<&str> = value.splitn(3, ' ').collect();
+            let [start, delete] = [0, 1].map(|word| words[word].parse().expect("a number"));
+            Edit::Splice { pointer: pointer(at), at: start, delete, insert: words[2].to_owned() }
+        }
+        _ => panic!("unknown command {text}"),
+    }
+}
+
+#[derive(Clone)]
+struct Node {
+    actor: Actor,
+    document: Document,
+    log: Vec<Vec<u8>>,
+}
+
+impl Node {
+    fn new(actor: u8) -> Self {
+        Self { actor: Actor([actor; 16]), document: Document::new(), log: Vec::new() }
+    }
+
+    fn write(&mut self, edit: &Edit, message: Option<&str>, deletion: Deletion) {
+        let commit = Commit { actor: self.actor, time_seconds: 0, message };
+        let edited = self
+            .document
+            .edit_with(commit, edit, deletion)
+            .unwrap_or_else(|error| panic!("{edit:?}: {error}"));
+        self.log.extend(edited.changes.into_iter().map(|change| change.bytes));
+    }
+
+    fn edit(&mut self, edit: &Edit) {
+        self.write(edit, None, Deletion::Mark);
+    }
+
+    fn run(&mut self, text: &str) {
+        self.edit(&command(text));
+    }
+
+    fn put(&mut self, value: &Json) {
+        self.edit(&Edit::Put { value: value.clone(), base: None });
+        assert_eq!(self.value().to_text(), value.to_text(), "a put reads back");
+    }
+
+    fn receive(&mut self, log: &[Vec<u8>]) {
+        let new: Vec<Vec<u8>> = log.iter().filter(|change| !self.log.contains(change)).cloned().collect();
+        assert_eq!(self.document.apply(&new.iter().map(Vec::as_slice).collect::<Vec<_>>()), []);
+        self.log.extend(new);
+    }
+
+    fn value(&self) -> Json {
+        self.document.read(None, None).expect("readable")
+    }
+
+    fn conflicts(&self) -> Vec<Conflict> {
+        self.document.conflicts().expect("readable")
+    }
+
+    /// Checks that `get`, `conflicts` and `resolve` agree, and that every listed value can be restored.
+    fn check_conflicts(&self) {
+        for Conflict { pointer, values, .. } in self.conflicts() {
+            assert_eq!(values[0].value, self.document.read(Some(&pointer), None).ok(), "{pointer}");
+            for value in values.iter().map(|value| value.value.clone()).chain([None]) {
+                let mut node = self.clone();
+                node.edit(&Edit::Resolve { pointer: pointer.clone(), value: value.clone() });
+                assert_eq!(node.document.read(Some(&pointer), None).ok(), value.or(values[0].value.clone()));
+                assert_eq!(node.conflicts().iter().find(|open| open.pointer == pointer), None);
+            }
+        }
+    }
+}
+
+/// Gives every node all changes, each in another order, and checks that they agree.
+fn heal(nodes: &mut [Node]) {
+    let logs: Vec<_> = nodes.iter().map(|node| node.log.clone()).collect();
+    for (rank, node) in nodes.iter_mut().enumerate() {
+        logs.iter().cycle().skip(rank).take(logs.len()).for_each(|log| node.receive(log));
+    }
+    let first = (nodes[0].value(), nodes[0].conflicts());
+    for node in &nodes[1..] {
+        assert_eq!((node.value(), node.conflicts()), first);
+    }
+}

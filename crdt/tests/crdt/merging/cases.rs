@@ -1,0 +1,147 @@
+//! What follows a merge, stale bases, and writers that do not know the rules.
+
+use automerge::transaction::Transactable;
+use automerge::{AutoCommit, ROOT, ReadDoc};
+use starling_crdt::document::{Deletion, Edit};
+
+use super::{Node, command, heal, json};
+
+fn fleet<const N: usize>(start: &str) -> [Node; N] {
+    let mut nodes = std::array::from_fn(|rank| Node::new(rank as u8 + 1));
+    nodes[0].put(&json(start));
+    heal(&mut nodes);
+    nodes
+}
+
+/// Runs one command on each node, then heals.
+fn round(nodes: &mut [Node], commands: &[&str]) {
+    nodes.iter_mut().zip(commands).for_each(|(node, command)| node.run(command));
+    heal(nodes);
+}
+
+#[track_caller]
+fn assert_clean(node: &Node, expected: &str) {
+    assert_eq!((node.value().to_text(), node.conflicts()), (json(expected).to_text(), vec![]));
+}
+
+#[test]
+fn thirty_nodes_roll_out_the_same_versions() {
+    let mut hub = Node::new(0);
+    for version in [
+        r#"{"l":["x"],"n":{"$counter":10},"t":{"$text":"v1"},"u":[{"id":1}]}"#,
+        r#"{"l":["x","y"],"n":{"$counter":0},"t":{"$text":"v2"},"u":[{"id":2},{"id":1,"a":1}]}"#,
+        r#"{"l":["y","z"],"n":{"$counter":0},"t":{"$text":"v3"},"u":[{"id":2,"a":[]}]}"#,
+    ] {
+        let mut nodes: Vec<Node> =
+            (1..=30).map(|actor| Node { actor: Node::new(actor).actor, ..hub.clone() }).collect();
+        for node in &mut nodes {
+            node.run(&format!("put {version}"));
+            hub.receive(&node.log);
+        }
+        assert_clean(&hub, version);
+    }
+}
+
+#[test]
+fn increments_of_a_counter_created_twice_count_once_each() {
+    let mut nodes: [Node; 2] = fleet("{}");
+    round(&mut nodes, &["inc /n 3", "inc /n 3"]);
+    round(&mut nodes, &["inc /n 10", "inc /n 100"]);
+    assert_clean(&nodes[0], r#"{"n":{"$counter":116}}"#);
+    round(&mut nodes, &[r#"set /n {"$counter":3}"#, "inc /n 1"]);
+    assert_clean(&nodes[0], r#"{"n":{"$counter":4}}"#);
+}
+
+#[test]
+fn a_lost_edit_names_its_author_and_stays_until_a_resolve_has_seen_it() {
+    let mut nodes: [Node; 3] = fleet(r#"{"u":[{"id":1},{"id":2}]}"#);
+    nodes[2].run("set /u/0/late true");
+    round(&mut nodes[..2], &["rm /u/0", "set /u/0/admin true"]);
+    round(&mut nodes[..2], &["insert /u/- 3", "set /other 1"]);
+    let values = nodes[0].conflicts().remove(0).values;
+    assert_eq!((values[0].actor, values[1].actor), (nodes[0].actor, nodes[1].actor));
+    assert_eq!(values[1].value, Some(json(r#"[{"id":1,"admin":true},{"id":2},3]"#)));
+    round(&mut nodes, &["resolve /u"]);
+    let authors: Vec<_> = nodes[0].conflicts()[0].values[1..].iter().map(|value| value.actor).collect();
+    assert_eq!(authors, [nodes[2].actor]);
+}
+
+#[test]
+fn a_deletion_that_met_an_edit_stays_listed_and_offers_the_whole_document() {
+    for deletion in [Deletion::Mark, Deletion::Clear] {
+        let mut nodes: [Node; 2] = fleet(r#"{"a":1,"b":1}"#);
+        nodes[1].write(&Edit::Remove, None, deletion);
+        round(&mut nodes, &["set /b 2"]);
+        assert!(
+            nodes[0].conflicts()[0]
+                .values
+                .iter()
+                .any(|listed| listed.value == Some(json(r#"{"a":1,"b":2}"#)))
+        );
+        round(&mut nodes, &["set /b 3"]);
+        assert_eq!(nodes[0].conflicts().len(), 1);
+        nodes[0].check_conflicts();
+        round(&mut nodes, &["rm"]);
+        round(&mut nodes, &["set /c 1"]);
+        assert_clean(&nodes[0], r#"{"c":1}"#);
+    }
+}
+
+#[test]
+fn equal_lists_of_different_origin_stay_free_of_conflict_when_edited() {
+    let mut nodes: [Node; 2] = fleet("{}");
+    nodes[0].run("set /l [1]");
+    round(&mut nodes, &["set /l [1,2]", "set /l [1,2]"]);
+    round(&mut nodes, &["insert /l/- 3", "set /l [0,1,2]"]);
+    assert_clean(&nodes[0], r#"{"l":[0,1,2,3]}"#);
+}
+
+#[test]
+fn a_put_on_a_stale_base_repeats_nothing_and_drops_nothing() {
+    for [start, meanwhile, wanted, expected] in [
+        ["[1]", "[1,2]", "[1,2]", "[1,2]"],
+        ["[1]", "[1,2]", "[1,2,3]", "[1,2,3]"],
+        ["[1,2,3]", "[2,3,1]", "[2,3,1]", "[2,3,1]"],
+        [r#"{"$counter":10}"#, r#"{"$counter":0}"#, r#"{"$counter":0}"#, r#"{"$counter":0}"#],
+        [r#"{"$text":"v1"}"#, r#"{"$text":"v2"}"#, r#"{"$text":"v2"}"#, r#"{"$text":"v2"}"#],
+        [r#"{"$text":"v1"}"#, r#"{"$text":"v2"}"#, r#"{"$text":"v3"}"#, r#"{"$text":"v3"}"#],
+        [r#"{"m":{"a":1}}"#, r#"{"m":{"a":2}}"#, "{}", r#"{"m":{"a":2}}"#],
+        [r#"[{"id":1}]"#, r#"[{"id":2}]"#, r#"[{"id":1,"a":1}]"#, r#"[{"id":1,"a":1},{"id":2}]"#],
+        [r#"[{"id":1},2,3]"#, r#"[2,3,{"id":1}]"#, r#"[{"id":1,"a":1},2,3]"#, r#"[2,3,{"id":1,"a":1}]"#],
+    ] {
+        let [mut node] = fleet(&format!(r#"{{"v":{start}}}"#));
+        let base = Some(node.document.heads());
+        node.run(&format!("set /v {meanwhile}"));
+        node.edit(&Edit::Put { value: json(&format!(r#"{{"v":{wanted}}}"#)), base });
+        assert_clean(&node, &format!(r#"{{"v":{expected}}}"#));
+    }
+}
+
+#[test]
+fn history_without_tags_reads_as_automerge_has_it() {
+    let mut nodes: [Node; 2] = fleet(r#"{"l":[1]}"#);
+    for node in &mut nodes {
+        for text in ["set /l [1,2]", "inc /n 3"] {
+            node.write(&command(text), Some("no tag"), Deletion::Clear);
+        }
+    }
+    heal(&mut nodes);
+    assert_eq!(nodes[0].value(), json(r#"{"l":[1,2,2],"n":{"$counter":3}}"#));
+    assert_eq!(nodes[0].conflicts().len(), 1);
+}
+
+#[test]
+fn an_old_node_that_removes_a_duplicate_does_not_remove_the_value() {
+    for position in [1, 2] {
+        let mut nodes: [Node; 2] = fleet(r#"{"l":[1],"t":{"$text":"v1"}}"#);
+        round(&mut nodes, &[r#"put {"l":[1,2],"t":{"$text":"v2"}}"#; 2]);
+        let mut old = AutoCommit::load(&nodes[0].document.to_automerge_file()).expect("an export");
+        old.set_actor([9; 16].into());
+        let [list, text] = ["l", "t"].map(|key| old.get(ROOT, key).expect("readable").expect("there").1);
+        assert_eq!((old.length(&list), old.text(&text).expect("a text").as_str()), (3, "v2v2"));
+        old.delete(&list, position).expect("there");
+        old.splice_text(&text, position, 2, "").expect("there");
+        nodes[0].receive(&[old.get_last_local_change().expect("a change").raw_bytes().to_vec()]);
+        assert_clean(&nodes[0], r#"{"l":[1,2],"t":{"$text":"v2"}}"#);
+    }
+}
