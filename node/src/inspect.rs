@@ -5,6 +5,7 @@
 //! members call themselves, which the caller says.
 
 mod blame;
+mod census;
 mod conflicts;
 mod differences;
 mod evidence;
@@ -22,6 +23,8 @@ use starling_crdt::{
     store::{StoreError, tables::DocumentRecord},
     view::{ReadFault, Reader},
 };
+
+pub(crate) use census::Census;
 
 /// Changes or values in one page, unless fewer are asked for.
 const PAGE_ITEMS_MAX: usize = 1_000;

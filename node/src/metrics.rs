@@ -112,6 +112,7 @@ struct Figures {
     log_lines_dropped: Counter,
     store_faulted: Lately<()>,
     store_fault_told: Lately<()>,
+    conflicted: Gauge,
     built_bytes: Gauge,
     dropped: Counter,
     built_again: Counter,
@@ -187,6 +188,7 @@ impl Metrics {
             log_lines_dropped: registered!("log_lines_dropped", Counter::default()),
             store_faulted: Lately::default(),
             store_fault_told: Lately::default(),
+            conflicted: registered!("conflicted_documents", Gauge::default()),
             built_bytes: registered!("documents_built_bytes", Gauge::default()),
             dropped: registered!("documents_dropped", Counter::default()),
             built_again: registered!("documents_built_again", Counter::default()),
@@ -339,6 +341,10 @@ impl Metrics {
     #[must_use]
     pub fn store_fault_age(&self) -> Option<Duration> {
         self.0.store_faulted.last().map(|(ago, ())| ago)
+    }
+
+    pub(crate) fn conflicted_documents(&self, count: usize) {
+        self.0.conflicted.set(gauge(count as u64));
     }
 
     /// So much is built now.

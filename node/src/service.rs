@@ -9,6 +9,7 @@
 mod access;
 mod backend;
 mod batch;
+mod census;
 mod compare;
 mod confirm;
 mod documents;

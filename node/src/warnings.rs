@@ -11,7 +11,7 @@ use starling_api::{
     duration,
     status::Warning,
     warning::{
-        self, BEHIND, BUSY, CLOCK, CLOCK_UNSET, DIVERGED, DOCUMENTS_MEMORY, FORK, LARGE_DOCUMENT, LOW_ROOM,
+        self, BEHIND, BUSY, CLOCK, CLOCK_UNSET, CONFLICTS, DIVERGED, DOCUMENTS_MEMORY, FORK, LARGE_DOCUMENT, LOW_ROOM,
         MEMBERS_AWAY, NO_PEERS, NO_ROOM, NOT_JOINED, OLD_VERSION, QUARANTINE, SAME_IDENTITY, SLOW_PEER,
         SLOW_WATCH, SPACE_FILLING, SPACE_FULL, STORE_FAULT, TURNED_AWAY, UNSAFE_NAME, VERSIONS,
     },
@@ -64,6 +64,8 @@ pub(crate) struct SpacePicture {
     pub(crate) large: BTreeMap<DocumentName, usize>,
     /// Documents with a dot segment in their name, and their last authors.
     pub(crate) unsafe_names: Vec<(DocumentName, AuthorKey)>,
+    /// Documents with open conflicts.
+    pub(crate) conflicted: usize,
 }
 
 /// Everything that warnings are judged by.
@@ -121,6 +123,7 @@ impl Picture {
             warnings.extend(old_versions(space));
             warnings.extend(self.versions(space));
             warnings.extend(large(space));
+            warnings.extend(conflicts(space));
         }
         // Stable: within a kind the spaces keep their order.
         warnings.sort_by_key(|told| warning::place(&told.code));
@@ -349,6 +352,12 @@ fn clocks(space: &SpacePicture) -> Option<Warning> {
         member.last_word.as_ref().map(|word| format!(" when last seen {} ago", duration::told(word.age)));
     let heard = heard.unwrap_or_default();
     Some(CLOCK.warn(format!("the clock of {} was {by} {way} this node's{heard}", name(member))))
+}
+
+fn conflicts(space: &SpacePicture) -> Option<Warning> {
+    let (count, name) = (space.conflicted, &space.report.name);
+    let (noun, verb) = if count == 1 { ("document", "has") } else { ("documents", "have") };
+    (count > 0).then(|| CONFLICTS.warn(format!("{count} {noun} in {name:?} {verb} open conflicts")))
 }
 
 fn large(space: &SpacePicture) -> Option<Warning> {

@@ -332,11 +332,14 @@ fn conflicts_are_found_blamed_and_settled_and_a_stopped_node_tells_the_same() {
     one.run(&["blame", "a", "/absent"]).expect(3);
     assert!(!one.run(&["history", "a"]).expect(0).stdout.contains('\u{1b}'));
 
+    let status = || output(&one, &["status"])["warnings"].to_string();
+    until("status counts the conflicts", PATIENCE, || status().contains("3 documents in"));
     let shown = output(&one, &["get", "a", "/colour"]);
     fits("written", &output(&one, &["resolve", "a", "/colour"]));
     one.run(&["resolve", "b", "/deep/list/1", "{\"n\":2}"]).expect(0);
     one.run(&["resolve", "c", ""]).expect(0);
     assert_eq!(one.run(&["conflicts"]).expect(0).stdout, "");
+    until("status counts no conflict", PATIENCE, || !status().contains("open conflicts"));
     until("it is settled at the other node", PATIENCE, || two.run(&["conflicts"]).stdout.is_empty());
     assert_eq!(output(&two, &["get", "a", "/colour"]), shown);
     assert_eq!(output(&two, &["get", "b", "/deep/list/1"]), json!({ "n": 2 }));

@@ -164,6 +164,10 @@ warnings! {
         "Some members run a different version from this node.",
         "Different versions replicate using the features they share. Upgrade the older nodes.",
         "starling members";
+    CONFLICTS "conflicts"
+        "Some documents have open conflicts.",
+        "All nodes show the same value, but a concurrent write is hidden. Keep or restore it with `starling resolve`.",
+        "starling conflicts";
     LARGE_DOCUMENT "large-document"
         "A document has more than 5,000 maps, lists and texts, including deleted ones.",
         "Writes and the first read get slower on every node. Deleting values does not help, because \

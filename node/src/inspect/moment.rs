@@ -67,12 +67,13 @@ fn at_time(document: &Document, text: &str, seconds: i64) -> Inspected<Vec<Chang
     if !heads.is_empty() {
         return Ok(heads);
     }
-    let earliest = document.earliest_claim().and_then(rfc3339).unwrap_or_else(|| "none".to_owned());
-    let detail = format!("the document did not exist at {text}; its earliest change is dated {earliest}");
-    Err(Box::new(
-        Problem::new(Code::UnknownHeads, detail)
-            .with_hint("`starling history` shows the time of each change"),
-    ))
+    // A later change may carry an earlier time than the one that created the document.
+    let timeline = document.timeline(None).unwrap_or_default();
+    let created = timeline.iter().filter(|change| change.step == 1).map(|change| change.time_seconds).min();
+    let since =
+        created.and_then(rfc3339).map(|time| format!("; it was created at {time}")).unwrap_or_default();
+    let problem = Problem::new(Code::UnknownHeads, format!("the document did not exist at {text}{since}"));
+    Err(Box::new(problem.with_hint("use a later time; `starling history` lists the changes")))
 }
 
 /// RFC 3339 of a claimed time; nothing for one that no calendar holds.
@@ -97,7 +98,28 @@ fn unnamed(fault: &HeadsFault) -> Box<Problem> {
 
 #[cfg(test)]
 mod tests {
+    use starling_crdt::{
+        document::{Commit, Edit, Json},
+        id::Actor,
+    };
+
     use super::*;
+
+    #[test]
+    fn a_time_before_the_first_change_says_when_the_document_was_created() {
+        let mut document = Document::new();
+        for (time_seconds, value) in [(86_400, "{}"), (5, r#"{"a":1}"#)] {
+            let edit = Edit::Put { value: Json::parse(value).expect("JSON"), base: None };
+            document
+                .edit(Commit { actor: Actor([1; 16]), time_seconds, message: None }, &edit)
+                .expect("it fits");
+        }
+        let problem = heads(&document, "1970-01-01T12:00").expect_err("too early");
+        assert_eq!(
+            problem.detail,
+            "the document did not exist at 1970-01-01T12:00; it was created at 1970-01-02T00:00:00Z"
+        );
+    }
 
     #[test]
     fn times_are_read_with_or_without_an_offset() {

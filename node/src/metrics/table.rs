@@ -151,6 +151,9 @@ figures! {
     "starling_watches_behind" Counter "times" []
         "Times a watch fell behind the in-memory buffer and resumed from the store",
         "rising steadily: a slow watcher is causing disk reads";
+    "starling_conflicted_documents" Gauge "documents" []
+        "Documents with open conflicts, in all spaces",
+        "above 0: run `starling conflicts`";
     "starling_documents_built_bytes" Gauge "bytes" []
         "Estimated size of the document cache",
         "-";

@@ -35,6 +35,7 @@ use zeroize::Zeroizing;
 
 use super::{
     dot_segments,
+    census::ConflictCounts,
     error::{ServiceError, refused},
     host::Host,
     limits::{BATCHES_MAX, INSPECTIONS_MAX, SUBMIT_PAUSE, SUBMIT_TIME_MAX, WATCHERS_MAX},
@@ -66,6 +67,7 @@ pub(super) struct Shared {
     pub(super) batches: Slots,
     pub(super) inspections: Slots,
     pub(super) unsafe_names: Arc<dot_segments::Scanner>,
+    pub(super) conflicts: ConflictCounts,
     names: SpaceNames,
     turns: Turns,
 }
@@ -124,6 +126,7 @@ impl Backend {
             batches: Slots::new(BATCHES_MAX, Code::Busy, "batches"),
             inspections: Slots::new(INSPECTIONS_MAX, Code::Busy, "verifications or backups"),
             unsafe_names: Arc::default(),
+            conflicts: ConflictCounts::default(),
             names: SpaceNames::default(),
             turns: Turns::default(),
         }))

@@ -8,6 +8,7 @@ use starling_api::{
 use super::{
     Service, ServiceError,
     access::Target,
+    census,
     limits::{LOOK_TIME_MAX, STATUS_TIME_MAX},
     monitor, readiness, report,
 };
@@ -77,12 +78,13 @@ impl Service {
         Ok(node.host.metrics.render())
     }
 
-    /// Logs warnings as they start and end and tracks readiness, until the node stops.
+    /// Logs warnings as they start and end, tracks readiness and counts conflicts, until the node stops.
     pub(crate) async fn monitor(&self) {
         if let Ok(node) = self.authorize(Role::Reader, Target::Node) {
             tokio::select! {
                 () = monitor::watch(node, self.stopping()) => {}
                 () = readiness::track(node) => {}
+                () = census::run(node) => {}
             }
         }
     }

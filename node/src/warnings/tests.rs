@@ -61,6 +61,7 @@ fn space(members: Vec<MemberReport>) -> SpacePicture {
         kept_out: KeptOutCounts::default(),
         large: BTreeMap::new(),
         unsafe_names: Vec::new(),
+        conflicted: 0,
     }
 }
 

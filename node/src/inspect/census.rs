@@ -1,0 +1,84 @@
+//! Which documents of a space have open conflicts, kept up to date by examining those that changed.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Instant;
+
+use starling_crdt::id::DocumentName;
+use starling_crdt::view::{BuiltView, ReadFault};
+
+use super::{Inspected, Inspector, PAGE_DOCUMENTS_MAX, unread};
+
+/// Bytes of history above which a document is not built only to be counted.
+const UNASKED_BYTES_MAX: u64 = 8 * 1024 * 1024;
+
+/// The count of one space, and how far it has come.
+#[derive(Default)]
+pub(crate) struct Census {
+    conflicted: BTreeSet<DocumentName>,
+    /// Changed documents that were not examined yet.
+    waiting: VecDeque<DocumentName>,
+    /// Large documents, which are examined once a reader has built them.
+    deferred: BTreeSet<DocumentName>,
+    /// The commit up to which changes were listed.
+    reached: u64,
+}
+
+impl Census {
+    /// Documents with open conflicts.
+    pub(crate) fn count(&self) -> usize {
+        self.conflicted.len()
+    }
+}
+
+impl Inspector<'_> {
+    /// Examines changed documents until none is left or the deadline has passed.
+    pub(crate) fn update_census(&mut self, census: &mut Census, deadline: Instant) -> Inspected<()> {
+        let mut more = true;
+        if census.waiting.is_empty() {
+            census.waiting.extend(std::mem::take(&mut census.deferred));
+        }
+        while Instant::now() < deadline {
+            match census.waiting.pop_front() {
+                Some(name) => match self.has_conflicts(&name) {
+                    Ok(Some(true)) => drop(census.conflicted.insert(name)),
+                    Ok(None) => drop(census.deferred.insert(name)),
+                    // Reads and `verify` report a document that cannot be read.
+                    Ok(Some(false)) | Err(_) => drop(census.conflicted.remove(&name)),
+                },
+                None if more => {
+                    let page = self.reader.changed_since(self.space, census.reached, PAGE_DOCUMENTS_MAX);
+                    let page = page.map_err(|fault| unread(&fault))?;
+                    (census.reached, more) = (page.reached, page.more);
+                    census.waiting.extend(page.documents.into_iter().map(|(name, _)| name));
+                }
+                None => break,
+            }
+        }
+        Ok(())
+    }
+
+    /// None for a large document that is not built.
+    fn has_conflicts(&mut self, name: &DocumentName) -> Result<Option<bool>, ReadFault> {
+        let (reader, space) = (self.reader, self.space);
+        let known = reader.document(space, name)?;
+        if known.deleted || reader.actors(space, name)? < 2 {
+            return Ok(Some(false));
+        }
+        let any = |view: &BuiltView| view.document().conflicts().is_ok_and(|found| !found.is_empty());
+        let index = reader.space(space)?.index;
+        let (found, poison) = if reader.is_built(&(index, name.clone())) {
+            reader.view(space, name, |view, _| any(view))?
+        } else if known.bytes.is_some_and(|bytes| bytes > UNASKED_BYTES_MAX) {
+            return Ok(None);
+        } else {
+            // Outside the cache, so that counting evicts nothing that readers use.
+            let mut view = BuiltView::empty();
+            let poison = view.refresh(reader.store(), index, name)?;
+            (any(&view), poison)
+        };
+        if !poison.is_empty() {
+            self.unbuilt.push((name.clone(), poison));
+        }
+        Ok(Some(found))
+    }
+}
