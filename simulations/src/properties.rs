@@ -15,6 +15,7 @@ pub mod idempotence;
 pub mod integrity;
 pub mod isolation;
 pub mod liveness;
+pub(crate) mod merging;
 pub mod panics;
 pub mod quiescence;
 pub mod selffork;
@@ -41,7 +42,7 @@ pub const ALL: [(u32, &str); 16] = [
 ];
 
 /// Later properties. The length of [`ALL`] is part of its type, so it cannot grow.
-const ADDED: &[(u32, &str)] = &[];
+const ADDED: &[(u32, &str)] = &[(merging::NUMBER, "merges-keep-intent")];
 
 /// Number and name of every property.
 pub fn all() -> impl Iterator<Item = &'static (u32, &'static str)> {

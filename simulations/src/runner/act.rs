@@ -102,7 +102,12 @@ impl Run<'_> {
             Agenda::ChurnUp { fault, time, node, round } => self.churn_up(fault, time, node, round),
             Agenda::KillAnyway { fault, node } => self.kill_anyway(fault, node),
             Agenda::Hostile { fault, time, node, round } => self.hostile_act(fault, time, node, round),
-            Agenda::Write(_) | Agenda::Sample | Agenda::Healed | Agenda::Idle | Agenda::Over => {}
+            Agenda::Write(_)
+            | Agenda::Race(_)
+            | Agenda::Sample
+            | Agenda::Healed
+            | Agenda::Idle
+            | Agenda::Over => {}
         }
     }
 

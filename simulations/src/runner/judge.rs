@@ -105,6 +105,7 @@ impl Run<'_> {
         self.isolated(all);
         self.fates(&sound);
         self.answers();
+        self.judge_races();
         self.idle(sound.len() as u64);
         self.storm(&sound);
         self.count_check(16);

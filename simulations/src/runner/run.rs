@@ -8,6 +8,7 @@ use super::faults::PlannedFault;
 use super::findings::Findings;
 use super::harm::Harm;
 use super::presence::Presences;
+use super::races::{RaceWrite, Races};
 use super::receipts::Receipts;
 use super::sample::Samples;
 use super::sides::Standing;
@@ -41,6 +42,7 @@ pub(super) const IDLE_SPAN: Time = 30 * SECOND;
 pub(super) enum Agenda {
     /// Ask for a write.
     Write(usize),
+    Race(RaceWrite),
     /// A fault begins, or is over.
     Begin {
         fault: usize,
@@ -143,6 +145,7 @@ pub(super) struct Run<'a> {
     pub(super) harm: Harm,
     pub(super) findings: Findings,
     pub(super) clients: Clients,
+    pub(super) races: Races,
     /// Changes that came and were not held afterwards.
     pub(super) receipts: Receipts,
     /// What each node waited for because of each fault.
@@ -204,6 +207,7 @@ impl<'a> Run<'a> {
             harm: Harm::default(),
             findings: Findings::default(),
             clients: Clients::default(),
+            races: Races::default(),
             receipts: Receipts::new(),
             waited: BTreeMap::new(),
             healed: None,
@@ -221,6 +225,7 @@ impl<'a> Run<'a> {
             world,
         };
         run.begin(nodes);
+        run.plan_races(extensions.workload.races);
         Ok(run)
     }
 
@@ -307,6 +312,7 @@ impl<'a> Run<'a> {
     fn due(&mut self, due: Agenda) {
         match due {
             Agenda::Write(write) => self.write(write),
+            Agenda::Race(write) => self.write_race(write),
             Agenda::Sample => self.sample(),
             Agenda::Healed => self.heal(),
             Agenda::Idle => self.idle_from = Some((self.world.now(), self.world.traffic().total())),

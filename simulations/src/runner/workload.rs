@@ -99,7 +99,7 @@ pub fn plan(scenario: &Scenario, seed: u64) -> Vec<PlannedWrite> {
 
 /// The nodes that write: honest ones, of those that may. Where only some are asked for, who it is has a stream of
 /// its own.
-fn writers(scenario: &Scenario, chance: &Chance) -> Vec<usize> {
+pub(super) fn writers(scenario: &Scenario, chance: &Chance) -> Vec<usize> {
     let (nodes, selected) = (scenario.nodes(), &scenario.workload.writers);
     let mut writers = selected.candidates(scenario);
     writers.retain(|node| {

@@ -17,6 +17,14 @@ pub(crate) struct Extensions {
     profile: Option<Profile>,
     #[serde(rename = "group")]
     groups: Vec<Group>,
+    pub(crate) workload: Workload,
+}
+
+/// Added keys of `[workload]`.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Workload {
+    pub(crate) races: usize,
 }
 
 /// Added keys of a `[[group]]`.

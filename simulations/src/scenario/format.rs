@@ -93,6 +93,11 @@ const WORKLOAD: Shape = Shape::Table(&[
     may("from", Shape::Span, "When writing begins. Default 0s."),
     may("until", Shape::Span, "When it ends. Default: the end of the duration."),
     may("mix", MIX, "How often each kind of edit is chosen. Default only map."),
+    added(
+        "races",
+        Shape::Whole(0, 10_000),
+        "Extra documents that three nodes create, then replace, edit or delete concurrently. Default 0.",
+    ),
     may("retries", SHARE, "Fraction of writes sent a second time with the same request id."),
 ]);
 

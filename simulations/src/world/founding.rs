@@ -76,7 +76,7 @@ impl Founder {
     fn new(identity: Identity, store: MemoryStore) -> Result<Self, FoundingError> {
         let options = Options {
             name: label("founder")?,
-            version: label("sim")?,
+            version: label(starling_crdt::feature::VERSION)?,
             seeds: Vec::new(),
             space_bytes_max: None,
         };

@@ -84,7 +84,7 @@ impl World {
         let label = |text: &str| Label::new(text).map_err(|error| error.to_string());
         let options = Options {
             name: label(&here.name)?,
-            version: label("sim")?,
+            version: label(starling_crdt::feature::VERSION)?,
             seeds: here.seeds.iter().map(|seed| address(*seed)).collect(),
             space_bytes_max: None,
         };

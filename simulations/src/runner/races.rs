@@ -1,0 +1,156 @@
+//! The `races` of a workload: documents that several nodes create, replace, edit and delete concurrently.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+use starling_crdt::document::{Conflict, Document, Json, body};
+use starling_crdt::id::DocumentName;
+use starling_crdt::replica::{Condition, LocalRequest, Refusal, Reply, Write};
+
+use super::run::{Agenda, Run};
+use super::workload;
+use crate::oracle::causal::Causality;
+use crate::oracle::chunk::Hash;
+use crate::properties::Finding;
+use crate::properties::merging::{self, Outcome, Race};
+use crate::world::chance::{Chance, Purpose};
+use crate::world::queue::{MILLISECOND, SECOND};
+
+/// Nodes in one race.
+const NODES_MAX: usize = 3;
+
+/// One write of a race.
+#[derive(Clone, Copy)]
+pub(super) struct RaceWrite {
+    race: usize,
+    rank: usize,
+    node: usize,
+    creates: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Races {
+    /// Writes that may or may not have happened, by ticket. Their races are not judged.
+    uncertain: BTreeMap<u64, RaceWrite>,
+    /// The acknowledged writes of each race, with their changes.
+    acknowledged: BTreeMap<usize, Vec<(RaceWrite, Hash)>>,
+}
+
+fn kind(race: usize) -> Race {
+    Race::ALL[race % Race::ALL.len()]
+}
+
+fn name(race: usize) -> DocumentName {
+    DocumentName::new(format!("race/{race}")).expect("a valid name")
+}
+
+impl Run<'_> {
+    pub(super) fn plan_races(&mut self, count: usize) {
+        let (chance, workload) = (Chance::new(self.seed), &self.scenario.workload);
+        let writers = workload::writers(self.scenario, &chance);
+        let (from, end) = (workload.from.0, self.scenario.duration.0);
+        let until = workload.until.map_or(end, |until| until.0.min(end));
+        let mut draws = chance.stream(Purpose::Workload, u64::from(merging::NUMBER), 0);
+        for race in 0..count {
+            let (at, mut left) = (from + draws.below(until.saturating_sub(from).max(1)), writers.clone());
+            // Before or after the creations have replicated.
+            let then = at + 1 + draws.below(2) * SECOND;
+            for rank in 0..NODES_MAX.min(writers.len()) {
+                let node = left.swap_remove(draws.below(left.len() as u64) as usize);
+                let write = RaceWrite { race, rank, node, creates: true };
+                self.put(at, Agenda::Race(write));
+                self.put(
+                    then + draws.below(50 * MILLISECOND),
+                    Agenda::Race(RaceWrite { creates: false, ..write }),
+                );
+            }
+        }
+    }
+
+    pub(super) fn write_race(&mut self, write: RaceWrite) {
+        if !self.is_honest(write.node) {
+            return;
+        }
+        let mut line = if write.creates {
+            json!({"op": "put", "value": merging::first_version()})
+        } else {
+            kind(write.race).write(write.rank)
+        };
+        line["doc"] = json!(name(write.race).as_str());
+        let (document, edit) = body::batch_line(line.to_string().as_bytes()).1.expect("a valid line");
+        let condition = Condition { absent: write.creates, present: !write.creates, ..Condition::default() };
+        let request = Write { space: self.founding.space, document, edit, condition, request_id: None };
+        let ticket = self.world.submit(write.node, LocalRequest::Write(Box::new(request)));
+        self.races.uncertain.extend(ticket.map(|ticket| (ticket, write)));
+    }
+
+    pub(super) fn race_replied(&mut self, ticket: u64, reply: &Result<Reply, Refusal>) {
+        if matches!(reply, Ok(_) | Err(Refusal::Precondition { .. } | Refusal::Edit(_)))
+            && let Some(write) = self.races.uncertain.remove(&ticket)
+            && let Ok(Reply::Written(written)) = reply
+            && let ([head], true) = (written.heads.as_slice(), written.changed)
+        {
+            self.races.acknowledged.entry(write.race).or_default().push((write, head.0));
+        }
+    }
+
+    /// Checks every race on every node that holds all changes.
+    pub(super) fn judge_races(&mut self) {
+        let mut nodes = self.sound();
+        nodes.retain(|node| self.oracle.ledger.missing(*node) == 0 && !self.is_rotten(*node));
+        for (race, writes) in std::mem::take(&mut self.races.acknowledged) {
+            let is_uncertain = self.races.uncertain.values().any(|write| write.race == race);
+            if is_uncertain || writes.iter().any(|(write, _)| self.loses_disk(write.node)) {
+                continue;
+            }
+            let name = name(race);
+            let causality = Causality::of(&self.oracle.ledger, name.as_str());
+            for node in &nodes {
+                let Some(reader) = self.world.node(*node).reader() else { continue };
+                let seen = reader.view(self.founding.space, &name, |view, _| {
+                    outcome(kind(race), &writes, &causality, view.document())
+                });
+                let Ok((Some(outcome), _)) = seen else { continue };
+                self.count_check(merging::NUMBER);
+                if let Some(words) = kind(race).check(&outcome) {
+                    self.find(Finding::at(merging::NUMBER, *node, words).in_document(name.as_str()));
+                }
+            }
+        }
+    }
+}
+
+/// None where the script does not decide the result.
+fn outcome(
+    race: Race,
+    writes: &[(RaceWrite, Hash)],
+    causality: &Causality,
+    document: &Document,
+) -> Option<Outcome> {
+    let first = writes.iter().find(|(write, _)| write.rank == 0 && !write.creates).map(|(_, hash)| hash);
+    let is_concurrent = first.is_some_and(|first| {
+        let mut rivals = writes.iter().filter(|(write, _)| !write.creates || race == Race::Deletion);
+        rivals.any(|(_, hash)| hash != first && !causality.rests_on(hash, first))
+    });
+    // A node that was paused creates the document again after its deletion.
+    if first.is_some_and(|first| {
+        writes.iter().any(|(write, hash)| write.creates && causality.rests_on(first, hash))
+    }) {
+        return None;
+    }
+    let plain = |value: Option<&Json>| {
+        value.and_then(|value| serde_json::from_str(&value.to_text()).ok()).unwrap_or(Value::Null)
+    };
+    let listed = |conflict: Conflict| {
+        (
+            conflict.pointer.to_string(),
+            conflict.values.iter().map(|listed| plain(listed.value.as_ref())).collect(),
+        )
+    };
+    Some(Outcome {
+        writers: writes.iter().filter(|(write, _)| !write.creates).map(|(write, _)| write.rank).collect(),
+        is_concurrent,
+        shown: plain(document.read(None, None).ok().filter(|_| !document.is_deleted(None)).as_ref()),
+        conflicts: document.conflicts().unwrap_or_default().into_iter().map(listed).collect(),
+    })
+}
