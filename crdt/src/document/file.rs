@@ -1,14 +1,18 @@
 //! Reads the current value of an automerge file, whichever program wrote it.
 //!
-//! The file is the user's own: its history is neither validated nor kept, and automerge loads all of it. Never pass
+//! The file is the user's own: its history is not kept, and automerge loads all of it. Never pass
 //! bytes from a peer.
 
 use std::panic::catch_unwind;
 
 use automerge::{Automerge, AutomergeError};
 
+use super::Document;
+use super::index::Index;
 use super::json::Json;
-use super::read::{Node, View};
+use super::merge::Scope;
+use super::read::{Entry, Node, View};
+use super::tag::Tag;
 use crate::limits::DOCUMENT_DEPTH_MAX;
 
 /// Why an automerge file has no value that a document can hold.
@@ -41,27 +45,35 @@ pub fn read_automerge_file(bytes: &[u8]) -> Result<Json, AutomergeFileError> {
         return Err(AutomergeFileError::Invalid("it is empty".to_owned()));
     }
     let read = catch_unwind(|| {
-        let view = View { doc: &Automerge::load(bytes)?, at: None };
+        let mut document = Document { automerge: Automerge::load(bytes)?, ..Document::new() };
+        // The merge rules need an index, which only a history that Starling accepts has.
+        let changes = document.automerge.get_changes_meta(&[]);
+        if changes.iter().any(|change| Tag::parse(change.message.as_deref()) != Tag::default()) {
+            document.rebuild_index();
+        }
+        let index = if document.damaged { Index::new() } else { document.index };
+        let view = View { doc: &document.automerge, scope: &Scope::new(&index, None) };
         value(&view, &view.root(), 0)
     });
     read.unwrap_or_else(|_| Err(AutomergeFileError::Invalid("automerge cannot load it".to_owned())))
 }
 
-fn value(view: &View<'_, Automerge>, node: &Node, depth: usize) -> Result<Json, AutomergeFileError> {
-    let inner = |node: &Node| value(view, node, depth + 1);
-    match node {
+fn value(view: &View<'_, Automerge>, entry: &Entry, depth: usize) -> Result<Json, AutomergeFileError> {
+    let inner = |entry: &Entry| value(view, entry, depth + 1);
+    match &entry.node {
         Node::Scalar(scalar) if scalar.is_finite() => Ok(scalar.clone()),
         Node::Scalar(_) => Err(AutomergeFileError::NotFinite),
         _ if depth > DOCUMENT_DEPTH_MAX => Err(AutomergeFileError::TooDeep),
         Node::Text(text) => Ok(Json::Text(view.text(text)?)),
-        Node::List(list) => view
-            .elements(list)?
-            .iter()
-            .map(|entry| inner(&entry.node))
-            .collect::<Result<_, _>>()
-            .map(Json::List),
+        Node::List(list) => view.elements(list)?.iter().map(inner).collect::<Result<_, _>>().map(Json::List),
         Node::Map(maps) => {
-            let members = view.members(maps)?.into_iter().map(|(key, entry)| Ok((key, inner(&entry.node)?)));
+            // Without an index, concurrent maps are not united yet.
+            let others = entry
+                .rivals
+                .iter()
+                .filter(|(node, id)| matches!(node, Node::Map(_)) && view.scope.op(id).is_none());
+            let maps: Vec<_> = maps.iter().chain(others.map(|(_, id)| id)).cloned().collect();
+            let members = view.members(&maps)?.into_iter().map(|(key, entry)| Ok((key, inner(&entry)?)));
             members.collect::<Result<_, _>>().map(Json::Map)
         }
     }

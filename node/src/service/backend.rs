@@ -34,8 +34,8 @@ use tokio::{
 use zeroize::Zeroizing;
 
 use super::{
-    dot_segments,
     census::ConflictCounts,
+    dot_segments,
     error::{ServiceError, refused},
     host::Host,
     limits::{BATCHES_MAX, INSPECTIONS_MAX, SUBMIT_PAUSE, SUBMIT_TIME_MAX, WATCHERS_MAX},

@@ -1,5 +1,7 @@
 //! Runs the tables of `docs/merging.md`.
 
+use starling_crdt::document::read_automerge_file;
+
 use super::{Node, heal, json};
 
 fn code(cell: &str) -> impl Iterator<Item = &str> {
@@ -32,6 +34,7 @@ fn every_row_of_the_manual_holds_whichever_node_wins_ties() {
                 nodes[0].conflicts().iter().map(|conflict| conflict.pointer.to_string()).collect();
             assert_eq!(listed, code(conflict).map(|pointer| pointer.trim_matches('\'')).collect::<Vec<_>>());
             nodes[0].check_conflicts();
+            assert_eq!(read_automerge_file(&nodes[0].document.to_automerge_file()), Ok(shown));
         }
     }
     assert!(rows >= 40, "only {rows} rows were found");
