@@ -235,7 +235,8 @@ impl NodeBuilder {
         let shared = Shared::default();
         let handle =
             NodeHandle::new(replica.key(), inbox.clone(), shared.clone(), reader, metrics.clone(), clock);
-        let network = start_network(config, seed, &replica.screener(), &handle, &inbox, &shared)?;
+        let network =
+            start_network(config, &self.extras, seed, &replica.screener(), &handle, &inbox, &shared)?;
         let outlet = Outlet {
             network: network.clone(),
             shared: shared.clone(),
@@ -407,6 +408,7 @@ fn label(text: &str) -> Label {
 
 fn start_network(
     config: &Config,
+    extras: &Extras,
     seed: Zeroizing<[u8; 32]>,
     screener: &starling_crdt::gossip::Screener,
     handle: &NodeHandle,
@@ -429,6 +431,10 @@ fn start_network(
         advertise: config.advertise.clone(),
         mdns: config.mdns,
         patience: config.profile.patience(),
+        connections: extras
+            .max_connections
+            .map(|total| network::ConnectionLimits::with_total(total.get()))
+            .unwrap_or_default(),
         traffic: handle.traffic().clone(),
         ..NetworkConfig::new(seed)
     };

@@ -46,7 +46,10 @@ pub(crate) async fn run(global: &Global, args: WaitArgs, out: &mut Output) -> Ou
     };
     print(&waited, out)?;
     if waited.satisfied {
-        note_left_out(&waited.not_waited_for);
+        // On a terminal the table already shows them.
+        if !out.is_terminal() {
+            note_left_out(&waited.not_waited_for);
+        }
         return Ok(Exit::Done);
     }
     out.flush()?;

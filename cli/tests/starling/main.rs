@@ -20,6 +20,7 @@ mod edits;
 mod evidence;
 mod examples;
 mod export;
+mod fleets;
 mod group;
 mod hooks;
 mod hosts;

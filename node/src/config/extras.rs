@@ -58,6 +58,8 @@ extras! {
     behind_proxy: bool = "STARLING_BEHIND_PROXY", "BOOL";
     /// Serve only /metrics, /healthz and /readyz on this address, without TLS or tokens, such as 0.0.0.0:4712.
     metrics_listen: SocketAddr = "STARLING_METRICS_LISTEN", "ADDR";
+    /// The most peer connections (default 1024). Other nodes may open three quarters of them, up to two each.
+    max_connections: std::num::NonZeroU32 = "STARLING_MAX_CONNECTIONS", "N";
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use crate::address::Address;
 use crate::budget::Standing;
 use crate::charter::Member;
 use crate::id::{AuthorKey, DocumentName, Position, SpaceId};
-use crate::presence::{BEACON_PERIOD_MIN, Reason, State, own_beacon_period};
+use crate::presence::{BEACON_PERIOD_MIN, BEACON_SPACING_MIN, Reason, State, own_beacon_period};
 use crate::time::WallTime;
 use crate::view::Built;
 
@@ -99,8 +99,10 @@ impl MemberReport {
     /// documents change sends a heartbeat within one period, so a longer silence means that the figures still hold.
     pub fn is_stale(&self, unchanged_for: Duration, members: usize) -> bool {
         let Some(word) = self.last_word.as_ref().filter(|word| !word.in_sync) else { return false };
-        let is_recent = word.age <= unchanged_for.min(BEACON_PERIOD_MIN);
-        let is_settled = word.age.min(unchanged_for) > own_beacon_period(members).mul_f64(1.25);
+        let with_jitter = |period: Duration| period.mul_f64(1.25);
+        // Under constant writes nothing is ever newer than the last change.
+        let is_recent = word.age <= unchanged_for.clamp(BEACON_SPACING_MIN, with_jitter(BEACON_PERIOD_MIN));
+        let is_settled = word.age.min(unchanged_for) > with_jitter(own_beacon_period(members));
         matches!(self.state, Some(State::Alive | State::Suspect)) && !is_recent && !is_settled
     }
 }

@@ -140,7 +140,10 @@ impl NetworkBehaviour for Asking {
     }
 
     fn on_swarm_event(&mut self, event: FromSwarm<'_>) {
-        self.0.on_swarm_event(event);
+        // Kademlia would publish every listen address, not only the chosen external ones.
+        if !matches!(event, FromSwarm::NewListenAddr(_)) {
+            self.0.on_swarm_event(event);
+        }
     }
 
     fn on_connection_handler_event(
