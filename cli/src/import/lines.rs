@@ -6,6 +6,9 @@ use starling_api::text::{self, Utf8Reader};
 
 use super::{TEXT_BYTES_MAX, standard_json};
 
+/// A longer line gets its whole buffer at once. Growing it to the limit would take several times as much memory.
+const SHORT_LINE_BYTES: usize = 1024 * 1024;
+
 /// The lines that are not blank, as standard JSON, each with its number. A bad line does not stop the rest; a source
 /// that fails does.
 pub(crate) struct Lines {
@@ -24,35 +27,29 @@ impl Lines {
 
     fn read(&mut self) -> io::Result<Option<Result<String, String>>> {
         let Some(mut source) = self.source.take().transpose()? else { return Ok(None) };
-        // Growing one buffer to the limit would take several times as much memory.
-        let mut pieces = Vec::new();
-        let line = loop {
-            let mut piece = Vec::new();
-            let length = source.by_ref().take(PIECE_BYTES as u64).read_until(b'\n', &mut piece)?;
-            if length == 0 && pieces.is_empty() {
-                return Ok(None);
+        let mut bytes = Vec::new();
+        if source.by_ref().take(SHORT_LINE_BYTES as u64).read_until(b'\n', &mut bytes)? == 0 {
+            return Ok(None);
+        }
+        if bytes.len() == SHORT_LINE_BYTES && !bytes.ends_with(b"\n") {
+            let rest = TEXT_BYTES_MAX - SHORT_LINE_BYTES;
+            bytes.reserve_exact(rest);
+            source.by_ref().take(rest as u64).read_until(b'\n', &mut bytes)?;
+        }
+        let line = if bytes.len() < TEXT_BYTES_MAX || bytes.ends_with(b"\n") {
+            text::decode(bytes).map(standard_json).map_err(|error| error.to_string())
+        } else {
+            let why = format!("too large: the line is longer than {} MiB", TEXT_BYTES_MAX >> 20);
+            // A line that is this much longer may never end.
+            if source.by_ref().take(TEXT_BYTES_MAX as u64).skip_until(b'\n')? == TEXT_BYTES_MAX {
+                return Err(io::Error::other(format!("{why}; the rest was not read")));
             }
-            let is_last = length < PIECE_BYTES || piece.ends_with(b"\n");
-            pieces.push(piece);
-            if is_last {
-                break text::decode(pieces.concat()).map(standard_json).map_err(|error| error.to_string());
-            }
-            if pieces.len() * PIECE_BYTES >= TEXT_BYTES_MAX {
-                let why = format!("too large: the line is longer than {} MiB", TEXT_BYTES_MAX >> 20);
-                // A line that is this much longer may never end.
-                if source.by_ref().take(TEXT_BYTES_MAX as u64).skip_until(b'\n')? == TEXT_BYTES_MAX {
-                    return Err(io::Error::other(format!("{why}; the rest was not read")));
-                }
-                break Err(why);
-            }
+            Err(why)
         };
         self.source = Some(Ok(source));
         Ok(Some(line))
     }
 }
-
-/// How much of a line is read at once.
-const PIECE_BYTES: usize = 8 * 1024;
 
 impl Iterator for Lines {
     type Item = (usize, Result<String, String>);

@@ -322,7 +322,7 @@ fn oversized_input_is_refused_within_256_mib() {
     for (name, text, cause) in [
         ("wide.json", format!("{{\"l\":[{}1]}}", "{\"x\":1,\"y\":1},".repeat(1_300_000)), "too large"),
         ("wide.toml", format!("l = [{}]", "{x=1},".repeat(1_300_000)), "too large"),
-        ("string.json", format!("{{\"a\":\"{}\"}}\r\n", "x".repeat(60_000_000)), "too large"),
+        ("string.ndjson", format!("{{\"op\":\"{}\"}}\r\n", "x".repeat(60_000_000)), "too large"),
         ("string.toml", format!("a = '{}'", "x".repeat(30_000_000)), "too large"),
         ("dotted.toml", "a.".repeat(4_000_000), "too large"),
         ("aliases.yaml", aliases, "too large"),
