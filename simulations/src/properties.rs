@@ -7,14 +7,17 @@ pub mod authenticity;
 pub mod availability;
 pub mod bounds;
 pub mod closure;
+pub(crate) mod confirmation;
 pub mod convergence;
 pub mod determinism;
 pub mod durability;
 pub mod firing;
+pub(crate) mod health;
 pub mod idempotence;
 pub mod integrity;
 pub mod isolation;
 pub mod liveness;
+pub(crate) mod membership;
 pub(crate) mod merging;
 pub mod panics;
 pub mod quiescence;
@@ -42,7 +45,11 @@ pub const ALL: [(u32, &str); 16] = [
 ];
 
 /// Later properties. The length of [`ALL`] is part of its type, so it cannot grow.
-const ADDED: &[(u32, &str)] = &[(merging::NUMBER, "merges-keep-intent")];
+const ADDED: &[(u32, &str)] = &[
+    (confirmation::NUMBER, "confirmations-succeed"),
+    (membership::NUMBER, "accurate-membership"),
+    (merging::NUMBER, "merges-keep-intent"),
+];
 
 /// Number and name of every property.
 pub fn all() -> impl Iterator<Item = &'static (u32, &'static str)> {

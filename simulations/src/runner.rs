@@ -16,6 +16,7 @@ mod missed;
 mod naming;
 mod partitions;
 mod presence;
+mod probes;
 mod races;
 mod reading;
 mod receipts;

@@ -125,6 +125,7 @@ impl Run<'_> {
 
     fn begin_fault(&mut self, fault: usize, time: usize) {
         let nodes = self.struck(fault, time);
+        self.probes.health.disturb();
         self.world.trace_note(fault, b"fault begins");
         self.faults[fault].begin(self.world.now(), &nodes);
         let kind = self.faults[fault].kind.clone();

@@ -8,6 +8,7 @@ use super::faults::PlannedFault;
 use super::findings::Findings;
 use super::harm::Harm;
 use super::presence::Presences;
+use super::probes::Probes;
 use super::races::{RaceWrite, Races};
 use super::receipts::Receipts;
 use super::sample::Samples;
@@ -18,6 +19,7 @@ use super::{Stage, fleet, judge};
 use crate::oracle::Oracle;
 use crate::properties::{self, quiescence};
 use crate::record::{Band, RunRecord, SAMPLES_MAX, Waited};
+use crate::scenario::extensions::Extensions;
 use crate::scenario::{NodePlan, Scenario};
 use crate::world::disk::Disk;
 use crate::world::event::Seen;
@@ -128,6 +130,7 @@ struct Pace {
 /// A run under way.
 pub(super) struct Run<'a> {
     pub(super) scenario: &'a Scenario,
+    pub(super) extensions: &'a Extensions,
     /// The fleet as the scenario plans it.
     pub(super) plans: Vec<NodePlan<'a>>,
     pub(super) founding: &'a Founding,
@@ -163,6 +166,7 @@ pub(super) struct Run<'a> {
     pub(super) samples: Samples,
     pub(super) offences: BTreeMap<(usize, usize), u64>,
     pub(super) presences: Presences,
+    pub(super) probes: Probes,
     /// Emptied observations, to be filled again.
     pub(super) seen: Vec<Seen>,
     pub(super) began: Instant,
@@ -194,6 +198,7 @@ impl<'a> Run<'a> {
         let hostile: BTreeSet<usize> = hostile.collect();
         let mut run = Self {
             scenario,
+            extensions,
             plans,
             founding,
             seed,
@@ -220,6 +225,7 @@ impl<'a> Run<'a> {
             samples: Samples::default(),
             offences: BTreeMap::new(),
             presences: Presences::default(),
+            probes: Probes::default(),
             seen: Vec::new(),
             began,
             world,

@@ -27,6 +27,7 @@ impl Run<'_> {
         let at_us = self.world.now();
         self.progress();
         self.sides_agree();
+        self.probe_members();
         self.samples.lag.at_us.push(at_us);
         let (mut states, mut missing_all) = (BTreeSet::new(), 0);
         let mut resources =

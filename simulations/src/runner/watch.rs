@@ -158,7 +158,10 @@ impl Run<'_> {
     fn hear(&mut self, seen: Seen) {
         let at = seen.at;
         match seen.what {
-            Observation::Replied { node, ticket, reply } => self.replied(at, node, ticket, reply),
+            Observation::Replied { node, ticket, reply } => {
+                self.probe_replied(node, ticket, &reply);
+                self.replied(at, node, ticket, reply);
+            }
             Observation::Panicked { node, words } => {
                 self.misbehaved(node, properties::panics::Misbehaved::Panicked(words));
             }

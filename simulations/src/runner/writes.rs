@@ -141,6 +141,7 @@ impl Run<'_> {
             return;
         }
         self.note_written(node, write, &heads);
+        self.confirm(node, write.number, &name, &heads);
         let mut is_held = !heads.is_empty();
         for head in &heads {
             self.oracle.ledger.acknowledge(name.as_str(), head, at);

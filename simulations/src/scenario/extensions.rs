@@ -4,11 +4,15 @@
 //! To add a key at any depth, declare it with `added` in the format description and give it a field at the same path
 //! here. Type checks, `extends`, the JSON Schema, saved runs and `sim shrink` then handle it.
 
+use std::time::Duration;
+
 use serde::Deserialize;
+use starling_api::client::Confirm;
+use starling_api::member::Nodes;
 use toml::Value;
 
 use super::shape::{Field, Shape};
-use super::{Preset, Scenario};
+use super::{Preset, Scenario, Span};
 
 /// The added keys of a scenario. It is read from the whole file and ignores all other keys.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -24,6 +28,9 @@ pub(crate) struct Extensions {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Workload {
+    pub(super) confirm: Option<Nodes>,
+    pub(super) confirm_timeout: Option<Span>,
+    pub(super) confirm_share: Option<f64>,
     pub(crate) races: usize,
 }
 
@@ -43,6 +50,14 @@ pub(crate) enum Profile {
 }
 
 impl Extensions {
+    /// The confirmation that the write with this number, counted from 1, asks for. Such writes are evenly spaced.
+    pub(crate) fn confirmation(&self, write: u64) -> Option<Confirm> {
+        let (nodes, share) = (self.workload.confirm?, self.workload.confirm_share.unwrap_or(1.0));
+        let timeout = Duration::from_micros(self.workload.confirm_timeout.unwrap_or(Span::seconds(5)).0);
+        let chosen_among = |writes: u64| (writes as f64 * share) as u64;
+        (chosen_among(write) > chosen_among(write.saturating_sub(1))).then_some(Confirm { nodes, timeout })
+    }
+
     /// The chosen profile, or the one that suits the network preset.
     pub(crate) fn profile(&self, scenario: &Scenario) -> Profile {
         self.profile.unwrap_or(if scenario.network.preset == Preset::Lan {

@@ -13,7 +13,7 @@ use network::{NETWORK, TOPOLOGY};
 const SHARE: Shape = Shape::Number(0.0, 1.0);
 
 /// A count of nodes.
-const NODES: Shape = Shape::Whole(1, NODES_MAX as i64);
+pub(super) const NODES: Shape = Shape::Whole(1, NODES_MAX as i64);
 
 /// Regions of the `wan-8` matrix.
 const REGION_NAMES: &[&str] =
@@ -98,6 +98,13 @@ const WORKLOAD: Shape = Shape::Table(&[
         Shape::Whole(0, 10_000),
         "Extra documents that three nodes create, then replace, edit or delete concurrently. Default 0.",
     ),
+    added(
+        "confirm",
+        Shape::CountOrAll,
+        "Wait for this many other nodes to confirm each write, like --confirm.",
+    ),
+    added("confirm_timeout", Shape::Span, "How long to wait for confirmation. Default 5s."),
+    added("confirm_share", SHARE, "Fraction of writes that ask for confirmation. Default 1."),
     may("retries", SHARE, "Fraction of writes sent a second time with the same request id."),
 ]);
 

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use starling_api::member::Nodes;
 use starling_crdt::charter::Label;
 use starling_crdt::limits::{CHANGE_BYTES_MAX, CHANGE_OPS_MAX};
 
@@ -33,6 +34,7 @@ pub(crate) fn lint(scenario: &Scenario, extensions: &Extensions, tree: &Node) ->
     lint.fleet();
     lint.network();
     lint.workload();
+    lint.confirm();
     for (index, fault) in scenario.faults.iter().enumerate() {
         lint.fault(index, fault);
     }
@@ -162,6 +164,30 @@ impl Lint<'_> {
         if workload.value.0 > longest {
             let words = format!("a value of {} is too large: the limit is {longest}B", workload.value);
             self.complain(&["workload", "value"], words);
+        }
+    }
+
+    fn confirm(&mut self) {
+        let workload = &self.extensions.workload;
+        let others = self.scenario.nodes().len().saturating_sub(1);
+        match workload.confirm {
+            Some(Nodes::AtLeast(count)) if count as usize > others => {
+                self.complain(
+                    &["workload", "confirm"],
+                    format!("a writer has only {others} other nodes to confirm its writes"),
+                );
+            }
+            None if workload.confirm_timeout.is_some() || workload.confirm_share.is_some() => {
+                self.complain(&["workload"], "confirm_timeout and confirm_share need \"confirm\"");
+            }
+            _ => {}
+        }
+        let longest = self.scenario.drain.min(Span::seconds(600));
+        if workload.confirm_timeout.is_some_and(|timeout| !(Span::millis(1)..=longest).contains(&timeout)) {
+            self.complain(
+                &["workload", "confirm_timeout"],
+                format!("the timeout must be between 1ms and {longest}"),
+            );
         }
     }
 

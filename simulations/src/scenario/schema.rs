@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::format::SCENARIO;
+use super::format::{NODES, SCENARIO};
 use super::shape::{Field, SELECTOR_TABLE, Shape};
 
 /// The schema, as committed in `docs/schemas/scenario.json`.
@@ -38,6 +38,7 @@ fn of(shape: &Shape) -> Value {
         Shape::Size => quantity("B|KiB|MiB|GiB"),
         Shape::Bandwidth => quantity("bit|kbit|Mbit|Gbit"),
         Shape::Until => json!({ "anyOf": [{ "const": "healed" }, of(&Shape::Span)] }),
+        Shape::CountOrAll => json!({ "anyOf": [{ "const": "all" }, of(&NODES)] }),
         Shape::Choice(words) => json!({ "enum": words }),
         Shape::List(inner) => json!({ "type": "array", "items": of(inner) }),
         Shape::Selector => json!({ "anyOf": [

@@ -26,6 +26,8 @@ pub(crate) enum Shape {
     Bandwidth,
     /// A span of time or `"healed"`.
     Until,
+    /// A number of nodes or `"all"`.
+    CountOrAll,
     /// Nodes.
     Selector,
     /// One of some words.
@@ -102,6 +104,8 @@ pub(crate) fn check(node: &Node, shape: &Shape, found: &mut Vec<Complaint>) {
             complain(format!("{text:?} is not a valid value{}", instead(text, words.iter().copied())));
         }
         (Shape::Choice(_), Value::Text(_)) => {}
+        (Shape::CountOrAll, Value::Text(text)) if text == "all" => {}
+        (Shape::CountOrAll, Value::Whole(_)) => check(node, &super::format::NODES, found),
         (Shape::Until, Value::Text(text)) if text == "healed" => {}
         (quantity, Value::Text(text)) if quantity.reads(text).is_some() => {
             if let Some(Err(words)) = quantity.reads(text) {
@@ -238,6 +242,7 @@ impl Shape {
             Self::Text => "text in quotes".into(),
             Self::Whole(min, max) => format!("a whole number from {min} to {max}"),
             Self::Number(min, max) => format!("a number from {min} to {max}"),
+            Self::CountOrAll => "a number of nodes, or \"all\"".into(),
             Self::Flag => "true or false".into(),
             Self::Span => "a duration in quotes, such as \"90s\"".into(),
             Self::Offset => "a duration in quotes, such as \"-2s\"".into(),

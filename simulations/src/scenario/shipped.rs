@@ -29,6 +29,7 @@ embed![
     "lossy-wan",
     "ship-offline-for-a-week",
     "three-sites-staged-heal",
+    "hub-and-shops",
     "rolling-restart",
     "power-cut",
     "restored-from-backup",

@@ -1,8 +1,8 @@
 //! What one frame meets on its way from node to node: latency, loss, doubling, overtaking, narrowness.
 //!
 //! Everything rides on streams that resend what the network loses, as TCP and QUIC do, so loss under
-//! a request shows as delay. Gossip is treated more harshly than by a real stream: a lost gossip
-//! frame stays lost, as it does when a node's send queue is full, so that repair has work to do.
+//! a request shows as delay. On a link with a fault or heavy loss, gossip is treated more harshly: a lost
+//! frame stays lost, as it does when a node's send queue is full, so that anti-entropy has work to do.
 
 use super::chance::Draws;
 use super::queue::{MILLISECOND, SECOND, Time};
@@ -11,6 +11,10 @@ use crate::scenario::network::{Latency, LinkOverrides};
 
 /// Least time before a lost frame is sent again.
 const RESEND_MIN: Time = 200 * MILLISECOND;
+/// The most loss on a healthy link, in parts per million.
+const HEALTHY_LOSS_PPM_MAX: u32 = 100_000;
+/// How long each frame of a loss burst lasts, so that a burst passes while the sender waits to retransmit.
+const BURST_FRAME: Time = 20 * MILLISECOND;
 /// Times a frame is sent again before its connection counts as broken: with doubling, 25 s.
 const RESENDS_MAX: u32 = 7;
 /// When an unanswered dial retransmits, from its start. TCP (RFC 6298) and QUIC (RFC 9002) both wait about a second
@@ -82,7 +86,7 @@ pub struct Fare {
 pub enum Carriage {
     /// It is sent until it arrives.
     Stream,
-    /// It is lost for good.
+    /// On a link with a fault or heavy loss, it is lost for good.
     Once,
 }
 
@@ -114,6 +118,12 @@ impl Link {
         drawn(slow.unwrap_or(self.latency), draws)
     }
 
+    /// Whether it has no fault and little enough loss for retransmission to keep up.
+    pub(crate) fn is_healthy(&self) -> bool {
+        self.added.is_empty()
+            && self.loss_ppm + self.burst.map_or(0, |(share, _)| share) <= HEALTHY_LOSS_PPM_MAX
+    }
+
     /// Whether a single packet outside any connection is lost.
     pub(crate) fn drops_packet(&self, draws: &mut Draws) -> bool {
         self.loses(&mut Way::default(), draws, &mut Fare::default())
@@ -135,9 +145,10 @@ impl Link {
             if !self.loses(way, draws, &mut fare) {
                 break;
             }
-            if carriage == Carriage::Once || attempt == RESENDS_MAX {
+            if (carriage == Carriage::Once && !self.is_healthy()) || attempt == RESENDS_MAX {
                 return fare;
             }
+            way.burst_left = u64::from(way.burst_left).saturating_sub(resend / BURST_FRAME) as u32;
             arrives += resend;
             resend *= 2;
         }

@@ -82,6 +82,13 @@ impl World {
         self.connections.iter().map(|(_, connection)| (connection.ends[0], connection.ends[1]))
     }
 
+    /// Pairs of running nodes that are connected over a healthy link.
+    pub(crate) fn healthy_connections(&self) -> impl Iterator<Item = (usize, usize)> + '_ {
+        let open = self.connections.iter().filter(|(number, _)| !self.is_half_open(*number));
+        open.map(|(_, connection)| (connection.ends[0], connection.ends[1]))
+            .filter(|(one, other)| self.reach.is_healthy(*one, *other))
+    }
+
     /// A node dials.
     pub(super) fn dial(
         &mut self,

@@ -70,6 +70,11 @@ impl Reach {
         Some(link)
     }
 
+    /// Whether the link between two nodes is healthy in both directions.
+    pub(super) fn is_healthy(&self, one: usize, other: usize) -> bool {
+        [self.link(one, other), self.link(other, one)].iter().flatten().all(Link::is_healthy)
+    }
+
     /// Whether a cut keeps frames of one node from another.
     pub(super) fn is_cut(&self, from: usize, to: usize) -> bool {
         let (from, to) = (self.place(from), self.place(to));

@@ -78,3 +78,24 @@ fn a_property_without_checks_is_shown_as_not_checked() {
     let text = summary(&[record], &[], Colour::Off);
     assert!(text.contains("not checked: idempotence, determinism, every-fault-fired"), "{text}");
 }
+
+#[test]
+fn a_hub_carries_the_confirmations_and_member_states_of_thirty_shops() {
+    let record = run("extends = 'hub-and-shops'");
+    assert_eq!(record.verdict, Verdict::Held, "{}", explain(&record));
+    for name in ["confirmations-succeed", "accurate-membership"] {
+        assert!(
+            record.properties.iter().any(|property| property.name == name && property.checks >= 10),
+            "{name}"
+        );
+    }
+}
+
+#[test]
+fn a_confirmation_that_times_out_is_a_violation_only_in_a_healthy_fleet() {
+    let text = STAR.replace("documents = 2", "documents = 2, confirm = 2, confirm_timeout = '1ms'");
+    assert_eq!(run(&text).violations[0].name, "confirmations-succeed");
+    let record =
+        run(&format!("{text}fault = [{{ kind = 'pause', on = 'hub', at = '5s', until = 'healed' }}]"));
+    assert_eq!(record.verdict, Verdict::Held, "{}", explain(&record));
+}

@@ -1,0 +1,116 @@
+//! Asks nodes for confirmations and member lists, as an operator would, and checks the replies.
+
+use std::collections::BTreeMap;
+
+use starling_api::member::Nodes;
+use starling_crdt::id::DocumentName;
+use starling_crdt::presence::State;
+use starling_crdt::replica::{self, LocalRequest, Refusal, Reply};
+
+use super::run::Run;
+use crate::oracle::chunk::Hash;
+use crate::properties::health::Health;
+use crate::properties::{Finding, confirmation, membership};
+use crate::world::queue::Time;
+
+/// Nodes are asked for their member lists in turn, each once in this many samples.
+const ROUND_SAMPLES: usize = 16;
+
+/// The fleet's health, and the requests that await a reply.
+#[derive(Default)]
+pub(super) struct Probes {
+    pub(super) health: Health,
+    pending: BTreeMap<u64, (Time, Probe)>,
+    samples: usize,
+}
+
+enum Probe {
+    Members,
+    Confirm { write: u64, document: DocumentName, heads: Vec<Hash>, asked: usize },
+}
+
+impl Run<'_> {
+    /// Updates the fleet's health, and asks some nodes of a healthy fleet for their member lists.
+    pub(super) fn probe_members(&mut self) {
+        let (now, nodes) = (self.world.now(), self.plans.len());
+        let is_faulty = self.world.nodes().len() > nodes
+            || self.faults.iter().any(|fault| fault.is_there(now))
+            || (0..nodes).any(|node| !self.is_honest(node) || self.is_harmed(node));
+        if is_faulty {
+            return self.probes.health.disturb();
+        }
+        self.probes.health.observe(now, nodes, self.world.healthy_connections());
+        if self.probes.health.holds_since(now) {
+            for node in (self.probes.samples % ROUND_SAMPLES..nodes).step_by(ROUND_SAMPLES) {
+                self.probe(node, LocalRequest::Members { space: self.founding.space }, Probe::Members);
+            }
+            self.probes.samples += 1;
+        }
+    }
+
+    /// Waits for confirmation of an acknowledged write, if the workload asks for it.
+    pub(super) fn confirm(&mut self, node: usize, write: u64, document: &DocumentName, heads: &[Hash]) {
+        let Some(confirm) = self.extensions.confirmation(write) else { return };
+        let (nodes, asked) = match confirm.nodes {
+            Nodes::All => (replica::Nodes::All, self.plans.len() - 1),
+            Nodes::AtLeast(count) => (replica::Nodes::Count(count as usize), count as usize),
+        };
+        let wait = LocalRequest::Wait {
+            space: self.founding.space,
+            document: Some(document.clone()),
+            nodes,
+            timeout: confirm.timeout,
+        };
+        self.probe(
+            node,
+            wait,
+            Probe::Confirm { write, document: document.clone(), heads: heads.to_vec(), asked },
+        );
+    }
+
+    fn probe(&mut self, node: usize, request: LocalRequest, probe: Probe) {
+        if let Some(ticket) = self.world.submit(node, request) {
+            self.probes.pending.insert(ticket, (self.world.now(), probe));
+        }
+    }
+
+    /// Checks a reply, if it answers a probe.
+    pub(super) fn probe_replied(&mut self, node: usize, ticket: u64, reply: &Result<Reply, Refusal>) {
+        let Some((at, probe)) = self.probes.pending.remove(&ticket) else { return };
+        let is_healthy = self.probes.health.holds_since(at);
+        let property =
+            if matches!(probe, Probe::Members) { membership::NUMBER } else { confirmation::NUMBER };
+        self.findings.count_checks(property, u64::from(is_healthy));
+        let finding = match (probe, reply) {
+            (Probe::Members, Ok(Reply::Members(members))) if is_healthy => {
+                let absent =
+                    members.iter().filter(|member| matches!(member.state, Some(State::Away | State::Left)));
+                let absent: Vec<usize> =
+                    absent.flat_map(|member| self.world.nodes_of(member.member.key)).collect();
+                membership::check(node, &absent)
+            }
+            (Probe::Confirm { write, document, heads, asked }, Ok(Reply::Waited(waited))) => {
+                let holders = waited.holders.iter().filter_map(|key| self.world.nodes_of(*key).next());
+                let holders = holders.filter(|holder| self.is_honest(*holder) && !self.loses_disk(*holder));
+                let has = |holder: usize| {
+                    let mut with_clones = self.world.nodes_of(self.world.node(holder).key);
+                    with_clones.any(|node| {
+                        heads.iter().all(|head| self.oracle.ledger.holds(node, document.as_str(), head))
+                    })
+                };
+                confirmation::check_holders(node, write, holders, has).or_else(|| {
+                    confirmation::check(node, write, waited.holders.len(), asked).filter(|_| is_healthy)
+                })
+            }
+            (_, Err(refusal)) if is_healthy => Some(Finding::at(
+                property,
+                node,
+                format!("refused the request in a healthy fleet: {refusal}"),
+            )),
+            _ => None,
+        };
+        if let Some(finding) = finding {
+            self.find(finding);
+        }
+    }
+}
