@@ -6,6 +6,7 @@
 
 mod keep;
 mod lint;
+mod processes;
 mod run;
 mod shrink;
 mod stored;
@@ -16,6 +17,7 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 
+pub use processes::ProcessesArgs;
 pub use run::{RunArgs, Seeds};
 pub use shrink::ShrinkArgs;
 
@@ -30,6 +32,8 @@ pub enum Command {
     Base(SimCommand),
     /// Reduce a failing run to a minimal scenario file.
     Shrink(ShrinkArgs),
+    /// Run a scenario in real time on real `starling` processes (Linux, no root needed).
+    Processes(ProcessesArgs),
 }
 
 impl Command {
@@ -40,6 +44,7 @@ impl Command {
     pub fn execute(&self, console: &mut Console<'_>) -> io::Result<u8> {
         match self {
             Self::Base(command) => execute(command, console),
+            Self::Processes(args) => processes::run(args, console),
             Self::Shrink(args) => shrink::shrink(args, console),
         }
     }

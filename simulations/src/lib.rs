@@ -7,6 +7,7 @@
 pub mod charter_model;
 pub mod command;
 pub mod oracle;
+mod processes;
 pub mod properties;
 pub mod record;
 pub mod report;

@@ -38,7 +38,7 @@ pub struct RunRecord {
     /// The defect planted in this build, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub planted: Option<String>,
-    /// Hash over every event in order, in hex.
+    /// Hash over every event in order, in hex. Empty for a run on real processes.
     pub trace_hash: String,
     /// The command that runs this again.
     pub replay: String,
@@ -272,6 +272,11 @@ impl RunRecord {
         self.bytes = self.bytes.pop().into_iter().collect();
         (self.lag, self.divergence, self.resources) = (Lag::default(), Vec::new(), Vec::new());
         (self.missed, self.waits) = (Vec::new(), Vec::new());
+    }
+
+    /// Whether it ran on real processes, in real time.
+    pub(crate) fn is_real(&self) -> bool {
+        self.trace_hash.is_empty() && self.timings.real_us > 0
     }
 
     /// The name of a node, or a plain mark for one that is not in the record.

@@ -25,7 +25,7 @@ pub mod node;
 mod parcels;
 pub mod process;
 pub mod queue;
-mod reach;
+pub(crate) mod reach;
 mod step;
 pub mod trace;
 mod traffic;

@@ -2,6 +2,7 @@
 
 mod support;
 
+mod sim;
 mod skip;
 
 mod schema;

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::run::{RunArgs, quoted};
+use super::run::quoted;
 use crate::record::{RunRecord, Verdict};
 use crate::report::page::{self, Beside};
 use crate::report::stored::{self, StoredError};
@@ -12,9 +12,16 @@ use crate::report::{self, junit};
 /// Where runs are stored that did not hold, or that a report was asked for, unless told otherwise.
 const DIRECTORY: &str = "starling-runs";
 
-/// Where this call stores runs.
-pub(super) fn directory(args: &RunArgs) -> &Path {
-    args.out.as_deref().unwrap_or(Path::new(DIRECTORY))
+/// The files that a command was asked to write.
+pub(super) struct Files<'a> {
+    pub out: Option<&'a Path>,
+    pub report: bool,
+    pub junit: Option<&'a Path>,
+}
+
+/// Where runs are stored, given `--out`.
+pub(super) fn directory(out: Option<&Path>) -> &Path {
+    out.unwrap_or(Path::new(DIRECTORY))
 }
 
 /// Stores one run, and says in which file.
@@ -25,8 +32,8 @@ pub(super) fn store(directory: &Path, record: &RunRecord) -> Result<PathBuf, Sto
 }
 
 /// Writes the files that were asked for; says for each run what was written of it.
-pub(super) fn keep(args: &RunArgs, records: &[RunRecord], program: &str) -> Result<Vec<Kept>, StoredError> {
-    let directory = directory(args);
+pub(super) fn keep(args: &Files<'_>, records: &[RunRecord], program: &str) -> Result<Vec<Kept>, StoredError> {
+    let directory = directory(args.out);
     let pages = if args.report { telling(records) } else { Vec::new() };
     let mut kept = vec![Kept::default(); records.len()];
     for (place, record) in records.iter().enumerate() {
@@ -41,7 +48,7 @@ pub(super) fn keep(args: &RunArgs, records: &[RunRecord], program: &str) -> Resu
         stored::write(&path, &page::page(record, &beside(record, records)))?;
         kept[place].page = Some(path.to_string_lossy().into_owned());
     }
-    if let Some(path) = &args.junit {
+    if let Some(path) = args.junit {
         stored::write(path, &junit::junit(records))?;
     }
     Ok(kept)

@@ -10,7 +10,7 @@ use std::sync::{Mutex, PoisonError};
 use clap::Args;
 use serde_json::json;
 
-use super::keep::{self, keep};
+use super::keep::{self, Files, keep};
 use super::{Console, FAILED, NOT_FOUND, OutputFormat, USAGE};
 use crate::record::{RunRecord, Verdict};
 use crate::report::terminal::{self, Kept};
@@ -127,12 +127,9 @@ pub(super) fn run(args: &RunArgs, console: &mut Console<'_>) -> io::Result<u8> {
     }
     let mut loaded = Vec::new();
     for path in &args.scenarios {
-        match scenario::load(path) {
+        match load(path, console)? {
             Ok(scenario) => loaded.push(scenario),
-            Err(complaints) => {
-                let there = path.exists() || scenario::shipped::find(&path.to_string_lossy()).is_some();
-                return console.complain(if there { USAGE } else { NOT_FOUND }, &complaints);
-            }
+            Err(code) => return Ok(code),
         }
     }
     if let Some(why) = mistakable(&loaded) {
@@ -142,17 +139,34 @@ pub(super) fn run(args: &RunArgs, console: &mut Console<'_>) -> io::Result<u8> {
         Ok(records) => records,
         Err(why) => return console.fail(FAILED, why),
     };
-    let (kept, failed) = match keep(args, &records, console.program) {
+    let files = Files { out: args.out.as_deref(), report: args.report, junit: args.junit.as_deref() };
+    finish(&files, &records, console)
+}
+
+/// The scenario, or the exit code after saying why it does not load.
+pub(super) fn load(path: &Path, console: &mut Console<'_>) -> io::Result<Result<Loaded, u8>> {
+    match scenario::load(path) {
+        Ok(loaded) => Ok(Ok(loaded)),
+        Err(complaints) => {
+            let there = path.exists() || scenario::shipped::find(&path.to_string_lossy()).is_some();
+            console.complain(if there { USAGE } else { NOT_FOUND }, &complaints).map(Err)
+        }
+    }
+}
+
+/// Saves and prints finished runs, and returns their exit code.
+pub(super) fn finish(files: &Files<'_>, records: &[RunRecord], console: &mut Console<'_>) -> io::Result<u8> {
+    let (kept, failed) = match keep(files, records, console.program) {
         Ok(kept) => (kept, None),
         Err(error) => (Vec::new(), Some(error)),
     };
-    match show(&records, &kept, console) {
+    match show(records, &kept, console) {
         // A reader that has seen enough changes no verdict.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {}
         shown => shown?,
     }
     match failed {
-        None => Ok(report::verdict(&records).exit_code()),
+        None => Ok(report::verdict(records).exit_code()),
         Some(error) => console.fail(FAILED, error),
     }
 }
@@ -177,7 +191,8 @@ fn carry_all(args: &RunArgs, loaded: &[Loaded], console: &mut Console<'_>) -> Re
     for scenario in loaded {
         let seeds = &args.seeds(scenario.scenario.seed);
         let (turns, jobs, trace) = (args.turns(), args.jobs, trace.as_ref());
-        let carry = Carry { seeds, turns, jobs, trace, failing: Some(keep::directory(args)), curves };
+        let carry =
+            Carry { seeds, turns, jobs, trace, failing: Some(keep::directory(args.out.as_deref())), curves };
         let runs = carry.out(scenario, console);
         records.extend(runs.map_err(|error| format!("{}: {error}", scenario.label))?);
     }

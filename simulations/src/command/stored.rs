@@ -58,6 +58,12 @@ pub(super) fn replay(path: &Path, console: &mut Console<'_>) -> io::Result<u8> {
         Ok(record) => record,
         Err(code) => return Ok(code),
     };
+    if before.is_real() {
+        return console.fail(
+            USAGE,
+            harmless(&format!("a run on real processes has no trace to replay\nnext: {}", before.replay)),
+        );
+    }
     let loaded = match scenario::load_text(&before.scenario, &before.scenario_toml, None) {
         Ok(loaded) => loaded,
         Err(complaints) => return console.complain(USAGE, &complaints),

@@ -2,6 +2,8 @@
 
 use super::Finding;
 
+pub(crate) const DIFFERENT_REPLY: &str = "answered a retried request with a different change";
+
 /// Two replies to one request id at one node.
 pub fn check_replies(
     node: usize,
@@ -9,7 +11,7 @@ pub fn check_replies(
     first: &[[u8; 32]],
     second: &[[u8; 32]],
 ) -> Option<Finding> {
-    let words = "answered a retried request with a different change";
+    let words = DIFFERENT_REPLY;
     (first != second).then(|| Finding::at(9, node, words).in_document(document))
 }
 

@@ -139,7 +139,7 @@ fn tiles(record: &RunRecord, out: &mut String) {
     let took = record.timings;
     let note = format!("in {}", number("/timings/real_us", took.real_us, figures::time(took.real_us)));
     tile(
-        "virtual time",
+        if record.is_real() { "time on real processes" } else { "virtual time" },
         number("/timings/virtual_us", took.virtual_us, figures::time(took.virtual_us)),
         note,
     );
@@ -197,7 +197,7 @@ fn foot(record: &RunRecord, out: &mut String) {
         escape(&super::explain::explain(record)),
         escape(&record.scenario_toml),
         escape(&record.binary),
-        escape(&record.trace_hash),
+        escape(if record.is_real() { "none" } else { &record.trace_hash }),
         escape(&record.scenario_digest),
         number("/timings/events", record.timings.events, figures::count(record.timings.events)),
     );

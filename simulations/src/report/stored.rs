@@ -36,7 +36,8 @@ pub enum StoredError {
 pub fn path_of(directory: &Path, record: &RunRecord, ending: &str) -> PathBuf {
     let plain = |c: char| if c.is_alphanumeric() || c == '-' || c == '_' { c } else { '-' };
     let name: String = record.scenario.chars().map(plain).collect();
-    directory.join(format!("{name}-{}.{ending}", record.seed))
+    let real = if record.is_real() { "-processes" } else { "" };
+    directory.join(format!("{name}{real}-{}.{ending}", record.seed))
 }
 
 /// Writes `text` to `path`, making its directory.

@@ -132,7 +132,9 @@ fn run(record: &RunRecord, colour: Colour, out: &mut String) {
         line(out, "skipped", &format!("not checked: {}", unchecked.join(", ")));
     }
     figures(record, out);
-    line(out, "trace", &record.trace_hash);
+    if !record.is_real() {
+        line(out, "trace", &record.trace_hash);
+    }
     line(out, "again", &record.replay);
 }
 
@@ -160,6 +162,9 @@ fn figures(record: &RunRecord, out: &mut String) {
         line(out, "bytes", &text);
     }
     let took = record.timings;
+    if record.is_real() {
+        return line(out, "time", &format!("{} on real processes", figures::time(took.virtual_us)));
+    }
     let speed = took.virtual_us.checked_div(took.real_us).unwrap_or_default();
     let text = format!(
         "{} in {} ({}× real time), {}",

@@ -113,7 +113,7 @@ impl Run<'_> {
 }
 
 /// Holds if something was measured and is no more than `bound`.
-fn at_most<T: PartialOrd + Display>(name: &str, bound: T, measured: Option<T>) -> Judged {
+pub(crate) fn at_most<T: PartialOrd + Display>(name: &str, bound: T, measured: Option<T>) -> Judged {
     Judged {
         name: name.to_owned(),
         held: measured.as_ref().is_some_and(|measured| *measured <= bound),
@@ -123,7 +123,7 @@ fn at_most<T: PartialOrd + Display>(name: &str, bound: T, measured: Option<T>) -
 }
 
 /// Holds if what was measured is no less than `bound`.
-fn at_least<T: PartialOrd + Display>(name: &str, bound: T, measured: T) -> Judged {
+pub(crate) fn at_least<T: PartialOrd + Display>(name: &str, bound: T, measured: T) -> Judged {
     Judged {
         name: name.to_owned(),
         held: measured >= bound,

@@ -138,6 +138,12 @@ fn sides(scenario: &Scenario, partition: &Partition, nodes: &[usize], draws: &mu
     sides
 }
 
+/// How long a churning node stays up, in even rounds, or down, in odd ones.
+pub(crate) fn churn_delay(chance: &Chance, fault: usize, node: usize, round: u64, mean: u64) -> u64 {
+    let mut draws = chance.stream(Purpose::Fault, fault as u64 + (1 << 21), (node as u64) << 32 | round);
+    draws.exponential(mean).max(SECOND / 10)
+}
+
 /// The cut of a partition's sides.
 pub fn cut(fault: usize, shape: Shape, sides: &[Vec<usize>]) -> Cut {
     let hearing = match shape {

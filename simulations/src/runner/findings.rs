@@ -14,23 +14,52 @@ const VIOLATIONS_MAX: usize = 100;
 
 /// What a run found out.
 #[derive(Default)]
-pub(super) struct Findings {
-    pub(super) violations: Vec<Violation>,
+pub(crate) struct Findings {
+    pub(crate) violations: Vec<Violation>,
     /// Places at which each property is known not to hold.
     known: BTreeSet<(u32, Option<usize>, Option<String>)>,
     /// How often each property was checked.
     checks: BTreeMap<u32, u64>,
     /// What keeps the run from telling.
-    pub(super) undecided: Vec<String>,
+    pub(crate) undecided: Vec<String>,
 }
 
 impl Findings {
     /// Notes that a property was checked so many times.
-    pub(super) fn count_checks(&mut self, property: u32, times: u64) {
+    pub(crate) fn count_checks(&mut self, property: u32, times: u64) {
         *self.checks.entry(property).or_default() += times;
     }
 
-    pub(super) fn verdict(&self) -> Verdict {
+    /// Records a finding as a violation, unless its property already failed at that place.
+    pub(crate) fn add<'a>(
+        &mut self,
+        finding: Finding,
+        at: Time,
+        name: impl Fn(usize) -> &'a str,
+    ) -> Option<&mut Violation> {
+        let key = (finding.property, finding.node, finding.document.clone());
+        if self.violations.len() >= VIOLATIONS_MAX || !self.known.insert(key) {
+            return None;
+        }
+        let mut words = finding.words;
+        for (place, node) in [("{other}", finding.other), ("{sender}", finding.sent_by)] {
+            if let Some(node) = node {
+                words = words.replace(place, name(node));
+            }
+        }
+        self.violations.push(Violation {
+            property: Some(finding.property),
+            name: properties::name(finding.property).to_owned(),
+            at_us: at,
+            node: finding.node.map(|node| node as u32),
+            document: finding.document,
+            words,
+            ..Violation::default()
+        });
+        self.violations.last_mut()
+    }
+
+    pub(crate) fn verdict(&self) -> Verdict {
         match (self.violations.is_empty(), self.undecided.is_empty()) {
             (false, _) => Verdict::Violated,
             (true, false) => Verdict::Undecided,
@@ -39,7 +68,7 @@ impl Findings {
     }
 
     /// How often each property was checked and did not hold.
-    pub(super) fn counts(&self) -> Vec<PropertyCount> {
+    pub(crate) fn counts(&self) -> Vec<PropertyCount> {
         let counts = properties::all().map(|(number, name)| PropertyCount {
             number: *number,
             name: (*name).to_owned(),
@@ -58,29 +87,12 @@ impl Run<'_> {
 
     /// Notes that something does not hold, once for each place.
     pub(super) fn find(&mut self, finding: Finding) {
-        let key = (finding.property, finding.node, finding.document.clone());
-        if self.findings.violations.len() >= VIOLATIONS_MAX || !self.findings.known.insert(key) {
-            return;
-        }
         let at = self.world.now();
         let fault = self.culprit(&finding, at);
         let culprits = self.culprits(&finding, fault);
-        let mut words = finding.words;
-        for (place, node) in [("{other}", finding.other), ("{sender}", finding.sent_by)] {
-            if let Some(node) = node {
-                words = words.replace(place, &self.world.node(node).name);
-            }
+        if let Some(violation) = self.findings.add(finding, at, |node| &self.world.node(node).name) {
+            (violation.fault, violation.culprits) = (fault, culprits);
         }
-        self.findings.violations.push(Violation {
-            property: Some(finding.property),
-            name: properties::name(finding.property).to_owned(),
-            at_us: at,
-            node: finding.node.map(|node| node as u32),
-            document: finding.document,
-            fault,
-            words,
-            culprits,
-        });
     }
 
     /// The nodes whose doing it is, where that can be told: whoever went wrong, and who was hostile.

@@ -1,12 +1,13 @@
 //! What a fault does to one node, and what is left to do when it is over.
 
+use super::faults::churn_delay;
 use super::run::{Agenda, Run};
 use crate::scenario::FaultKind;
 use crate::world::chance::Purpose;
 use crate::world::disk::Disk;
 use crate::world::link::ppm;
 use crate::world::process::Death;
-use crate::world::queue::{SECOND, Time};
+use crate::world::queue::SECOND;
 
 /// Disk operations of one small commit, from which a crash draws the one it strikes.
 const COMMIT_OPERATIONS: u64 = 6;
@@ -42,7 +43,7 @@ impl Run<'_> {
             FaultKind::BitRot { bits } => self.rot(fault, time, node, *bits),
             FaultKind::Clone => self.start_twin(fault, node),
             FaultKind::Churn { up, .. } => {
-                let at = now + self.churn_delay(fault, node, 0, up.0);
+                let at = now + churn_delay(&self.world.chance(), fault, node, 0, up.0);
                 self.put(at, Agenda::ChurnDown { fault, time, node, round: 0 });
             }
             FaultKind::ClockOffset { by } | FaultKind::ClockStep { by } => {
@@ -134,12 +135,6 @@ impl Run<'_> {
         }
     }
 
-    fn churn_delay(&self, fault: usize, node: usize, round: u64, mean: Time) -> Time {
-        let key = fault as u64 + (1 << 21);
-        let mut draws = self.world.chance().stream(Purpose::Fault, key, (node as u64) << 32 | round);
-        draws.exponential(mean).max(SECOND / 10)
-    }
-
     pub(super) fn churn_down(&mut self, fault: usize, time: usize, node: usize, round: u64) {
         let FaultKind::Churn { down, .. } = self.faults[fault].kind else { return };
         if self.world.now() >= self.faults[fault].occurrences[time].when.to.0 {
@@ -148,7 +143,7 @@ impl Run<'_> {
         self.harm.begin(node);
         self.faults[fault].churned.insert((time, node));
         self.faults[fault].fired += u64::from(self.world.end(node, Death::Killed));
-        let at = self.world.now() + self.churn_delay(fault, node, 2 * round + 1, down.0);
+        let at = self.world.now() + churn_delay(&self.world.chance(), fault, node, 2 * round + 1, down.0);
         self.put(at, Agenda::ChurnUp { fault, time, node, round });
     }
 
@@ -158,7 +153,7 @@ impl Run<'_> {
         self.faults[fault].churned.remove(&(time, node));
         self.start(node);
         self.look_if_over(fault, time);
-        let at = self.world.now() + self.churn_delay(fault, node, 2 * round + 2, up.0);
+        let at = self.world.now() + churn_delay(&self.world.chance(), fault, node, 2 * round + 2, up.0);
         self.put(at, Agenda::ChurnDown { fault, time, node, round: round + 1 });
     }
 

@@ -24,7 +24,16 @@ pub(super) fn span_words(run: &Run<'_>, fault: usize, sides: &[Vec<usize>]) -> S
     faults::words(&run.faults[fault].kind, sides, |nodes| run.named(nodes))
 }
 
-fn not_as_expected(judged: &Judged, at_us: Time) -> Violation {
+/// The distribution of sorted delivery times.
+pub(crate) fn distribution(delays: &[u64], missing: u64) -> Propagation {
+    let points = QUANTILES.iter().filter_map(|share| {
+        let place = ((delays.len() as f64 * share).ceil() as usize).clamp(1, delays.len().max(1)) - 1;
+        delays.get(place).map(|us| Quantile { share: *share, us: *us })
+    });
+    Propagation { arrivals: delays.len() as u64, missing, points: points.collect() }
+}
+
+pub(crate) fn not_as_expected(judged: &Judged, at_us: Time) -> Violation {
     let (name, bound, measured) = (&judged.name, &judged.bound, words::measured(judged));
     let words = format!("expected {name} {bound}, measured {measured}");
     Violation { property: None, name: name.clone(), at_us, words, ..Violation::default() }
@@ -176,12 +185,7 @@ impl Run<'_> {
     }
 
     fn propagation(&self) -> Propagation {
-        let delays = &self.oracle.delays;
-        let points = QUANTILES.iter().filter_map(|share| {
-            let place = ((delays.len() as f64 * share).ceil() as usize).clamp(1, delays.len().max(1)) - 1;
-            delays.get(place).map(|us| Quantile { share: *share, us: *us })
-        });
         let missing = self.sound().into_iter().map(|node| self.oracle.ledger.missing(node)).sum();
-        Propagation { arrivals: delays.len() as u64, missing, points: points.collect() }
+        distribution(&self.oracle.delays, missing)
     }
 }

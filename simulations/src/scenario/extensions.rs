@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use starling_api::client::Confirm;
 use starling_api::member::Nodes;
 use toml::Value;
@@ -42,7 +42,7 @@ struct Group {
 }
 
 /// The nodes' `--profile`, which sets how soon they close a silent connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Profile {
     Lan,
@@ -102,6 +102,21 @@ fn split_fields<'a>(table: &mut toml::Table, fields: impl Iterator<Item = &'a Fi
         Some((field.name.to_owned(), value?))
     });
     Some(added.collect::<toml::Table>()).filter(|added| !added.is_empty()).map(Value::Table)
+}
+
+/// The dotted paths of the added keys that a scenario file sets, such as `group.nat`.
+pub(crate) fn keys_in(file: &str) -> Vec<String> {
+    fn paths(value: &Value, path: &str) -> Vec<String> {
+        match value {
+            Value::Array(items) => items.iter().flat_map(|item| paths(item, path)).collect(),
+            Value::Table(table) => {
+                table.iter().flat_map(|(key, value)| paths(value, &format!("{path}{key}."))).collect()
+            }
+            _ => vec![path.trim_end_matches('.').to_owned()],
+        }
+    }
+    let added = toml::from_str(file).ok().and_then(|mut file| split_off(&mut file, &super::format::SCENARIO));
+    added.map_or_else(Vec::new, |added| paths(&added, ""))
 }
 
 /// Puts back what [`split_off`] removed.

@@ -5,7 +5,7 @@ use super::cut::Cut;
 use super::link::{Added, Link};
 
 /// What lies between the nodes.
-pub(super) struct Reach {
+pub(crate) struct Reach {
     /// Nodes the world began with.
     fleet: usize,
     /// Where each twin that came later stands: in the place of the node it is a copy of.
@@ -29,37 +29,37 @@ struct Overlay {
 
 impl Reach {
     /// Of a fleet of so many nodes; `link_of` says for each pair which of the links it has.
-    pub(super) fn new(fleet: usize, links: Vec<Link>, link_of: Vec<u16>) -> Self {
+    pub(crate) fn new(fleet: usize, links: Vec<Link>, link_of: Vec<u16>) -> Self {
         let (twins, cuts, overlays) = (Vec::new(), Vec::new(), Vec::new());
         Self { fleet, twins, links, link_of, cuts, overlays, handles: 0, behind_nat: Vec::new() }
     }
 
     /// Sets which nodes drop incoming connections.
-    pub(super) fn put_behind_nat(&mut self, nodes: Vec<bool>) {
+    pub(crate) fn put_behind_nat(&mut self, nodes: Vec<bool>) {
         self.behind_nat = nodes;
     }
 
-    pub(super) fn is_behind_nat(&self, node: usize) -> bool {
+    pub(crate) fn is_behind_nat(&self, node: usize) -> bool {
         self.behind_nat.get(self.place(node)) == Some(&true)
     }
 
     /// Nodes the world began with.
-    pub(super) fn fleet(&self) -> usize {
+    pub(crate) fn fleet(&self) -> usize {
         self.fleet
     }
 
     /// The next node stands beside this one.
-    pub(super) fn add_twin_of(&mut self, node: usize) {
+    pub(crate) fn add_twin_of(&mut self, node: usize) {
         self.twins.push(self.place(node));
     }
 
     /// Where a node stands: a twin in the place of the node it is a copy of.
-    pub(super) fn place(&self, node: usize) -> usize {
+    pub(crate) fn place(&self, node: usize) -> usize {
         if node < self.fleet { node } else { self.twins[node - self.fleet] }
     }
 
     /// The link from one node to another, with what faults add.
-    pub(super) fn link(&self, from: usize, to: usize) -> Option<Link> {
+    pub(crate) fn link(&self, from: usize, to: usize) -> Option<Link> {
         let (from, to) = (self.place(from), self.place(to));
         let class = self.link_of.get(from * self.fleet + to)?;
         let mut link = self.links.get(usize::from(*class))?.clone();
@@ -71,53 +71,53 @@ impl Reach {
     }
 
     /// Whether the link between two nodes is healthy in both directions.
-    pub(super) fn is_healthy(&self, one: usize, other: usize) -> bool {
+    pub(crate) fn is_healthy(&self, one: usize, other: usize) -> bool {
         [self.link(one, other), self.link(other, one)].iter().flatten().all(Link::is_healthy)
     }
 
     /// Whether a cut keeps frames of one node from another.
-    pub(super) fn is_cut(&self, from: usize, to: usize) -> bool {
+    pub(crate) fn is_cut(&self, from: usize, to: usize) -> bool {
         let (from, to) = (self.place(from), self.place(to));
         self.cuts.iter().any(|(_, cut)| cut.blocks(from, to))
     }
 
     /// Whether a cut keeps frames of either node from the other.
-    pub(super) fn are_parted(&self, one: usize, other: usize) -> bool {
+    pub(crate) fn are_parted(&self, one: usize, other: usize) -> bool {
         self.is_cut(one, other) || self.is_cut(other, one)
     }
 
     /// The faults whose cuts keep frames of one node from another.
-    pub(super) fn cutting(&self, from: usize, to: usize) -> Vec<usize> {
+    pub(crate) fn cutting(&self, from: usize, to: usize) -> Vec<usize> {
         let (from, to) = (self.place(from), self.place(to));
         self.cuts.iter().filter(|(_, cut)| cut.blocks(from, to)).map(|(_, cut)| cut.fault).collect()
     }
 
     /// The faults whose cuts keep frames of either node from the other.
-    pub(super) fn parting(&self, one: usize, other: usize) -> Vec<usize> {
+    pub(crate) fn parting(&self, one: usize, other: usize) -> Vec<usize> {
         [self.cutting(one, other), self.cutting(other, one)].concat()
     }
 
     /// Puts a cut in place. Gives its handle.
-    pub(super) fn cut(&mut self, cut: Cut) -> u64 {
+    pub(crate) fn cut(&mut self, cut: Cut) -> u64 {
         self.handles += 1;
         self.cuts.push((self.handles, cut));
         self.handles
     }
 
     /// Lets one node out of a cut.
-    pub(super) fn release(&mut self, handle: u64, node: usize) {
+    pub(crate) fn release(&mut self, handle: u64, node: usize) {
         if let Some((_, cut)) = self.cuts.iter_mut().find(|(held, _)| *held == handle) {
             cut.release(node);
         }
     }
 
     /// Ends a cut.
-    pub(super) fn mend(&mut self, handle: u64) {
+    pub(crate) fn mend(&mut self, handle: u64) {
         self.cuts.retain(|(held, _)| *held != handle);
     }
 
     /// Adds something to every link of these nodes. Gives its handle.
-    pub(super) fn add(&mut self, fault: usize, mut nodes: Vec<usize>, added: Added) -> u64 {
+    pub(crate) fn add(&mut self, fault: usize, mut nodes: Vec<usize>, added: Added) -> u64 {
         self.handles += 1;
         nodes.sort_unstable();
         self.overlays.push(Overlay { handle: self.handles, fault, nodes, added });
@@ -125,7 +125,7 @@ impl Reach {
     }
 
     /// Takes it away again.
-    pub(super) fn take(&mut self, handle: u64) {
+    pub(crate) fn take(&mut self, handle: u64) {
         self.overlays.retain(|overlay| overlay.handle != handle);
     }
 }

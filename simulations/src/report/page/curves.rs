@@ -11,10 +11,12 @@ pub(super) fn pictures(record: &RunRecord, out: &mut String) {
     divergence(record, out);
     propagation(record, out);
     out.push_str("</div><div class=\"pair\">");
-    bytes(record, out);
-    memory(record, out);
-    out.push_str("</div><div class=\"pair\">");
-    queues(record, out);
+    if !record.is_real() {
+        bytes(record, out);
+        memory(record, out);
+        out.push_str("</div><div class=\"pair\">");
+        queues(record, out);
+    }
     states(record, out);
     out.push_str("</div>");
 }

@@ -1,0 +1,96 @@
+//! Runs a scenario on real `starling` processes, in real time, without root.
+//!
+//! Nodes listen on loopback and advertise a TCP proxy, which applies the scenario's links, partitions and NAT. Writes
+//! and faults are those of the simulated run with the same seed. Nodes are observed only through their HTTP API, and
+//! the result is an ordinary [`RunRecord`]. No process or data directory outlives the run.
+
+mod arrivals;
+mod clients;
+mod driver;
+mod fleet;
+mod judge;
+mod proxy;
+mod sandbox;
+mod sockets;
+pub(crate) mod support;
+mod timeline;
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use starling_api::ClientError;
+use tokio::time::Instant;
+
+use self::driver::Driver;
+use self::fleet::Fleet;
+use self::sandbox::Sandbox;
+use crate::record::RunRecord;
+use crate::scenario::Loaded;
+use crate::world::queue::Time;
+
+/// The name of the space that the fleet shares.
+const SPACE: &str = "fleet";
+/// The pause between attempts to reach a starting node.
+const POLL: Duration = Duration::from_millis(20);
+
+/// Why a run could not be carried out. A misbehaving node is a violation instead.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ProcessError {
+    #[error("cannot run {}: {error}\nnext: give the path of `starling` with --binary", binary.display())]
+    Spawn { binary: PathBuf, error: io::Error },
+    #[error("cannot set up the fleet: {0}")]
+    Setup(String),
+    #[error("a request to a node failed: {0}")]
+    Api(#[from] ClientError),
+    #[error("cannot run the fleet: {0}")]
+    Io(#[from] io::Error),
+}
+
+/// Microseconds since a start.
+#[derive(Clone, Copy)]
+struct Clock(Instant);
+
+impl Clock {
+    fn start() -> Self {
+        Self(Instant::now())
+    }
+
+    fn now(self) -> Time {
+        self.0.elapsed().as_micros() as Time
+    }
+
+    async fn sleep_until(self, at: Time) {
+        if at > self.now() {
+            tokio::time::sleep_until(self.0 + Duration::from_micros(at)).await;
+        }
+    }
+}
+
+/// Repeats the `simulated` run of a scenario on processes of `binary`, which write their logs into `logs`.
+pub(crate) fn run(
+    loaded: &Loaded,
+    simulated: &RunRecord,
+    binary: &Path,
+    logs: Option<&Path>,
+) -> Result<RunRecord, ProcessError> {
+    let (began, scenario) = (Clock::start(), &loaded.scenario);
+    let extensions = loaded.extensions().map_err(|error| ProcessError::Setup(error.to_string()))?;
+    if simulated.timings.virtual_us < scenario.end().0 {
+        return Err(ProcessError::Setup("the simulated run, which schedules the faults, ended early".into()));
+    }
+    // The proxies hold two sockets for every connection in the fleet.
+    let files = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }).map_err(io::Error::from)?;
+    let sandbox = Sandbox::new(binary, logs)?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let mut record = tokio::task::LocalSet::new().block_on(&runtime, async {
+        let mut fleet = Fleet::start(&sandbox, scenario, &extensions, simulated.seed).await?;
+        let observed = Driver::new(&mut fleet, scenario, &extensions, simulated).run().await?;
+        let contents = clients::read_all(&fleet, scenario.workload.documents).await?;
+        Ok::<_, ProcessError>(judge::record(scenario, simulated, observed, &contents))
+    })?;
+    record.timings.real_us = began.now();
+    Ok(record)
+}

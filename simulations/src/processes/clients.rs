@@ -1,0 +1,103 @@
+//! The HTTP requests of a run: writes, watches, probes and the final reading.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use serde_json::json;
+use starling_api::client::WriteOptions;
+use starling_api::document::{Document, Operation, WatchQuery, Written};
+use starling_api::member::MemberState;
+use starling_api::past::HistoryQuery;
+use starling_api::{Client, ClientError};
+use tokio::sync::mpsc::Sender;
+
+use super::arrivals::{Graph, Sighting};
+use super::fleet::Fleet;
+use super::{Clock, POLL, SPACE};
+use crate::runner::workload::{PlannedEdit, PlannedWrite};
+use crate::world::founding::document_name;
+
+/// Sends a write with a value of about `bytes` bytes.
+pub(super) async fn write(client: &Client, write: &PlannedWrite, bytes: u64) -> Result<Written, ClientError> {
+    let value = json!(write.value(bytes));
+    let operation = match write.what {
+        PlannedEdit::Map(field) => Operation::Set { pointer: format!("/map/k{field}"), value },
+        PlannedEdit::List => Operation::Set { pointer: "/list/-".into(), value },
+        PlannedEdit::Text => Operation::Set { pointer: "/text".into(), value: json!({ "$text": value }) },
+        PlannedEdit::Counter(by) => Operation::Increment { pointer: "/counter".into(), by },
+    };
+    let options = WriteOptions { request_id: Some(write.request_id()), ..WriteOptions::default() };
+    client.operate(SPACE, document_name(write.document).as_str(), &operation, &options).await
+}
+
+/// Reports every change at a node after the position in `query`, across restarts, until the receiver is dropped.
+pub(super) async fn watch(
+    client: Rc<Client>,
+    node: usize,
+    mut query: WatchQuery,
+    clock: Clock,
+    sightings: Sender<Sighting>,
+) {
+    while !sightings.is_closed() {
+        if let Ok(mut watch) = client.watch(SPACE, query.clone()).await {
+            // The client's own backoff would add up to two seconds to arrival times after a restart.
+            watch.set_patience(Duration::ZERO);
+            while let Ok(event) = watch.next().await {
+                query.since = Some(event.position.0);
+                let sighting =
+                    Sighting { at: clock.now(), node, document: event.name, heads: event.heads.into() };
+                if sightings.send(sighting).await.is_err() {
+                    return;
+                }
+            }
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+/// What a node reports about its peers.
+pub(super) struct Report {
+    /// Names of the members that it shows as away or left.
+    pub(super) absent: Vec<String>,
+    /// Protocol violations that it has seen since it started.
+    pub(super) offences: u64,
+}
+
+pub(super) async fn probe(client: &Client) -> Result<Report, ClientError> {
+    let members = client.members(SPACE).await?.items.into_iter();
+    let absent = members.filter(|member| matches!(member.state, MemberState::Away | MemberState::Left));
+    let metrics = client.metrics().await?;
+    let counters = metrics.lines().filter(|line| line.starts_with("starling_offences_total"));
+    let offences = counters.filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok()).sum();
+    Ok(Report { absent: absent.map(|member| member.name).collect(), offences })
+}
+
+/// What the fleet holds at the end.
+#[derive(Default)]
+pub(super) struct Contents {
+    /// Every document, for each node that serves.
+    pub(super) nodes: BTreeMap<usize, Vec<Document>>,
+    pub(super) graph: Graph,
+}
+
+/// Reads every document at every node, and the history behind each distinct version.
+pub(super) async fn read_all(fleet: &Fleet<'_>, documents: u32) -> Result<Contents, ClientError> {
+    let mut contents = Contents::default();
+    for node in (0..fleet.size()).filter(|node| fleet.is_serving(*node)) {
+        let client = fleet.client(node);
+        for name in (0..documents).map(document_name) {
+            let document = client.document(SPACE, name.as_str()).await?;
+            let changes = contents.graph.entry(name.as_str().to_owned()).or_default();
+            let mut more = !document.heads.hashes().iter().all(|head| changes.contains_key(head));
+            let mut query = HistoryQuery::default();
+            while more {
+                let page = client.history(SPACE, Some(name.as_str()), &query).await?;
+                changes.extend(page.items.into_iter().map(|change| (change.writer.change, change.rests_on)));
+                (more, query.after) = (page.next.is_some(), page.next);
+            }
+            contents.nodes.entry(node).or_default().push(document);
+        }
+    }
+    Ok(contents)
+}

@@ -1,0 +1,321 @@
+//! Plays a timeline against a fleet in real time and records what happens.
+
+use std::collections::BTreeMap;
+
+use starling_api::ClientError;
+use starling_api::document::{WatchQuery, Written};
+use starling_api::member::{Nodes, Wait, Waited};
+use tokio::sync::mpsc;
+use tokio::task::{JoinSet, spawn_local};
+
+use super::arrivals::Sighting;
+use super::clients::{self, Report};
+use super::fleet::Fleet;
+use super::judge::{Acknowledged, Observed};
+use super::timeline::{self, Action};
+use super::{Clock, ProcessError, SPACE};
+use crate::properties::health::Health;
+use crate::properties::{Finding, availability, confirmation, idempotence, membership};
+use crate::record::{RunRecord, SAMPLES_MAX};
+use crate::runner::workload::PlannedWrite;
+use crate::scenario::Scenario;
+use crate::scenario::extensions::Extensions;
+use crate::world::founding::document_name;
+use crate::world::queue::{MILLISECOND, SECOND, Time};
+
+/// How often processes and connections are checked.
+const TICK: Time = 100 * MILLISECOND;
+/// Each node is asked for its members and metrics once in this many ticks.
+const PROBE_TICKS: u64 = 50;
+/// Requests in flight. Beyond it writes are skipped and the run is undecided.
+const REQUESTS_MAX: usize = 1_024;
+/// How late an action may be before the run no longer represents its scenario.
+const LATENESS_MAX: Time = 5 * SECOND;
+/// Idle traffic is measured over this last part of a run.
+const IDLE_SPAN: Time = 30 * SECOND;
+
+/// A finished request to `node` that was sent `at` a time.
+struct Done {
+    node: usize,
+    at: Time,
+    reply: Reply,
+}
+
+enum Reply {
+    Written(PlannedWrite, Result<Written, ClientError>),
+    Confirmed { write: u64, asked: usize, result: Result<Waited, ClientError> },
+    Probed { start: u64, result: Result<Report, ClientError> },
+}
+
+/// A run in progress.
+pub(super) struct Driver<'a, 'sandbox> {
+    fleet: &'a mut Fleet<'sandbox>,
+    scenario: &'a Scenario,
+    extensions: &'a Extensions,
+    simulated: &'a RunRecord,
+    clock: Clock,
+    requests: JoinSet<Done>,
+    /// The network's handles for active faults, by the timeline's ID.
+    handles: BTreeMap<usize, u64>,
+    /// When each node was last unable to serve.
+    harmed: BTreeMap<usize, Time>,
+    health: Health,
+    /// The time and the byte count at the start of the idle measurement.
+    idle_from: Option<(Time, u64)>,
+    is_overloaded: bool,
+    observed: Observed,
+}
+
+impl<'a, 'sandbox> Driver<'a, 'sandbox> {
+    pub(super) fn new(
+        fleet: &'a mut Fleet<'sandbox>,
+        scenario: &'a Scenario,
+        extensions: &'a Extensions,
+        simulated: &'a RunRecord,
+    ) -> Self {
+        Self {
+            fleet,
+            scenario,
+            extensions,
+            simulated,
+            clock: Clock::start(),
+            requests: JoinSet::new(),
+            handles: BTreeMap::new(),
+            harmed: BTreeMap::new(),
+            health: Health::default(),
+            idle_from: None,
+            is_overloaded: false,
+            observed: Observed::default(),
+        }
+    }
+
+    /// Runs to the end of the drain.
+    pub(super) async fn run(mut self) -> Result<Observed, ProcessError> {
+        let mut actions = timeline::plan(self.scenario, self.simulated).into_iter().peekable();
+        let mut sightings = self.start_watches().await?;
+        let setup_bytes = self.fleet.network().counts().bytes;
+        let mut ticks = 0;
+        while ticks * TICK <= self.scenario.end().0 {
+            let due = actions.peek().map_or(Time::MAX, |(at, _)| *at).min(ticks * TICK);
+            tokio::select! {
+                Some(sighting) = sightings.recv() => self.observed.sightings.push(sighting),
+                Some(done) = self.requests.join_next() => self.finished(done.map_err(std::io::Error::other)?),
+                () = self.clock.sleep_until(due) => {
+                    self.is_overloaded |= self.clock.now() > due + LATENESS_MAX;
+                    if let Some((_, action)) = actions.next_if(|(at, _)| *at == due) {
+                        self.act(action);
+                    } else {
+                        self.tick(ticks)?;
+                        ticks += 1;
+                    }
+                }
+            }
+        }
+        Ok(self.finish(setup_bytes).await)
+    }
+
+    /// Watches every node from its current position, and starts the clock.
+    async fn start_watches(&mut self) -> Result<mpsc::Receiver<Sighting>, ProcessError> {
+        let mut queries = Vec::new();
+        for node in 0..self.fleet.size() {
+            let client = self.fleet.client(node);
+            self.observed.version = client.status().await?.version;
+            let watch = client.watch(SPACE, WatchQuery::default()).await?;
+            queries.push(WatchQuery { prefix: None, since: watch.position().map(ToString::to_string) });
+        }
+        self.clock = Clock::start();
+        let (sender, receiver) = mpsc::channel(REQUESTS_MAX);
+        for (node, query) in queries.into_iter().enumerate() {
+            spawn_local(clients::watch(self.fleet.client(node), node, query, self.clock, sender.clone()));
+        }
+        Ok(receiver)
+    }
+
+    async fn finish(mut self, setup_bytes: u64) -> Observed {
+        let (counts, nodes) = (self.fleet.network().counts(), self.fleet.size());
+        self.observed.bytes = counts.bytes - setup_bytes;
+        self.observed.idle_rate = self.idle_from.map(|(at, bytes)| {
+            (counts.bytes - bytes) as f64 / ((self.clock.now() - at) as f64 / 1e6).max(1.0) / nodes as f64
+        });
+        (0..nodes).for_each(|node| self.probe(node));
+        while let Some(Ok(done)) = self.requests.join_next().await {
+            self.finished(done);
+        }
+        self.observed.fired.extend(counts.fired);
+        let behind_nat = self.extensions.behind_nat(self.scenario);
+        self.observed.hubs = (0..nodes).filter(|node| !behind_nat[*node]).collect();
+        self.observed.starts = (0..nodes).map(|node| self.fleet.starts(node)).collect();
+        self.observed.findings.undecided.extend(counts.error);
+        if self.is_overloaded {
+            self.observed.findings.undecided.push("this machine could not keep up with the scenario".into());
+        }
+        self.observed
+    }
+
+    fn act(&mut self, action: Action) {
+        let network = self.fleet.network();
+        match action {
+            Action::Write(write) => return self.write(write),
+            Action::Cut { id, cut } => {
+                self.handles.insert(id, network.change(|reach| reach.cut(cut)));
+            }
+            Action::Degrade { id, fault, nodes, added } => {
+                self.handles.insert(id, network.change(|reach| reach.add(fault, nodes, added)));
+            }
+            Action::Release { id, node } => {
+                if let Some(handle) = self.handles.get(&id) {
+                    network.change(|reach| reach.release(*handle, node));
+                }
+            }
+            Action::Restore { id } => {
+                if let Some(handle) = self.handles.remove(&id) {
+                    network.change(|reach| {
+                        reach.mend(handle);
+                        reach.take(handle);
+                    });
+                }
+            }
+            Action::Down { fault, node, outage } => {
+                self.harmed.insert(node, self.clock.now());
+                *self.observed.fired.entry(fault).or_default() +=
+                    u64::from(self.fleet.take_down(node, outage));
+            }
+            Action::Up { node, outage } => self.fleet.bring_up(node, outage),
+        }
+        self.health.disturb();
+    }
+
+    fn tick(&mut self, tick: u64) -> Result<(), ProcessError> {
+        let (now, nodes, end) = (self.clock.now(), self.fleet.size(), self.scenario.end().0);
+        self.health.observe(now, nodes, self.fleet.network().healthy_connections());
+        if self
+            .simulated
+            .faults
+            .iter()
+            .flat_map(|fault| &fault.spans)
+            .any(|span| (span.from_us..span.to_us).contains(&now))
+        {
+            self.health.disturb();
+        }
+        for node in 0..nodes {
+            if let Some(exit) = self.fleet.supervise(node)? {
+                self.check(16, Some(Finding::at(16, node, exit)));
+            }
+            if !self.fleet.is_serving(node) {
+                self.harmed.insert(node, now);
+                self.health.disturb();
+            } else if (tick + node as u64).is_multiple_of(PROBE_TICKS) {
+                self.probe(node);
+            }
+        }
+        if tick.is_multiple_of(PROBE_TICKS) {
+            self.fleet.network().check_bypass();
+        }
+        if tick.is_multiple_of(end / TICK / SAMPLES_MAX as u64 + 1) {
+            self.observed.running.push((now, (0..nodes).map(|node| self.fleet.is_running(node)).collect()));
+        }
+        if self.idle_from.is_none() && now >= end.saturating_sub(IDLE_SPAN).max(self.scenario.duration.0) {
+            self.idle_from = Some((now, self.fleet.network().counts().bytes));
+        }
+        Ok(())
+    }
+
+    fn request(&mut self, node: usize, reply: impl Future<Output = Reply> + 'static) {
+        let at = self.clock.now();
+        if self.requests.len() < REQUESTS_MAX {
+            self.requests.spawn_local(async move { Done { node, at, reply: reply.await } });
+        } else {
+            self.is_overloaded = true;
+        }
+    }
+
+    fn probe(&mut self, node: usize) {
+        let (client, start) = (self.fleet.client(node), self.fleet.starts(node));
+        self.request(node, async move { Reply::Probed { start, result: clients::probe(&client).await } });
+    }
+
+    fn write(&mut self, write: PlannedWrite) {
+        self.observed.writes.asked += 1;
+        if self.fleet.is_running(write.node) {
+            let (client, bytes) = (self.fleet.client(write.node), self.scenario.workload.value.0);
+            self.request(write.node, async move {
+                let result = clients::write(&client, &write, bytes).await;
+                Reply::Written(write, result)
+            });
+        }
+    }
+
+    fn finished(&mut self, Done { node, at, reply }: Done) {
+        let is_healthy = self.health.holds_since(at);
+        match reply {
+            Reply::Written(write, result) => self.written(at, &write, result),
+            Reply::Confirmed { write, asked, result } if is_healthy => {
+                let finding = match result {
+                    Ok(waited) => confirmation::check(node, write, waited.holders.len(), asked),
+                    Err(error) => Some(Finding::at(
+                        confirmation::NUMBER,
+                        node,
+                        format!("cannot confirm write {write}: {error}"),
+                    )),
+                };
+                self.check(confirmation::NUMBER, finding);
+            }
+            Reply::Probed { start, result: Ok(report) } => {
+                self.observed.offences.insert((node, start), report.offences);
+                let absent = (0..self.fleet.size())
+                    .filter(|other| report.absent.contains(&self.simulated.nodes[*other].name));
+                let absent: Vec<usize> = absent.collect();
+                if is_healthy {
+                    self.check(membership::NUMBER, membership::check(node, &absent));
+                }
+            }
+            Reply::Confirmed { .. } | Reply::Probed { .. } => {}
+        }
+    }
+
+    fn written(&mut self, sent: Time, write: &PlannedWrite, result: Result<Written, ClientError>) {
+        let (node, now) = (write.node, self.clock.now());
+        let harmed = self.harmed.get(&node).is_some_and(|last| *last >= sent);
+        let refused = result.as_ref().err().map(ToString::to_string);
+        self.check(13, availability::check(&availability::Fared { node, took: now - sent, refused, harmed }));
+        self.observed.healthy_writes += u64::from(!harmed);
+        self.observed.healthy_acknowledged += u64::from(!harmed && result.is_ok());
+        self.observed.writes.refused += u64::from(matches!(result, Err(ClientError::Refused(_))));
+        let Ok(written) = result else { return };
+        self.observed.writes.acknowledged += 1;
+        let (document, heads) = (document_name(write.document).as_str().to_owned(), written.heads.into());
+        if let Some(first) = self.observed.acknowledged.get(&write.number) {
+            let differs = (first.heads != heads)
+                .then(|| Finding::at(9, node, idempotence::DIFFERENT_REPLY).in_document(&document));
+            return self.check(9, differs);
+        }
+        self.confirm(node, write.number, &document);
+        self.observed.acknowledged.insert(write.number, Acknowledged { node, at: now, document, heads });
+    }
+
+    fn confirm(&mut self, node: usize, write: u64, document: &str) {
+        let Some(confirm) = self.extensions.confirmation(write) else { return };
+        let asked = match confirm.nodes {
+            Nodes::All => self.fleet.size() - 1,
+            Nodes::AtLeast(count) => count as usize,
+        };
+        let wait = Wait {
+            doc: Some(document.to_owned()),
+            nodes: confirm.nodes,
+            timeout_ms: confirm.timeout.as_millis() as u64,
+        };
+        let client = self.fleet.client(node);
+        self.request(node, async move {
+            Reply::Confirmed { write, asked, result: client.wait(SPACE, &wait).await }
+        });
+    }
+
+    fn check(&mut self, property: u32, finding: Option<Finding>) {
+        self.observed.findings.count_checks(property, 1);
+        if let Some(finding) = finding {
+            self.observed
+                .findings
+                .add(finding, self.clock.now(), |node| self.simulated.node_name(node as u32));
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! A temporary directory and a process group that disappear with this process, even after SIGKILL.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+use tempfile::TempDir;
+
+use super::ProcessError;
+
+/// Leads the nodes' process group and cleans up when its standard input closes. SIGALRM kills every node but lets the
+/// shell survive, which SIGKILL would not. A dying node can still create a file, hence the second attempt.
+const WATCHDOG: &str = r#"trap '' HUP INT TERM ALRM; read -r _; kill -s ALRM 0; kill -s CONT 0
+rm -rf -- "$1" || { sleep 1; rm -rf -- "$1"; }"#;
+
+/// Where nodes run.
+pub(super) struct Sandbox {
+    root: TempDir,
+    logs: PathBuf,
+    binary: PathBuf,
+    watchdog: Child,
+}
+
+impl Sandbox {
+    /// A sandbox for processes of `binary`. Their logs are temporary too, unless `logs` names a directory.
+    pub(super) fn new(binary: &Path, logs: Option<&Path>) -> io::Result<Self> {
+        let root = tempfile::Builder::new().prefix("starling-sim-").tempdir()?;
+        let logs = logs.unwrap_or(root.path()).to_owned();
+        fs::create_dir_all(&logs)
+            .map_err(|error| io::Error::other(format!("{}: {error}", logs.display())))?;
+        let watchdog = Command::new("/bin/sh")
+            .args(["-c", WATCHDOG, "watchdog"])
+            .arg(root.path())
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .process_group(0)
+            .spawn()?;
+        Ok(Self { root, logs, binary: binary.to_owned(), watchdog })
+    }
+
+    /// A node's data directory. It is numbered, because the path of its socket must be short.
+    pub(super) fn directory(&self, node: usize) -> PathBuf {
+        self.root.path().join(node.to_string())
+    }
+
+    /// Starts a node on loopback, isolated from the caller's `STARLING_*` settings.
+    pub(super) fn spawn(&self, node: usize, name: &str, arguments: &[String]) -> Result<Child, ProcessError> {
+        let log = File::options().create(true).append(true).open(self.log(name))?;
+        let environment =
+            std::env::vars_os().filter(|(key, _)| !key.as_encoded_bytes().starts_with(b"STARLING_"));
+        Command::new(&self.binary)
+            .args(["up", "--no-mdns", "--exit-with-parent", "--listen=/ip4/127.0.0.1/tcp/0", "--data-dir"])
+            .arg(self.directory(node))
+            .arg(format!("--name={name}"))
+            .args(arguments)
+            .env_clear()
+            .envs(environment)
+            .stdin(Stdio::piped())
+            .stdout(log.try_clone()?)
+            .stderr(log)
+            .process_group(self.watchdog.id().cast_signed())
+            .spawn()
+            .map_err(|error| ProcessError::Spawn { binary: self.binary.clone(), error })
+    }
+
+    /// The last lines of a node's log.
+    pub(super) fn log_tail(&self, name: &str) -> String {
+        let log = fs::read_to_string(self.log(name)).unwrap_or_default();
+        let lines: Vec<&str> = log.lines().collect();
+        lines[lines.len().saturating_sub(3)..].join("; ")
+    }
+
+    fn log(&self, name: &str) -> PathBuf {
+        self.logs.join(format!("{}.log", name.replace('/', "-")))
+    }
+}
+
+impl Drop for Sandbox {
+    fn drop(&mut self) {
+        // Waiting closes its input. If the watchdog is already gone, `root` still removes the directory.
+        let _ = self.watchdog.wait();
+    }
+}

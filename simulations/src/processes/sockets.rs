@@ -1,0 +1,48 @@
+//! Finds the process behind a loopback connection, using Linux's `/proc` (see proc_net(5)).
+//!
+//! A node advertises one address to all peers and traffic is encrypted, so a proxy has no other way to tell who dialled.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::{fs, io};
+
+/// The node that owns each connection, by its local and remote port.
+pub(super) type Owners = BTreeMap<(u16, u16), usize>;
+
+/// The established loopback connections of these nodes, given with their process IDs.
+pub(super) fn owners(processes: impl Iterator<Item = (usize, u32)>) -> io::Result<Owners> {
+    let sockets = established()?;
+    let nodes: BTreeMap<u64, usize> =
+        processes.flat_map(|(node, pid)| inodes_of(pid).map(move |inode| (inode, node))).collect();
+    Ok(sockets
+        .iter()
+        .filter_map(|socket| Some(((socket.local_port, socket.remote_port), *nodes.get(&socket.inode)?)))
+        .collect())
+}
+
+/// One end of an established connection to 127.0.0.1.
+struct Socket {
+    local_port: u16,
+    remote_port: u16,
+    inode: u64,
+}
+
+/// Every such socket.
+fn established() -> io::Result<Vec<Socket>> {
+    let loopback = format!("{:08X}:", u32::from_ne_bytes([127, 0, 0, 1]));
+    let port = |address: &str| u16::from_str_radix(address.strip_prefix(&loopback)?, 16).ok();
+    let parse = |line: &str| match line.split_ascii_whitespace().collect::<Vec<_>>()[..] {
+        [_, local, remote, "01", _, _, _, _, _, inode, ..] => {
+            Some(Socket { local_port: port(local)?, remote_port: port(remote)?, inode: inode.parse().ok()? })
+        }
+        _ => None,
+    };
+    Ok(fs::read_to_string("/proc/net/tcp")?.lines().filter_map(parse).collect())
+}
+
+/// The inodes of the sockets that a process has open; none if it has exited.
+fn inodes_of(pid: u32) -> impl Iterator<Item = u64> {
+    let inode = |link: &Path| link.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok();
+    let files = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
+    files.filter_map(move |file| inode(&fs::read_link(file.path()).ok()?))
+}
