@@ -20,7 +20,7 @@ pub fn lively_bytes_max(nodes: u64) -> u64 {
 
 /// Bytes a second that each node of a fleet at rest may send, however large the fleet is: the larger it is, the
 /// more seldom each member speaks.
-const REST_BYTES_MAX: u64 = 1_000;
+const REST_BYTES_MAX: u64 = 2_000;
 /// Seconds after which a fleet is at rest: whoever was reported lost has long been found again, which is all that
 /// makes a beacon come early.
 const REST_SECONDS: u64 = 300;

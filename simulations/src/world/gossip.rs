@@ -1,7 +1,7 @@
 //! The gossip layer, as a model of gossipsub and not gossipsub itself.
 //!
 //! What is modelled: a mesh of degree 6 (5 to 12) among connected nodes, kept by a heartbeat each
-//! second; publishing to every connected neighbour; forwarding within the mesh once the core accepted
+//! second; publishing to every connected neighbour; forwarding to all of them once the core accepted
 //! a message; a memory of what was seen; lazy gossip, by which a node offers what it has seen in the
 //! last three heartbeats to up to six connected neighbours outside its mesh, who ask for what they
 //! lack. What is not: scoring, peer exchange, opportunistic grafting, back-off after a prune, and the
@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use starling_crdt::delta::VerifiedDelta;
 use starling_crdt::id::Topic;
 use starling_crdt::limits::INBOX_INPUTS_MAX;
-use starling_crdt::replica::{Input, MessageToken, Verdict};
+use starling_crdt::replica::{self, MessageToken, Verdict};
 
 use super::World;
 use super::chance::Purpose;
@@ -38,7 +38,7 @@ const FRAME_BYTES: usize = 60;
 #[derive(Default)]
 pub(super) struct Neighbourhood {
     pub(super) topics: BTreeSet<Topic>,
-    /// Neighbours with whom messages are exchanged eagerly, and their places.
+    /// Neighbours that get no lazy offers, by their places.
     mesh: BTreeSet<usize>,
     recent: VecDeque<(u32, Time)>,
     /// The part of a heartbeat by which this process's beats are late, and whether one is scheduled.
@@ -130,13 +130,12 @@ impl World {
         if (seen && !again) || process.inbox.len() >= INBOX_INPUTS_MAX {
             return;
         }
-        let (space, frame) = message.screened_by(&process.screener);
+        let screened = message.screened_by(&process.screener);
         self.messages.see(number, node);
         process.gossip.tokens += 1;
         let token = process.gossip.tokens;
         process.gossip.unjudged.insert(token, (number, from));
-        let input = Input::Gossip { from: from_key, token: MessageToken(token), space, frame };
-        self.deliver(node, input, 1);
+        self.deliver(node, replica::Event::gossip(from_key, MessageToken(token), screened), 1);
     }
 
     /// The core judged a message.
@@ -152,12 +151,11 @@ impl World {
             return;
         }
         process.gossip.recent.push_back((number, now));
-        let mesh: Vec<usize> = process.gossip.mesh.iter().copied().filter(|to| *to != from).collect();
+        let links: Vec<u64> = process.links.values().copied().collect();
+        let source = self.standing(node, self.nodes[from].key);
         self.beat_soon(node);
-        for to in mesh {
-            if let Some(connection) = self.standing(node, self.nodes[to].key) {
-                self.send_gossip(node, connection, number);
-            }
+        for connection in links.into_iter().filter(|connection| Some(*connection) != source) {
+            self.send_gossip(node, connection, number);
         }
     }
 

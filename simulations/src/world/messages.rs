@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use sha2::{Digest, Sha256};
 use starling_crdt::delta::VerifiedDelta;
-use starling_crdt::gossip::{ScreenedAnnouncement, ScreenedDelta, ScreenedFrame, Screener};
+use starling_crdt::gossip::ScreenedMessage::Frame;
+use starling_crdt::gossip::{ScreenedAnnouncement, ScreenedDelta, ScreenedFrame, ScreenedMessage, Screener};
 use starling_crdt::id::{SpaceId, Topic};
 
 use super::queue::{SECOND, Time};
@@ -20,7 +21,7 @@ pub(super) struct Message {
     hash: [u8; 16],
     published: Time,
     /// What screening by a node that knows everything says.
-    screened: Option<(Option<SpaceId>, ScreenedFrame)>,
+    screened: Option<(Option<SpaceId>, ScreenedMessage)>,
     /// Whether it carries changes.
     pub(super) is_data: bool,
     /// The nodes whose processes have seen it, one bit each: a message under way is asked about again and
@@ -43,22 +44,22 @@ impl Message {
 
     /// What a node's own screener would say: the same as the fleet's, but for incarnations it has
     /// not heard of.
-    pub(super) fn screened_by(&self, screener: &Screener) -> (Option<SpaceId>, ScreenedFrame) {
+    pub(super) fn screened_by(&self, screener: &Screener) -> (Option<SpaceId>, ScreenedMessage) {
         match &self.screened {
-            Some((space, ScreenedFrame::Delta(ScreenedDelta::Verified(delta, None))))
+            Some((space, Frame(ScreenedFrame::Delta(ScreenedDelta::Verified(delta, None)))))
                 if screener.incarnation(delta.delta().actor).is_none() =>
             {
-                (*space, ScreenedFrame::Delta(ScreenedDelta::Unverified(delta.delta().clone())))
+                (*space, Frame(ScreenedFrame::Delta(ScreenedDelta::Unverified(delta.delta().clone()))))
             }
             Some((space, frame)) => (*space, frame.clone()),
-            None => screener.screen_gossip(self.topic, &self.payload),
+            None => screener.screen_message(self.topic, &self.payload),
         }
     }
 
     /// The delta that it carries, if it carries one.
     pub(super) fn delta(&self) -> Option<&VerifiedDelta> {
         match self.screened.as_ref()? {
-            (_, ScreenedFrame::Delta(ScreenedDelta::Verified(delta, _))) => Some(delta),
+            (_, Frame(ScreenedFrame::Delta(ScreenedDelta::Verified(delta, _)))) => Some(delta),
             _ => None,
         }
     }
@@ -82,16 +83,18 @@ impl Messages {
         if let Some(number) = self.by_hash.get(&hash) {
             return *number;
         }
-        let (space, frame) = all.screen_gossip(topic, &payload);
-        if let ScreenedFrame::Delta(ScreenedDelta::Verified(_, Some(incarnation))) = &frame {
+        let (space, frame) = all.screen_message(topic, &payload);
+        if let Frame(ScreenedFrame::Delta(ScreenedDelta::Verified(_, Some(incarnation)))) = &frame {
             all.learn_incarnation(incarnation.clone());
         }
-        let is_data = matches!(frame, ScreenedFrame::Delta(_));
+        let is_data = matches!(frame, Frame(ScreenedFrame::Delta(_)));
         // What not even they can judge is screened at each node.
         let judged = !matches!(
             frame,
-            ScreenedFrame::Delta(ScreenedDelta::Unverified(_))
-                | ScreenedFrame::Announcement(ScreenedAnnouncement::Unverified(_))
+            Frame(
+                ScreenedFrame::Delta(ScreenedDelta::Unverified(_))
+                    | ScreenedFrame::Announcement(ScreenedAnnouncement::Unverified(_))
+            )
         );
         let (screened, payload) = (judged.then_some((space, frame)), Arc::from(payload));
         let number = self.first + self.held.len() as u32;

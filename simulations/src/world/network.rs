@@ -116,7 +116,7 @@ impl World {
         let round_trip = there.latency(&mut draws) + back.latency(&mut draws);
         let cutting = self.reach.parting(node, to);
         let lost = there.drops_packet(&mut draws) || back.drops_packet(&mut draws);
-        if lost || !cutting.is_empty() || self.nodes[to].paused {
+        if lost || !cutting.is_empty() || self.nodes[to].paused || self.nodes[to].powered_off {
             return self.unanswered(node, process, dial, &cutting);
         }
         self.queue.schedule(self.now + 2 * round_trip, Event::Dialled { node, process, dial });

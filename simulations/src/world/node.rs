@@ -8,7 +8,7 @@ use starling_crdt::address::Address;
 use starling_crdt::gossip::Screener;
 use starling_crdt::id::AuthorKey;
 use starling_crdt::identity::Identity;
-use starling_crdt::replica::{Input, Replica};
+use starling_crdt::replica::{Event, Replica};
 use starling_crdt::view::Reader;
 
 use super::clock::Clock;
@@ -74,6 +74,8 @@ pub struct Node {
     pub(super) seeds: Vec<usize>,
     pub(super) process: Option<Process>,
     pub(super) paused: bool,
+    /// Whether its machine is off, so that dials time out instead of being refused.
+    pub(super) powered_off: bool,
     pub(super) trouble: Trouble,
     /// Peers it refuses to talk to.
     pub(super) blocked: BTreeSet<AuthorKey>,
@@ -107,7 +109,7 @@ pub(super) struct Process {
     /// When it is done with the step under way.
     pub(super) busy_until: Time,
     pub(super) step_scheduled: bool,
-    pub(super) inbox: VecDeque<Input>,
+    pub(super) inbox: VecDeque<Event>,
     pub(super) most: Most,
     /// Signatures to be checked before the next step.
     pub(super) unchecked: u64,
@@ -140,6 +142,7 @@ impl Node {
             seeds: setup.seeds,
             process: None,
             paused: false,
+            powered_off: false,
             blocked: BTreeSet::new(),
             trouble: Trouble::default(),
         }

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use starling_crdt::gossip::{ScreenedAnswer, ScreenedRequest};
+use starling_crdt::gossip::{ScreenedAnswer, ScreenedNotice, ScreenedRequest};
 use starling_crdt::id::AuthorKey;
 use starling_crdt::limits::INBOX_INPUTS_MAX;
-use starling_crdt::replica::Input;
+use starling_crdt::replica::{self, Input};
 
 use super::World;
 use super::chance::Purpose;
@@ -83,6 +83,10 @@ impl World {
             return;
         }
         if !self.nodes[to].runs_as(expected) {
+            // A machine that has restarted answers with a reset.
+            if self.nodes[to].runs() {
+                self.drop_connection(number);
+            }
             return;
         }
         match parcel {
@@ -124,12 +128,19 @@ impl World {
             return;
         }
         let Some(process) = self.nodes[to].process.as_ref() else { return };
-        let request = process.screener.screen_request(body);
-        let signatures = match &request {
-            Ok(ScreenedRequest::TakeStatements { statements, .. }) => statements.len() as u64,
+        let event = replica::Event::asked(&process.screener, peer, id, body);
+        let signatures = match &event {
+            replica::Event::Input(Input::Asked {
+                request: Ok(ScreenedRequest::TakeStatements { statements, .. }),
+                ..
+            }) => statements.len(),
+            replica::Event::Notice { notice: ScreenedNotice::Acks(_, acks), .. } => acks.len(),
+            replica::Event::Notice { notice: ScreenedNotice::Heartbeats(_, heartbeats), .. } => {
+                heartbeats.len()
+            }
             _ => 0,
         };
-        self.deliver(to, Input::Asked { peer, id, request }, signatures);
+        self.deliver(to, event, signatures as u64);
     }
 
     /// A node answers a peer.

@@ -45,6 +45,7 @@ impl World {
         }
         let at = self.nodes[node].clock.now(self.now);
         self.nodes[node].starts += 1;
+        self.nodes[node].powered_off = false;
         self.nodes[node].paused = false;
         let starts = self.nodes[node].starts;
         let id = self.store_id(node, starts);
@@ -139,6 +140,7 @@ impl World {
         }
         self.trace_note(node, b"end");
         let silent = matches!(death, Death::Unsynced | Death::Torn);
+        self.nodes[node].powered_off = silent;
         for connection in process.links.into_values() {
             self.break_from(connection, node, silent);
         }

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use starling_crdt::id::{DocumentName, SpaceId};
 use starling_crdt::limits::STEP_INPUTS_MAX;
-use starling_crdt::replica::{Counted, Effect, Input, Note, Replica};
+use starling_crdt::replica::{self, Action, Counted, Effect, Input, Note, Replica};
 use starling_crdt::store::{Store, StoreError};
 use starling_crdt::time::Now;
 
@@ -29,20 +29,22 @@ const IDLE_STEPS_MAX: u32 = 10_000;
 fn handle<S: Store>(
     replica: &mut Replica<S>,
     at: Now,
-    inbox: &mut VecDeque<Input>,
+    inbox: &mut VecDeque<replica::Event>,
 ) -> Result<Vec<Effect>, StoreError> {
     replica.ready(at)?;
     let count = inbox.len().min(STEP_INPUTS_MAX);
-    replica.step(at, inbox.drain(..count).collect())
+    let actions = replica.advance(at, inbox.drain(..count).collect())?;
+    // Every simulated peer is a member, and relays are not modelled.
+    Ok(actions.into_iter().filter_map(Action::into_effect).collect())
 }
 
 impl World {
     /// Hands an input to a process; with it come signatures to check.
-    pub(super) fn deliver(&mut self, node: usize, input: Input, signatures: u64) {
+    pub(super) fn deliver(&mut self, node: usize, input: impl Into<replica::Event>, signatures: u64) {
         let now = self.now;
         let paused = self.nodes[node].paused;
         let Some(process) = self.nodes[node].process.as_mut() else { return };
-        process.inbox.push_back(input);
+        process.inbox.push_back(input.into());
         process.most.note(process.inbox.len(), 0);
         process.unchecked += signatures;
         if !process.step_scheduled && !paused {
@@ -254,9 +256,9 @@ mod tests {
         store.now(How::Unreadable);
         let epoch_key = EpochKey::from_bytes([9; 32]);
         let create = LocalRequest::CreateSpace { name, nonce: [1; 16], epoch_key };
-        let mut inbox = VecDeque::from([Input::Local { ticket: RequestTicket(1), request: create }]);
+        let mut inbox = VecDeque::from([Input::Local { ticket: RequestTicket(1), request: create }.into()]);
         handle(&mut replica, now, &mut inbox).expect("it is refused");
-        inbox.push_back(Input::Local { ticket: RequestTicket(2), request: LocalRequest::Status });
+        inbox.push_back(Input::Local { ticket: RequestTicket(2), request: LocalRequest::Status }.into());
         handle(&mut replica, now, &mut inbox).expect_err("memory cannot be read again");
         assert_eq!(inbox.len(), 1);
 
