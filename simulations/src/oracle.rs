@@ -78,6 +78,8 @@ pub struct Oracle {
     pub hostile: BTreeSet<usize>,
     /// A write that was given up turned up again: whoever counts what is missing counts anew.
     pub revived: bool,
+    /// The highest change of each run that a restarted node had already received.
+    delivered: BTreeMap<usize, BTreeMap<RunKey, u64>>,
     authors: BTreeMap<Actor, usize>,
     /// Digests of deltas whose signatures were checked: the same bytes need it once.
     verified: RefCell<BTreeSet<Hash>>,
@@ -286,12 +288,29 @@ impl Oracle {
         Some(author)
     }
 
+    /// Forgets what a restarted node holds and returns it. Finding those changes again is not a late delivery.
+    pub(crate) fn restarted(&mut self, node: usize) -> ledger::Holding {
+        let before = self.ledger.forget(node);
+        for (key, (seq, _)) in &before.tips {
+            let delivered = self.delivered.entry(node).or_default().entry(key.clone()).or_default();
+            *delivered = (*delivered).max(*seq);
+        }
+        before
+    }
+
+    /// Notes that a clone starts with the changes of its original, which are not deliveries to it.
+    pub(crate) fn cloned(&mut self, original: usize, clone: usize) {
+        let held = self.ledger.holding(original).tips.iter().map(|(key, (seq, _))| (key.clone(), *seq));
+        self.delivered.insert(clone, held.collect());
+    }
+
     fn arrived(&mut self, now: Time, node: usize, key: &RunKey, first: u64, last: u64) {
         let is_honest = !self.hostile.contains(&node);
         if is_honest && self.ledger.revive(key, first, last) {
             self.revived = true;
         }
         let Some(run) = self.ledger.run(key) else { return };
+        let delivered = self.delivered.get(&node).and_then(|runs| runs.get(key)).copied().unwrap_or(0);
         for (place, entry) in
             run.iter().enumerate().take(last as usize).skip(first.saturating_sub(1) as usize)
         {
@@ -303,7 +322,7 @@ impl Oracle {
                     goal.reached = Some(now);
                 }
             }
-            if entry.author == node {
+            if entry.author == node || (place as u64) < delivered {
                 continue;
             }
             let took = now.saturating_sub(entry.born);

@@ -12,7 +12,8 @@ use crate::output::Output;
 
 /// Simulate partitions, crashes and hostile peers.
 ///
-/// The simulator runs the same replication code as a real node.
+/// The simulator runs the same replication code as a real node. Start with `starling sim list`, then
+/// `starling sim run hub-and-shops --report`.
 #[derive(Debug, Args)]
 pub(crate) struct SimArgs {
     #[command(subcommand)]

@@ -271,12 +271,14 @@ impl Run<'_> {
             .map(|(_, _, entry)| entry.bytes * nodes.len() as u64)
             .sum();
         let ends: usize = nodes.iter().map(|node| self.world.node(*node).connected().count()).sum();
+        // A clone and its original keep taking each other's connections, so over time each has all of them.
+        let clones = self.world.nodes().len() - self.plans.len();
         let heal = quiescence::Heal {
             bytes: self.world.traffic().total() - noted.bytes,
             seconds: (self.world.now() - noted.at) / 1_000_000,
             nodes: nodes.len() as u64,
             lacking: noted.lacking + after,
-            pairs: ends as u64 / 2,
+            pairs: (ends / 2 + clones * (self.plans.len() - 1)) as u64,
         };
         if let Some(found) = quiescence::check_heal(&heal) {
             self.find(found);

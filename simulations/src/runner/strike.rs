@@ -82,6 +82,7 @@ impl Run<'_> {
         let name = format!("{}-twin", self.world.node(node).name);
         if let Some(twin) = self.world.clone_node(node, name) {
             self.samples.add_node();
+            self.oracle.cloned(node, twin);
             self.world.start(twin);
             self.faults[fault].fired += 1;
         }

@@ -60,7 +60,7 @@ impl Run<'_> {
 
     fn started(&mut self, node: usize) {
         self.harm.unsound.remove(&node);
-        let before = self.oracle.ledger.forget(node);
+        let before = self.oracle.restarted(node);
         let destroyed = self.harm.destroyed.remove(&node);
         self.look_into(node, None);
         if !self.oracle.ledger.holds_founding(node) {
