@@ -9,11 +9,11 @@ const BEACON_BYTES: u64 = 600;
 const BEACON_SECONDS: u64 = 5;
 /// The fleet up to which the period is the shortest.
 const BEACON_MEMBERS: u64 = 10;
-/// Neighbours to whom a member passes a beacon on: its gossip mesh.
-const BEACON_COPIES: u64 = 6;
+/// Neighbours to whom a member passes a beacon on: all of them, and a node aims for twelve.
+const BEACON_COPIES: u64 = 12;
 
 /// Bytes a second that each node of a fleet may send in the first minutes of rest, when beacons still come as
-/// often as while something happens: every member's beacon, to its mesh.
+/// often as while something happens: every member's beacon, to its neighbours.
 pub fn lively_bytes_max(nodes: u64) -> u64 {
     nodes.min(BEACON_MEMBERS) * BEACON_COPIES.min(nodes.saturating_sub(1)) * BEACON_BYTES / BEACON_SECONDS
 }
