@@ -164,6 +164,15 @@ impl<R: ReadDoc> View<'_, R> {
         })
     }
 
+    /// Whether a list has at least `count` elements. Automerge finds one element by an index, but counts them one by one.
+    pub(super) fn has_at_least(&self, lists: &[ObjId], count: usize) -> Result<bool, Crashed> {
+        Ok(match self.layout(lists)? {
+            Some(layout) => count <= layout.elements.len(),
+            None if count as u64 > crate::limits::OP_COUNTER_MAX => false,
+            None => count == 0 || !self.values(&lists[0], count - 1)?.is_empty(),
+        })
+    }
+
     /// For each element of a list or text, the operations that inserted it and its copies.
     pub(super) fn insertions(&self, sequences: &[ObjId]) -> Result<Vec<Vec<OpRef>>, Crashed> {
         if let Some(layout) = self.layout(sequences)? {

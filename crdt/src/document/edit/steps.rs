@@ -123,10 +123,12 @@ pub(super) fn insert(writer: &mut Writer<'_, '_>, pointer: &Pointer, value: &Jso
     let Node::List(list) = container(writer, &parent)? else {
         return Err(EditError::NotAList(parent));
     };
-    match list_place(writer.view().length(&list)?, step) {
-        Some(Place::At(position) | Place::End(position)) => Ok(writer.insert(&list, position, value)?),
-        None => Err(EditError::NoPosition(pointer.clone())),
-    }
+    let position = match list_position(step) {
+        Some(position) if writer.view().has_at_least(&list, position)? => position,
+        _ if step == "-" => writer.view().length(&list)?,
+        _ => return Err(EditError::NoPosition(pointer.clone())),
+    };
+    Ok(writer.insert(&list, position, value)?)
 }
 
 fn splice(
