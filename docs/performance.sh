@@ -26,6 +26,7 @@ directory=$(realpath "$directory")
 # The programs of the peers. Debian starts a service of each when it installs them; those would share the disk.
 install_peers() {
     local missing=()
+    command -v protoc >/dev/null || missing+=(protobuf-compiler libprotobuf-dev)
     command -v redis-server >/dev/null || missing+=(redis-server)
     command -v etcd >/dev/null || missing+=(etcd-server)
     ((${#missing[@]})) || return 0

@@ -77,7 +77,8 @@ impl Node {
     fn process(program: &Path, directory: &Path) -> Outcome<Child> {
         let process = Command::new(program)
             .args(["up", "--no-mdns", "--profile", "local", "--log-level", "warn"])
-            .args(["--listen", "/ip4/127.0.0.1/tcp/0", "--data-dir"])
+            .args((!directory.join("starling.toml").exists()).then_some("--listen=/ip4/127.0.0.1/tcp/0"))
+            .arg("--data-dir")
             .arg(directory)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
@@ -197,7 +198,7 @@ async fn main() -> Outcome<()> {
         held &= writes(&program, &directory).await?;
     }
     if figures.iter().any(|figure| figure == "peers") {
-        held &= peers::peers(&program, &directory).await?;
+        peers::peers(&program, &directory).await?;
     }
     if wanted("bulk") {
         held &= bulk::bulk(&program, &directory).await?;
@@ -348,6 +349,12 @@ async fn connected(program: &Path, directory: &Path, count: usize) -> Outcome<Ve
     for number in 0..count {
         nodes.push(Node::start(program, directory.join(number.to_string())).await?);
     }
+    join_all(&nodes).await?;
+    Ok(nodes)
+}
+
+/// Joins the nodes to a new space, and waits until all are connected with each other.
+async fn join_all(nodes: &[Node]) -> Outcome<()> {
     let first = nodes[0].client();
     first.create_space(SPACE).await?;
     let invite = CreateInvite { role: Role::Writer, prefix: None, uses: None, expires_in_s: None };
@@ -356,13 +363,13 @@ async fn connected(program: &Path, directory: &Path, count: usize) -> Outcome<Ve
         node.client().join(&ticket).await?;
     }
     timeout(PATIENCE, async {
-        for node in &nodes {
+        for node in nodes {
             let client = node.client();
             loop {
                 let joined =
                     client.spaces().await?.items.iter().all(|space| space.state == JoinState::Joined);
                 let peers = client.peers().await?.items.iter().filter(|peer| peer.connected).count();
-                if joined && peers == count - 1 {
+                if joined && peers == nodes.len() - 1 {
                     break;
                 }
                 sleep(Duration::from_millis(50)).await;
@@ -370,6 +377,5 @@ async fn connected(program: &Path, directory: &Path, count: usize) -> Outcome<Ve
         }
         Ok::<_, Box<dyn Error>>(())
     })
-    .await??;
-    Ok(nodes)
+    .await?
 }

@@ -1,39 +1,42 @@
-//! The same load on Starling, etcd and Redis, in turns on one disk.
+//! Three Starling nodes against three etcd members, on one machine and one disk, first on plain loopback and then
+//! with a 40 ms round trip between sites. One Redis server with `appendfsync always` is the unreplicated baseline.
 //!
-//! Each client has a connection of its own and one write under way: 100 bytes to one of a thousand keys,
-//! answered once it is durable. All three servers and all clients share one machine, and the clients one
-//! thread. Starling is spoken to in HTTP over a Unix socket, Redis in its own protocol over a Unix socket, etcd
-//! in gRPC over loopback: what each one's own clients speak. Redis runs with `appendfsync always`; etcd is one
-//! member. Neither signs what it stores, merges, or keeps the history of a value for good.
-//!
-//! Then the way of a write to a watcher, of Starling at another node and of etcd at the same one, in turns.
+//! Each client has its own connection and one request in flight, and uses the product's standard Rust client. All
+//! clients talk to one Starling node, or to etcd's leader, which is etcd's best case.
 
 mod etcd;
+mod link;
 mod redis;
 mod starling;
 
+use std::cell::Cell;
+use std::error::Error;
 use std::fs::File;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use etcd_client::{GetOptions, WatchOptions};
 use futures::future::{try_join, try_join_all};
+use starling_api::client::{Confirm, WriteOptions};
 use starling_api::document::WatchQuery;
-use tokio::time::{interval, sleep, timeout};
+use starling_api::member::Nodes;
+use tokio::time::{sleep, timeout};
 
-use super::watch::{PERIOD, one_way};
-use super::{
-    DOCUMENTS, LOAD, Node, Outcome, PATIENCE, SPACE, append, cluster, fill, judged, percentile, shown, value,
-};
+use self::etcd::Etcd;
+use self::redis::Redis;
+use super::watch::one_way;
+use super::{DOCUMENTS, Node, Outcome, PATIENCE, SPACE, append, shown, value};
 
-const CLIENTS: [u64; 3] = [1, 16, 64];
-/// Appends, for the speed of the disk.
+const SITES: usize = 3;
+const CLIENTS: [usize; 3] = [1, 16, 64];
+const READERS: usize = 16;
+const ROUND_TRIPS: [Duration; 2] = [Duration::ZERO, Duration::from_millis(40)];
+const LOAD: Duration = Duration::from_secs(3);
 const APPENDS: usize = 1_000;
-/// Writes to a watcher of each.
-const WATCHED: u64 = 300;
-/// Least gain of many clients over one, and over etcd.
-const MANY_MIN: f64 = 4.0;
-const ETCD_MIN: f64 = 2.0;
+const WATCHED: u64 = 100;
+/// Idle time before each watched write, so that it does not queue behind the previous one.
+const WATCH_PAUSE: Duration = Duration::from_millis(25);
 
 /// A server that ends with its owner.
 struct Server(Child);
@@ -55,69 +58,6 @@ impl Drop for Server {
     }
 }
 
-/// Where a client's writes go.
-enum Connection {
-    Starling(starling::Connection),
-    Etcd(etcd::Connection),
-    Redis(redis::Connection),
-}
-
-impl Connection {
-    async fn put(&mut self, key: &str, value: String) -> Outcome<()> {
-        match self {
-            Self::Starling(starling) => starling.put(key, &value).await,
-            Self::Etcd(etcd) => etcd.put(key, &value).await,
-            Self::Redis(redis) => redis.put(key, &value).await,
-        }
-    }
-}
-
-/// The three, running.
-struct Stage {
-    node: Node,
-    etcd: etcd::Etcd,
-    redis: redis::Redis,
-}
-
-const NAMES: [&str; 3] = ["Starling", "etcd", "Redis"];
-
-impl Stage {
-    async fn connection(&self, name: &str) -> Outcome<Connection> {
-        Ok(match name {
-            "Starling" => Connection::Starling(starling::Connection::to(&self.node).await?),
-            "etcd" => Connection::Etcd(self.etcd.connect().await?),
-            _ => Connection::Redis(self.redis.connect().await?),
-        })
-    }
-
-    /// Writes a second.
-    async fn load(&self, name: &str, clients: u64) -> Outcome<f64> {
-        let mut connections = Vec::new();
-        for _ in 0..clients {
-            connections.push(self.connection(name).await?);
-        }
-        let (began, until) = (Instant::now(), Instant::now() + LOAD);
-        let clients_running =
-            connections.into_iter().zip(0_u64..).map(|(mut connection, number)| async move {
-                let mut done = Vec::new();
-                for write in 0_u64.. {
-                    let sent = Instant::now();
-                    if sent >= until {
-                        break;
-                    }
-                    let key = format!("d/{}", (number * 131 + write * 7) % DOCUMENTS);
-                    connection.put(&key, value(write)).await?;
-                    done.push(sent.elapsed());
-                }
-                Ok::<_, Box<dyn std::error::Error>>(done)
-            });
-        let mut done = try_join_all(clients_running).await?.concat();
-        let rate = done.len() as f64 / began.elapsed().as_secs_f64();
-        shown(&format!("{name}, {clients} clients, {rate:.0} writes/s"), &mut done);
-        Ok(rate)
-    }
-}
-
 /// Waits until something answers.
 async fn once_ready<T>(mut attempt: impl AsyncFnMut() -> Outcome<T>) -> Outcome<T> {
     let ready = timeout(PATIENCE, async {
@@ -131,70 +71,118 @@ async fn once_ready<T>(mut attempt: impl AsyncFnMut() -> Outcome<T>) -> Outcome<
     Ok(ready.await?)
 }
 
-pub(super) async fn peers(program: &Path, directory: &Path) -> Outcome<bool> {
-    println!(
-        "writes of 100 bytes, {DOCUMENTS} keys, durable when answered: Starling, etcd, Redis with fsync"
-    );
-    let node = Node::start(program, directory.join("peers")).await?;
-    let client = node.client();
-    client.create_space(SPACE).await?;
-    fill(&client, (0..DOCUMENTS).map(|n| (format!("d/{n}"), value(n)))).await?;
-    let etcd = etcd::Etcd::start(&node.directory.join("etcd")).await?;
-    let redis = redis::Redis::start(&node.directory.join("redis")).await?;
-    let stage = Stage { node, etcd, redis };
-    let mut file = File::create(stage.node.directory.join("append"))?;
-    let mut appends = (0..APPENDS).map(|_| append(&mut file)).collect::<Outcome<Vec<_>>>()?;
-    appends.sort();
-    println!(
-        "  append of 400 bytes and fdatasync: p50 {:.3} ms",
-        percentile(&appends, 50).as_secs_f64() * 1e3
-    );
-    let (mut held, mut alone) = (true, 0.0);
-    for clients in CLIENTS {
-        let mut rates = [0.0; NAMES.len()];
-        for (rate, name) in rates.iter_mut().zip(NAMES) {
-            *rate = stage.load(name, clients).await?;
+pub(super) async fn peers(program: &Path, directory: &Path) -> Outcome<()> {
+    // Every write has a new value: Starling skips a write that changes nothing.
+    let sequence = Cell::new(DOCUMENTS);
+    for round_trip in ROUND_TRIPS {
+        println!("{SITES} sites, round trip {round_trip:?}, {DOCUMENTS} keys of 100 bytes");
+        let nodes = starling::cluster(program, directory, round_trip).await?;
+        let scratch = &nodes[0].directory;
+        let etcd = Etcd::start(&scratch.join("etcd"), round_trip).await?;
+        let mut file = File::create(scratch.join("append"))?;
+        let mut appends = (0..APPENDS).map(|_| append(&mut file)).collect::<Outcome<Vec<_>>>()?;
+        shown("append of 400 bytes and fdatasync", &mut appends);
+        watches(&nodes, &etcd).await?;
+        reads(&nodes[0], &etcd, &sequence).await?;
+        for clients in CLIENTS {
+            writes(&nodes, &etcd, clients, &sequence).await?;
+            if round_trip.is_zero() {
+                let redis = Redis::start(&scratch.join(format!("redis-{clients}"))).await?;
+                let connections = try_join_all((0..clients).map(|_| redis.connect())).await?;
+                load("Redis set", connections, &sequence, async |redis, key, value| {
+                    redis.put(&key, &value).await
+                })
+                .await?;
+            }
         }
-        let [own, etcd, redis] = rates;
-        if clients == 1 {
-            alone = own;
-            continue;
-        }
-        println!(
-            "  {clients} clients: {:.1} x one client, {:.1} x etcd, {:.2} x Redis",
-            own / alone,
-            own / etcd,
-            own / redis
-        );
-        held &= own >= MANY_MIN * alone && own >= ETCD_MIN * etcd;
     }
-    println!(
-        "  bound {MANY_MIN} x one client and {ETCD_MIN} x etcd: {}",
-        if held { "holds" } else { "MISSED" }
-    );
-    Ok(watches(&cluster(program, directory).await?, &stage.etcd).await? && held)
+    Ok(())
 }
 
-/// Writes on their way to a watcher, to one and to the other in turns.
-async fn watches(nodes: &[Node], etcd: &etcd::Etcd) -> Outcome<bool> {
-    println!("a write to a watcher: {} nodes of Starling, from one to another, and etcd", nodes.len());
+/// Runs requests round-robin over the keys, and prints rate and latency. Returns their number.
+async fn load<C>(
+    label: &str,
+    clients: Vec<C>,
+    sequence: &Cell<u64>,
+    request: impl AsyncFn(&mut C, String, String) -> Outcome<()>,
+) -> Outcome<usize> {
+    let (began, count, request) = (Instant::now(), clients.len(), &request);
+    let running = clients.into_iter().map(|mut client| async move {
+        let mut latencies = Vec::new();
+        while began.elapsed() < LOAD {
+            let (number, sent) = (sequence.replace(sequence.get() + 1), Instant::now());
+            request(&mut client, key(number), value(number)).await?;
+            latencies.push(sent.elapsed());
+        }
+        Ok::<_, Box<dyn Error>>(latencies)
+    });
+    let mut latencies = try_join_all(running).await?.concat();
+    let rate = latencies.len() as f64 / began.elapsed().as_secs_f64();
+    shown(&format!("{label}, {count} clients, {rate:.0}/s"), &mut latencies);
+    Ok(latencies.len())
+}
+
+fn key(number: u64) -> String {
+    format!("d/{}", number % DOCUMENTS)
+}
+
+async fn writes(nodes: &[Node], etcd: &Etcd, clients: usize, sequence: &Cell<u64>) -> Outcome<()> {
+    load("etcd put", etcd.leader(clients).await?, sequence, async |etcd, key, value| {
+        Ok(etcd.put(key, value, None).await.map(drop)?)
+    })
+    .await?;
+    let one = Confirm { nodes: Nodes::AtLeast(1), timeout: PATIENCE };
+    for (label, confirm) in [("Starling put", None), ("Starling put, confirm 1", Some(one))] {
+        let (options, began) = (WriteOptions { confirm, ..WriteOptions::default() }, Instant::now());
+        let connections = (0..clients).map(|_| nodes[0].client()).collect();
+        let written = load(label, connections, sequence, async |node, key, value| {
+            Ok(node.put(SPACE, &key, value, &options).await.map(drop)?)
+        })
+        .await?;
+        // Otherwise a backlog would count as throughput.
+        starling::replicated(nodes).await?;
+        println!("    until every node has them: {:.0}/s", written as f64 / began.elapsed().as_secs_f64());
+    }
+    Ok(())
+}
+
+async fn reads(node: &Node, etcd: &Etcd, sequence: &Cell<u64>) -> Outcome<()> {
+    let connections = (0..READERS).map(|_| node.client()).collect();
+    load("Starling get", connections, sequence, async |node, key, _| {
+        Ok(node.document(SPACE, &key).await.map(drop)?)
+    })
+    .await?;
+    let serializable = Some(GetOptions::new().with_serializable());
+    for (label, options) in [("etcd get, linearizable", None), ("etcd get, serializable", serializable)] {
+        load(label, etcd.leader(READERS).await?, sequence, async |etcd, key, _| {
+            etcd.get(key, options.clone()).await?.kvs().first().ok_or("etcd lacks a key")?;
+            Ok(())
+        })
+        .await?;
+    }
+    Ok(())
+}
+
+/// Latency from a write at one site to a watcher at another, alternating between the two systems.
+async fn watches(nodes: &[Node], etcd: &Etcd) -> Outcome<()> {
     let (writer, watcher) = (nodes[0].client(), nodes[1].client());
     let mut watch = watcher.watch(SPACE, WatchQuery::default()).await?;
-    let (mut puts, mut told) = (etcd.connect().await?, etcd.connect().await?.watch("w/", "w0").await?);
+    let (mut leader, mut follower) = (etcd.leader(1).await?.remove(0), etcd.follower().await?);
+    let mut events = follower.watch("w/", Some(WatchOptions::new().with_prefix())).await?;
     let (mut own, mut others) = (Vec::new(), Vec::new());
-    let mut ticks = interval(PERIOD);
     for sample in 0..WATCHED {
-        ticks.tick().await;
+        sleep(WATCH_PAUSE).await;
         own.push(one_way(&writer, &mut watch, sample).await?.1);
-        ticks.tick().await;
-        let (key, value, began) = (format!("w/{sample}"), value(sample), Instant::now());
+        sleep(WATCH_PAUSE).await;
+        let began = Instant::now();
+        let put = async { Ok(leader.put(format!("w/{sample}"), value(sample), None).await?) };
         let seen = async {
-            told.until(&value).await?;
-            Ok::<_, Box<dyn std::error::Error>>(began.elapsed())
+            while events.message().await?.ok_or("etcd ended the watch")?.events().is_empty() {}
+            Ok::<_, Box<dyn Error>>(began.elapsed())
         };
-        others.push(timeout(PATIENCE, try_join(puts.put(&key, &value), seen)).await??.1);
+        others.push(timeout(PATIENCE, try_join(put, seen)).await??.1);
     }
-    let own = shown("Starling, seen at B", &mut own);
-    let etcd = shown("etcd, seen", &mut others);
-    Ok(judged("p50 beside a watch of etcd", own, etcd))
+    shown("Starling, write to remote watcher", &mut own);
+    shown("etcd, write to remote watcher", &mut others);
+    Ok(())
 }

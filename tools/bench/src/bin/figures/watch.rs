@@ -21,7 +21,7 @@ use super::{
 
 const SAMPLES: u64 = 1_000;
 /// Between two writes.
-pub(super) const PERIOD: Duration = Duration::from_millis(100);
+const PERIOD: Duration = Duration::from_millis(100);
 /// Between a look at the nodes and the write: one that was just asked is quicker than one at rest.
 const REST: Duration = Duration::from_millis(50);
 /// Longest that half of the writes, and 99 of 100, take beyond both commits.

@@ -1,49 +1,42 @@
-//! A client that puts documents, and does as little as those of etcd and Redis beside it.
-//!
-//! Clients share the machine with the server, so what one of them spends is counted against that. The typed client
-//! keeps a pool, sets timers and reads each answer as JSON; this one writes a request (RFC 9112) and reads status and length.
+//! A Starling cluster with default settings, filled with the benchmark's keys.
 
-use starling_api::address::SOCKET_FILE;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::UnixStream;
+use std::path::Path;
+use std::time::Duration;
 
-use super::{Node, Outcome, SPACE};
+use super::link::Link;
+use super::{SITES, key, once_ready};
+use crate::{DOCUMENTS, Node, Outcome, fill, join_all, value};
 
-/// Room for an answer, so that one read takes it.
-const ANSWER_BYTES: usize = 1024;
-
-/// One client's connection.
-pub(super) struct Connection {
-    stream: UnixStream,
-    answer: Vec<u8>,
-}
-
-impl Connection {
-    pub(super) async fn to(node: &Node) -> Outcome<Self> {
-        let stream = UnixStream::connect(node.directory.join(SOCKET_FILE)).await?;
-        Ok(Self { stream, answer: Vec::with_capacity(ANSWER_BYTES) })
-    }
-
-    /// Puts a document, and waits for the answer.
-    pub(super) async fn put(&mut self, name: &str, value: &str) -> Outcome<()> {
-        let request = format!(
-            "PUT /v1/spaces/{SPACE}/docs/{name} HTTP/1.1\r\nhost: localhost\r\n\
-             content-type: application/json\r\ncontent-length: {}\r\n\r\n{value}",
-            value.len()
+pub(super) async fn cluster(program: &Path, directory: &Path, round_trip: Duration) -> Outcome<Vec<Node>> {
+    let mut nodes = Vec::new();
+    for site in 0..SITES {
+        let Link { listen, advertise } = Link::new(round_trip)?;
+        let directory = directory.join(format!("site-{site}"));
+        std::fs::create_dir_all(&directory)?;
+        let config = format!(
+            "listen = ['/ip4/127.0.0.1/tcp/{listen}']\nadvertise = ['/ip4/127.0.0.1/tcp/{advertise}']\n"
         );
-        self.stream.write_all(request.as_bytes()).await?;
-        self.answer.clear();
-        while !is_whole(&self.answer)? {
-            if self.stream.read_buf(&mut self.answer).await? == 0 {
-                return Err("Starling closed the connection".into());
-            }
-        }
-        if self.answer.starts_with(b"HTTP/1.1 20") { Ok(()) } else { Err("Starling refused a write".into()) }
+        std::fs::write(directory.join("starling.toml"), config)?;
+        nodes.push(Node::start(program, directory).await?);
     }
+    join_all(&nodes).await?;
+    fill(&nodes[0].client(), (0..DOCUMENTS).map(|n| (key(n), value(n)))).await?;
+    replicated(&nodes).await?;
+    for peer in nodes[0].client().peers().await?.items {
+        if peer.round_trip_ms.is_some_and(|ms| Duration::from_millis(ms) < round_trip) {
+            return Err("two nodes connected without the delay proxy".into());
+        }
+    }
+    Ok(nodes)
 }
 
-fn is_whole(answer: &[u8]) -> Outcome<bool> {
-    let Some((head, body)) = std::str::from_utf8(answer)?.split_once("\r\n\r\n") else { return Ok(false) };
-    let length = head.lines().rev().find_map(|line| line.strip_prefix("content-length: "));
-    Ok(body.len() >= length.ok_or("an answer without a length")?.parse()?)
+/// Waits until every node holds as many changes as the first, which made them all.
+pub(super) async fn replicated(nodes: &[Node]) -> Outcome<()> {
+    let changes = async |node: &Node| node.client().spaces().await.map(|spaces| spaces.items[0].changes);
+    let written = changes(&nodes[0]).await?;
+    for node in nodes {
+        once_ready(async || if changes(node).await? == written { Ok(()) } else { Err("behind".into()) })
+            .await?;
+    }
+    Ok(())
 }
