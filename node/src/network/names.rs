@@ -255,8 +255,12 @@ mod tests {
     async fn of_several_addresses_the_one_that_answers_is_taken_although_another_leads_nowhere() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let port = listener.local_addr().expect("an address").port();
-        // 192.0.2.0/24 is for documentation: packets to it get lost, or are refused at once.
-        let mut transport = transport(told(vec![vec!["192.0.2.1", "127.0.0.9", "127.0.0.1"]]));
+        // A listener with a full backlog drops further connection attempts, as a firewall would.
+        let silent = tokio::net::TcpSocket::new_v4().expect("a socket");
+        silent.bind(([127, 0, 0, 8], port).into()).expect("the same port");
+        let _silent = silent.listen(0).expect("a listener");
+        let _queued = tokio::net::TcpStream::connect(("127.0.0.8", port)).await.expect("one connection fits");
+        let mut transport = transport(told(vec![vec!["127.0.0.8", "127.0.0.9", "127.0.0.1"]]));
         assert_eq!(
             dial(&mut transport, &format!("/dns/harbour.example/tcp/{port}")).await,
             Ok("127.0.0.1".to_owned())
