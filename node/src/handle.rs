@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use starling_crdt::id::{AuthorKey, SpaceId};
-use starling_crdt::replica::{DocumentChange, LocalRequest, Refusal, Reply, RequestTicket};
+use starling_crdt::replica::{Command, DocumentChange, LocalRequest, Refusal, Reply, RequestTicket};
 use starling_crdt::view::Reader;
 use tokio::sync::{broadcast, oneshot};
 
@@ -82,6 +82,13 @@ impl NodeHandle {
         let (space, (reply, replied)) = (request.space(), oneshot::channel());
         let ticket = self.inbox.ask(request, reply)?;
         let _wanted = Wanted { inbox: &self.inbox, ticket, space };
+        replied.await.map_err(|_| AskError::Stopped)?.map_err(AskError::Refused)
+    }
+
+    /// Hands a command to the replica and waits for its reply.
+    pub(crate) async fn command(&self, space: SpaceId, command: Command) -> Result<Reply, AskError> {
+        let (reply, replied) = oneshot::channel();
+        self.inbox.command(space, command, reply)?;
         replied.await.map_err(|_| AskError::Stopped)?.map_err(AskError::Refused)
     }
 

@@ -6,6 +6,7 @@
 
 mod answer;
 mod batch;
+mod charter;
 mod documents;
 mod exposure;
 mod guard;

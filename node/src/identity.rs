@@ -73,7 +73,14 @@ pub enum IdentityError {
 /// # Errors
 /// See [`IdentityError`].
 pub fn load(data_dir: &Path) -> Result<Option<Identity>, IdentityError> {
-    let path = data_dir.join(IDENTITY_FILE);
+    load_file(data_dir.join(IDENTITY_FILE))
+}
+
+/// The key in a file of the same format; nothing if there is no such file.
+///
+/// # Errors
+/// See [`IdentityError`].
+pub fn load_file(path: PathBuf) -> Result<Option<Identity>, IdentityError> {
     let file = match File::open(&path) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),

@@ -113,6 +113,11 @@ impl Picture {
         warnings.extend(self.slow_peer());
         warnings.extend(self.slow_watch.filter(|ago| *ago <= TOLD_FOR).map(slow_watch));
         for space in &self.spaces {
+            if let Some(warning) = revoked(&space.report) {
+                // What it knows of the other members no longer changes.
+                warnings.push(warning);
+                continue;
+            }
             warnings.extend(not_joined(&space.report));
             warnings.extend(filling(&space.report));
             warnings.extend(kept_out(space));
@@ -273,6 +278,11 @@ fn not_joined(space: &SpaceReport) -> Option<Warning> {
     let mut told = NOT_JOINED.warn(format!("this node is not a member of {:?}: {why}", space.name));
     told.command = command.to_owned();
     Some(told)
+}
+
+fn revoked(space: &SpaceReport) -> Option<Warning> {
+    let how = space.join_refused.as_ref().filter(|_| space.membership.is_none() && !space.has_ticket)?;
+    Some(warning::REVOKED.warn(format!("this node's membership in {:?} was {how}", space.name)))
 }
 
 fn filling(space: &SpaceReport) -> Option<Warning> {

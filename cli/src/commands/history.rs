@@ -4,13 +4,14 @@ use std::io;
 
 use clap::Args;
 use starling_api::ExitCode as Exit;
+use starling_api::charter::{KeptRun, LateChanges, LateQuery};
 use starling_api::past::{ChangeItem, Deed, DeedKind, HistoryPage, HistoryQuery, Writer};
 
 use crate::args::Global;
 use crate::commands::{moment, offline};
 use crate::connect::Session;
 use crate::failure::Outcome;
-use crate::output::{Colour, Output};
+use crate::output::{Colour, Output, note};
 
 /// Changes asked for at once.
 const PAGE_ITEMS: u64 = 1_000;
@@ -45,6 +46,12 @@ impl HistoryArgs {
             ..HistoryQuery::default()
         }
     }
+
+    pub(crate) fn late_query(&self) -> LateQuery {
+        let mut query = LateQuery::default();
+        query.doc = self.doc.clone();
+        query
+    }
 }
 
 pub(crate) async fn run(global: &Global, args: HistoryArgs, out: &mut Output) -> Outcome {
@@ -56,7 +63,9 @@ pub(crate) async fn run(global: &Global, args: HistoryArgs, out: &mut Output) ->
         },
     };
     let space = session.space().await?;
-    let mut printer = Printer::new(&args);
+    // An older node does not have this route, and any other error recurs below.
+    let late = session.client.late_changes(&space, &args.late_query()).await.unwrap_or_default();
+    let mut printer = Printer::new(&args, late);
     let mut query = args.query();
     while printer.asks(&mut query) {
         let page = session.client.history(&space, args.doc.as_deref(), &query).await?;
@@ -73,11 +82,18 @@ pub(crate) struct Printer {
     ended: bool,
     /// Lines name the document when there may be several.
     several: bool,
+    late: LateChanges,
 }
 
 impl Printer {
-    pub(crate) fn new(args: &HistoryArgs) -> Self {
-        Self { left: args.limit.unwrap_or(u64::MAX), seen: 0, ended: false, several: args.doc.is_none() }
+    pub(crate) fn new(args: &HistoryArgs, late: LateChanges) -> Self {
+        Self {
+            left: args.limit.unwrap_or(u64::MAX),
+            seen: 0,
+            ended: false,
+            several: args.doc.is_none(),
+            late,
+        }
     }
 
     /// Whether another page is wanted, with its size put into the query.
@@ -95,6 +111,16 @@ impl Printer {
         for item in page.items.into_iter().take(usize::try_from(self.left).unwrap_or(usize::MAX)) {
             self.left -= 1;
             self.item(&item, out)?;
+            let covers = |run: &KeptRun| {
+                run.doc == item.doc && run.actor == item.writer.actor && run.first_seq <= item.seq
+            };
+            if self.late.items.iter().any(covers) {
+                out.flush()?;
+                let (change, author) = (&item.writer.change, name(&item.writer, out));
+                note(&format!(
+                    "note: {change:.12} by revoked member {author} was not accepted, but a member built on it"
+                ));
+            }
             self.seen += 1;
         }
         self.ended = page.next.is_none();

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use clap::Args;
+use clap::{Args, Subcommand};
 use serde::Serialize;
 use starling_api::ExitCode as Exit;
 
@@ -16,7 +16,15 @@ use crate::output::Output;
 ///
 /// Also works before the node's first start.
 #[derive(Debug, Args)]
-pub(crate) struct IdArgs {}
+pub(crate) struct IdArgs {
+    #[command(subcommand)]
+    command: Option<IdCommand>,
+}
+
+#[derive(Debug, Subcommand)]
+enum IdCommand {
+    Rotate(offline::rotate::RotateArgs),
+}
 
 /// What tells this node from every other.
 #[derive(Serialize)]
@@ -28,7 +36,10 @@ struct Identification {
     addresses: Vec<String>,
 }
 
-pub(crate) async fn run(global: &Global, _args: &IdArgs, out: &mut Output) -> Outcome {
+pub(crate) async fn run(global: &Global, args: &IdArgs, out: &mut Output) -> Outcome {
+    if let Some(IdCommand::Rotate(args)) = &args.command {
+        offline::rotate::run(global, args)?;
+    }
     let identification = match Session::open(global) {
         Ok(session) => {
             let status = session.client.status().await?;

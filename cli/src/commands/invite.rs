@@ -1,5 +1,7 @@
 //! `starling invite`
 
+mod manage;
+
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
@@ -18,6 +20,8 @@ use crate::output::{Output, hint};
 /// partition, more hosts can join than `--uses` allows.
 #[derive(Debug, Args)]
 pub(crate) struct InviteArgs {
+    #[command(subcommand)]
+    command: Option<manage::InviteCommand>,
     /// Role of the nodes that join.
     #[arg(long, value_enum, default_value_t = RoleArg::Writer)]
     role: RoleArg,
@@ -53,24 +57,33 @@ fn lifetime(text: &str) -> Result<Lifetime, String> {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum RoleArg {
+pub(crate) enum RoleArg {
     /// Read documents.
     Reader,
     /// Read and write documents.
     Writer,
-    /// Read, write and invite other nodes.
+    /// Read, write, and admit or revoke members.
     Admin,
 }
 
+impl From<RoleArg> for Role {
+    fn from(role: RoleArg) -> Self {
+        match role {
+            RoleArg::Reader => Self::Reader,
+            RoleArg::Writer => Self::Writer,
+            RoleArg::Admin => Self::Admin,
+        }
+    }
+}
+
 pub(crate) async fn run(global: &Global, args: InviteArgs, out: &mut Output) -> Outcome {
+    if let Some(command) = args.command {
+        return manage::run(global, command, out).await;
+    }
     let session = Session::open(global)?;
     let space = session.space().await?;
     let wanted = CreateInvite {
-        role: match args.role {
-            RoleArg::Reader => Role::Reader,
-            RoleArg::Writer => Role::Writer,
-            RoleArg::Admin => Role::Admin,
-        },
+        role: args.role.into(),
         prefix: args.prefix,
         uses: args.uses,
         expires_in_s: match args.expires {

@@ -3,6 +3,7 @@
 //! Promises: what they print is what the node would print; a store in use is left alone; only a repair
 //! and a restore write. Leaves out everything that only a running node knows.
 
+pub(crate) mod admin_key;
 pub(crate) mod backup;
 pub(crate) mod compact;
 pub(crate) mod config;
@@ -14,6 +15,7 @@ mod proof;
 pub(crate) mod read;
 mod rebuild;
 pub(crate) mod restore;
+pub(crate) mod rotate;
 mod stopped;
 pub(crate) mod verify;
 

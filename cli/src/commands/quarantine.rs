@@ -14,7 +14,7 @@ use crate::output::{Colour, Output, note};
 
 /// List changes that were excluded from their documents.
 ///
-/// A quarantined change has a valid signature but cannot be applied. It is kept as evidence, and listed with
+/// A quarantined change is validly signed, but was revoked or cannot be applied. It is kept as evidence, and listed with
 /// its author, the reason and a next step.
 ///
 /// Piped columns: document, change, author, sequence number, code, reason, since.

@@ -221,6 +221,7 @@ fn row(space: &Space, out: &Output) -> Vec<String> {
 fn state(space: &Space) -> &'static str {
     match space.state {
         JoinState::Joined => "joined",
+        JoinState::Joining if space.is_revoked() => "revoked",
         JoinState::Joining => "joining",
     }
 }

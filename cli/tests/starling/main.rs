@@ -37,6 +37,7 @@ mod refusals;
 mod remote;
 mod repairing;
 mod restoring;
+mod revoking;
 mod room;
 mod routes;
 mod schemas;

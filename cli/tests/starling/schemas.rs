@@ -56,7 +56,9 @@ fn commands(words: &[&str]) -> Vec<String> {
 
 #[test]
 fn every_command_has_its_shapes_in_the_table() {
-    let known: BTreeSet<String> = commands(&[]).into_iter().collect();
+    // These two also run without a subcommand.
+    let known: BTreeSet<String> =
+        commands(&[]).into_iter().chain(["id", "invite"].map(str::to_owned)).collect();
     let told: BTreeSet<String> = table().into_keys().collect();
     assert_eq!(told, known);
 }

@@ -5,6 +5,7 @@
 //! out retries of requests (only a [`Watch`] comes back by itself) and the search for a node's address.
 
 mod batch;
+mod charter;
 mod connection;
 mod documents;
 mod error;

@@ -26,6 +26,7 @@
 //! - `offline_notes`: notes written without a network, with who has them already.
 
 pub mod address;
+pub mod charter;
 pub mod client;
 pub mod compare;
 pub mod document;

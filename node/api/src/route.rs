@@ -37,6 +37,18 @@ pub const WATCH: &str = "/v1/spaces/{space}/watch";
 pub const MEMBERS: &str = "/v1/spaces/{space}/members";
 /// Pattern of a space's invites.
 pub const INVITES: &str = "/v1/spaces/{space}/invites";
+/// Pattern of a space's membership log.
+pub const CHARTER: &str = "/v1/spaces/{space}/charter";
+/// Pattern of the route that revokes members and closes invites.
+pub const REVOCATIONS: &str = "/v1/spaces/{space}/revocations";
+/// Pattern of the route that gives a right.
+pub const GRANTS: &str = "/v1/spaces/{space}/grants";
+/// Pattern of the route that takes signed statements.
+pub const STATEMENTS: &str = "/v1/spaces/{space}/statements";
+/// Pattern of the changes that removals did not accept.
+pub const LATE_CHANGES: &str = "/v1/spaces/{space}/late-changes";
+/// Pattern of the route that restores a quarantined change.
+pub const READMIT: &str = "/v1/spaces/{space}/readmit";
 /// Pattern of the route that waits until others hold something.
 pub const WAIT: &str = "/v1/spaces/{space}/wait";
 /// Pattern of the route that compares this node with others.
@@ -90,6 +102,12 @@ pub const ALL: &[&str] = &[
     WATCH,
     MEMBERS,
     INVITES,
+    CHARTER,
+    REVOCATIONS,
+    GRANTS,
+    STATEMENTS,
+    LATE_CHANGES,
+    READMIT,
     WAIT,
     COMPARE,
     QUARANTINE,
@@ -113,6 +131,12 @@ pub const ALL: &[&str] = &[
 #[must_use]
 pub fn space(space: &str) -> String {
     format!("{SPACES}/{}", encode_segment(space))
+}
+
+/// Fills in a pattern whose only variable is the space.
+#[must_use]
+pub fn of_space(pattern: &str, space: &str) -> String {
+    pattern.replace("{space}", &encode_segment(space))
 }
 
 /// Path of a space's listing.

@@ -98,6 +98,15 @@ pub struct Space {
     pub created: Option<String>,
 }
 
+impl Space {
+    /// Whether this node's membership was revoked. The state is then `joining`, and `join_refused` says by whom.
+    #[must_use]
+    pub fn is_revoked(&self) -> bool {
+        self.state == JoinState::Joining
+            && self.join_refused.as_deref().is_some_and(|why| why.starts_with("revoked "))
+    }
+}
+
 /// Answer of `GET /v1/spaces`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

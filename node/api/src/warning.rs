@@ -109,6 +109,11 @@ warnings! {
         "Quarantined changes are invalid or depend on an invalid change. Every node excludes them from \
          its documents.",
         "starling quarantine";
+    REVOKED "revoked"
+        "This node's membership in a space was revoked.",
+        "It still serves its old copy, but cannot write and receives no changes. An admin can readmit it \
+         with `starling grant`.",
+        "starling charter";
     NOT_JOINED "not-joined"
         "No member has approved this node's join yet.",
         "This node cannot receive or write documents until a member approves its join.",

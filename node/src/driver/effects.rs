@@ -350,6 +350,11 @@ impl Intake {
     ) -> Option<Input> {
         let target = self.shared.names().take_dial(peer, addresses)?;
         tracing::debug!(event = "dial_failed", ?addresses, %reason, "dial failed");
+        if let DialFailure::WrongPeer { found: Some(peer) } = *reason {
+            // The host was replaced or rotated its key, and may be unable to dial this node.
+            let (addresses, source) = (core_addresses(addresses), AddressSource::Connection);
+            self.inbox.put(Input::Discovered { peer, addresses, source });
+        }
         let found = match (reason, &target) {
             (DialFailure::AlreadyConnected, _) => peer,
             // Where a peer should be, its address is merely out of date.

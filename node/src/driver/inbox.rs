@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use starling_crdt::id::SpaceId;
 use starling_crdt::limits::STEP_BYTES_MAX;
-use starling_crdt::replica::{Event, Input, LocalRequest, Refusal, Reply, RequestTicket};
+use starling_crdt::replica::{Command, Event, Input, LocalRequest, Refusal, Reply, RequestTicket};
 use tokio::sync::oneshot;
 
 use super::lanes::Lanes;
@@ -49,6 +49,13 @@ impl State {
         self.local.is_empty() && self.remote.is_empty()
     }
 
+    fn register(&mut self, reply: ReplySender) -> RequestTicket {
+        self.tickets += 1;
+        let ticket = RequestTicket(self.tickets);
+        self.replies.insert(ticket, reply);
+        ticket
+    }
+
     fn push(
         &mut self,
         request: LocalRequest,
@@ -56,9 +63,7 @@ impl State {
         reply: ReplySender,
         now: Instant,
     ) -> RequestTicket {
-        self.tickets += 1;
-        let ticket = RequestTicket(self.tickets);
-        self.replies.insert(ticket, reply);
+        let ticket = self.register(reply);
         let (space, writes) = (request.space(), matches!(request, LocalRequest::Write(_)));
         self.local.push(space, Input::Local { ticket, request }, bytes, now);
         match space {
@@ -125,6 +130,26 @@ impl Inbox {
         let ticket = state.push(request, bytes, reply, Instant::now());
         self.wake(state);
         Ok(ticket)
+    }
+
+    /// Puts a command in. The service bounds its size.
+    pub(crate) fn command(
+        &self,
+        space: SpaceId,
+        command: Command,
+        reply: ReplySender,
+    ) -> Result<(), AskError> {
+        let mut state = self.state();
+        if state.closed {
+            return Err(AskError::Stopped);
+        }
+        if !state.local.has_room(Some(space), 0) {
+            return Err(AskError::Busy);
+        }
+        let ticket = state.register(reply);
+        state.local.push(Some(space), Event::Command { ticket, space, command }, 0, Instant::now());
+        self.wake(state);
+        Ok(())
     }
 
     /// Nobody waits for the reply to a request any more; nothing happens if it was given.

@@ -6,7 +6,9 @@ use axum::{
 };
 use starling_api::route;
 
-use super::{batch, documents, maintenance, openapi, past, peers, spaces, status, tokens, watch, writes};
+use super::{
+    batch, charter, documents, maintenance, openapi, past, peers, spaces, status, tokens, watch, writes,
+};
 
 /// Every route of the API. Handlers expect a `Service` among the request's extensions.
 pub(super) fn routes() -> Router {
@@ -41,7 +43,13 @@ fn table() -> Vec<(&'static str, MethodRouter)> {
         (route::BATCH, post(batch::run)),
         (route::WATCH, get(watch::watch)),
         (route::MEMBERS, get(spaces::members)),
-        (route::INVITES, post(spaces::invite)),
+        (route::INVITES, get(charter::invites).post(spaces::invite)),
+        (route::CHARTER, get(charter::log)),
+        (route::REVOCATIONS, post(charter::revoke)),
+        (route::GRANTS, post(charter::grant)),
+        (route::STATEMENTS, post(charter::submit)),
+        (route::LATE_CHANGES, get(charter::late_changes)),
+        (route::READMIT, post(charter::readmit)),
         (route::WAIT, post(spaces::wait)),
         (route::COMPARE, post(spaces::compare)),
         (route::JOIN, post(spaces::join)),

@@ -149,6 +149,8 @@ fn advice(code: &str) -> &'static str {
         "report this as a bug; other nodes may show the change"
     } else if code == PoisonReason::NoRoom.code() {
         "the document has reached the size limit: continue in a new one; other nodes may show the change"
+    } else if code == starling_crdt::store::tables::REVOKED {
+        "no action needed; if the change is legitimate, restore it with `starling readmit DOC CHANGE`"
     } else if code == RESTS {
         "inspect the change it depends on, and write its values again if you need them"
     } else if code == LOST {

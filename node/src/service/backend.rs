@@ -19,8 +19,8 @@ use starling_crdt::{
     charter::{Label, Prefix, Role, Ticket},
     id::{AuthorKey, DocumentName, SpaceId},
     replica::{
-        Compacted, Compared, LocalRequest, MemberReport, Nodes, PeerReport, Refusal, Reply, SpaceReport,
-        Status, Waited, Write, Written,
+        Command, Compacted, Compared, LocalRequest, MemberReport, Nodes, PeerReport, Refusal, Reply,
+        SpaceReport, Status, Waited, Write, Written,
     },
     seal::EpochKey,
     store::{StoreError, StoreRead},
@@ -307,6 +307,17 @@ impl Backend {
             Reply::Members(members) => Ok(members),
             other => Err(unexpected(&other)),
         }
+    }
+
+    pub(super) async fn former_members(&self, space: SpaceId) -> Result<Vec<MemberReport>, ServiceError> {
+        match self.command(space, Command::FormerMembers).await? {
+            Reply::Members(members) => Ok(members),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    pub(super) async fn command(&self, space: SpaceId, command: Command) -> Result<Reply, ServiceError> {
+        self.handle.command(space, command).await.map_err(not_taken)
     }
 
     pub(super) async fn wait(

@@ -23,6 +23,7 @@ use super::{
     limits::{COMPARE_TIME_DEFAULT, COMPARE_TIME_MAX, COMPARED_NODES_MAX},
     peers::one_of,
     read, refused, report,
+    roster::live_member,
 };
 
 impl Service {
@@ -40,8 +41,11 @@ impl Service {
         let named = members.iter().map(|found| (found.member.key, Some(report::member(found).name)));
         let named: BTreeMap<AuthorKey, Option<String>> = named.collect();
         // A key as a whole that no member has stands for nobody here.
-        let keys: Vec<AuthorKey> =
-            asked.nodes.iter().map(|text| one_of(&named, text)).collect::<Result<_, _>>()?;
+        let keys: Vec<AuthorKey> = asked
+            .nodes
+            .iter()
+            .map(|text| live_member(&members, text).map_or_else(|| one_of(&named, text), Ok))
+            .collect::<Result<_, _>>()?;
         let comparisons = keys.iter().map(|key| node.compare(space, document.clone(), *key, timeout));
         let compared = try_join_all(comparisons).await?;
         let items: Vec<Compared> =

@@ -64,7 +64,7 @@ impl From<ReadFault> for ServiceError {
 }
 
 /// What gives whom a right its key lacks.
-const OTHER_ROLE: &str = "`starling members` shows the roles; for a higher one, ask an admin for a ticket (`starling invite --role ROLE`) and join again";
+const OTHER_ROLE: &str = "`starling members` shows the roles; for a higher one, ask an admin for a ticket (`starling invite --role ROLE`) or a `starling grant`";
 
 impl From<Refusal> for ServiceError {
     fn from(refusal: Refusal) -> Self {
@@ -74,6 +74,10 @@ impl From<Refusal> for ServiceError {
             Refusal::UnknownSpace(_) => {
                 new(Code::UnknownSpace).with_hint("`starling space list` shows the spaces of this node")
             }
+            Refusal::NotAllowed { action: starling_crdt::replica::WRITE_AFTER_REMOVAL } => new(
+                Code::NotAllowed,
+            )
+            .with_hint("`starling charter` shows by whom; an admin can readmit it with `starling grant`"),
             Refusal::NotAllowed { .. } => new(Code::NotAllowed).with_hint(OTHER_ROLE),
             Refusal::Issue(IssueError::Void(VoidReason::NotAdmin)) => {
                 Problem::new(Code::NotAllowed, "only an admin of the space may invite others")

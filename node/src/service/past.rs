@@ -12,7 +12,7 @@ use starling_api::{
 };
 use starling_crdt::id::{AuthorKey, ChangeHash, SpaceId};
 
-use super::{Service, ServiceError, access::Part, backend::Backend, report};
+use super::{Service, ServiceError, access::Part, backend::Backend, report, roster::Roster};
 
 impl Service {
     /// One page of a document's changes.
@@ -24,17 +24,17 @@ impl Service {
     ) -> Result<HistoryPage, ServiceError> {
         let (node, space, name) = self.authorize_document(Role::Reader, space, name)?;
         let place = (space, Some(name.clone()));
-        node.inspect(place, member_names(node, space).await?, move |inspector| {
-            inspector.history(&name, &query)
-        })
-        .await
+        let roster = Roster::load(node, space).await?;
+        let query = HistoryQuery { author: query.author.map(|text| roster.prefer_live(text)), ..query };
+        node.inspect(place, roster.names(), move |inspector| inspector.history(&name, &query)).await
     }
 
     /// One page of the changes in a space.
     pub async fn space_history(&self, space: &str, query: HistoryQuery) -> Result<HistoryPage, ServiceError> {
         let (node, space) = self.authorize_space(Role::Reader, space, Part::Whole)?;
-        let names = member_names(node, space).await?;
-        node.inspect((space, None), names, move |inspector| inspector.space_history(&query)).await
+        let roster = Roster::load(node, space).await?;
+        let query = HistoryQuery { author: query.author.map(|text| roster.prefer_live(text)), ..query };
+        node.inspect((space, None), roster.names(), move |inspector| inspector.space_history(&query)).await
     }
 
     /// Who wrote each value of a document.
@@ -105,6 +105,5 @@ impl Service {
 }
 
 async fn member_names(node: &Backend, space: SpaceId) -> Result<BTreeMap<AuthorKey, String>, ServiceError> {
-    let members = node.members(space).await?;
-    Ok(members.iter().map(|found| (found.member.key, report::member(found).name)).collect())
+    Ok(Roster::load(node, space).await?.names())
 }

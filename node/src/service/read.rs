@@ -19,6 +19,7 @@ use starling_crdt::{
     view::Reader,
 };
 
+pub use super::charter::late::late_changes;
 pub(super) use names::SpaceNames;
 pub use names::{find_space, space_names};
 pub use spaces::space_summary;

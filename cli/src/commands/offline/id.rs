@@ -35,7 +35,7 @@ pub(crate) fn peer_id(key: &AuthorKey) -> String {
     starling_node::network::address::peer_id_text(key)
 }
 
-fn refused(error: IdentityError) -> Failure {
+pub(super) fn refused(error: IdentityError) -> Failure {
     let exit = match error {
         IdentityError::OpenToOthers { .. } => Exit::NotAllowed,
         _ => Exit::Failed,

@@ -6,7 +6,7 @@ use std::path::Path;
 use starling_api::ExitCode as Exit;
 use starling_crdt::id::DocumentName;
 use starling_node::inspect::Inspector;
-use starling_node::service::read::document_name;
+use starling_node::service::read::{document_name, late_changes};
 
 use super::read::open;
 use crate::args::Global;
@@ -23,7 +23,8 @@ pub(crate) fn history(global: &Global, directory: &Path, args: &HistoryArgs, out
     let space = node.space(global.space.as_deref())?;
     let name = args.doc.as_deref().map(document_name).transpose()?;
     let mut inspector = Inspector::new(&node.reader, space, BTreeMap::new());
-    let (mut printer, mut query) = (history::Printer::new(args), args.query());
+    let late = late_changes(&node.reader, space, &args.late_query()).unwrap_or_default();
+    let (mut printer, mut query) = (history::Printer::new(args, late), args.query());
     while printer.asks(&mut query) {
         let page = match &name {
             Some(name) => inspector.history(name, &query),

@@ -1,5 +1,7 @@
 //! The table of operations: what each method of each route takes, answers and refuses.
 
+mod charter;
+
 use serde_json::json;
 use starling_api::{
     Code,
@@ -75,6 +77,7 @@ pub(super) fn write(to: &mut Writer) {
     node(to);
     keeping(to);
     spaces(to);
+    charter::write(to);
     documents(to);
     past(to);
     writes(to);

@@ -2,11 +2,11 @@
 
 use starling_api::space::{JoinState, Space};
 use starling_crdt::{
-    charter::{Charter, Genesis, VerifiedStatement},
+    charter::{Charter, Genesis},
     id::{AuthorKey, SpaceId},
     store::{
-        StoreError, StoreRead, Table,
-        tables::{DocumentRecord, SpaceRecord, record, walk_prefix},
+        Table,
+        tables::{DocumentRecord, record, walk_prefix},
     },
     view::Reader,
 };
@@ -17,7 +17,7 @@ use crate::service::{error::ServiceError, report};
 pub fn space_summary(reader: &Reader, id: SpaceId, own: Option<AuthorKey>) -> Result<Space, ServiceError> {
     let stored = reader.space(id)?;
     let genesis: Genesis = record(&stored.genesis, "genesis")?;
-    let charter = charter(reader.store(), &stored, &genesis)?;
+    let charter = Charter::load(reader.store(), &stored)?;
     let (mut documents, mut changes, mut bytes) = (0, 0, 0);
     walk_prefix(reader.store(), Table::Documents, &stored.index.all(), |_, value| {
         let known: DocumentRecord = record(value, "document record")?;
@@ -44,14 +44,4 @@ pub fn space_summary(reader: &Reader, id: SpaceId, own: Option<AuthorKey>) -> Re
         join_refused: None,
         created: report::time(genesis.time()),
     })
-}
-
-fn charter(store: &dyn StoreRead, stored: &SpaceRecord, genesis: &Genesis) -> Result<Charter, StoreError> {
-    let mut charter = Charter::new(genesis.clone());
-    walk_prefix(store, Table::Statements, &stored.index.all(), |_, value| {
-        let wrong = |error: String| StoreError::Corrupt(format!("a stored statement: {error}"));
-        let statement = VerifiedStatement::from_bytes(value).map_err(|error| wrong(error.to_string()))?;
-        charter.insert(statement).map(drop).map_err(|error| wrong(error.to_string()))
-    })?;
-    Ok(charter)
 }

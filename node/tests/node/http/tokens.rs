@@ -44,6 +44,9 @@ async fn status_of(node: &Running, (id, method, pattern): (&str, &str, &str), se
         "create_space" => ("", json!({"name": "x"})),
         "create_token" => ("", json!({"name": "x", "role": "admin"})),
         "invite" => ("", json!({"role": "admin"})),
+        "grant" => ("", json!({"member": "x"})),
+        "readmit" => ("", json!({"doc": "secret", "change": "x"})),
+        "submit_statements" => ("", json!({"statements": []})),
         "join" => ("", json!({"ticket": "x"})),
         "operate" => ("", json!({"op": "set", "pointer": "/a", "value": 1})),
         "set_log_level" => ("", json!({"filter": "info"})),
@@ -69,7 +72,8 @@ const OPEN: &str = "health ready openapi list_spaces";
 /// Operations that reveal no document, or only those under the token's prefix.
 const FILTERED: &str = "show_space list_members list_documents list_space_conflicts watch";
 const READS: &str = "status metrics log_level list_peers read_document list_conflicts document_history \
-                     space_history blame diff list_quarantine list_forks wait compare";
+                     space_history blame diff list_quarantine list_forks wait compare charter list_invites \
+                     late_changes";
 const WRITES: &str = "put_document patch_document delete_document operate batch";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,0 +1,49 @@
+//! `starling charter`
+
+use clap::Args;
+use starling_api::ExitCode as Exit;
+use starling_api::charter::{CharterEntry, CharterQuery};
+
+use crate::args::Global;
+use crate::connect::Session;
+use crate::failure::Outcome;
+use crate::output::Output;
+
+/// Show the membership log: who invited, admitted and revoked whom.
+///
+/// The order is causal, oldest first, and times are by each signer's clock. An entry is `struck` if a revocation or
+/// close that did not know of it cancelled it.
+///
+/// Piped columns: statement, time, signer, kind, state, description.
+#[derive(Debug, Args)]
+pub(crate) struct CharterArgs {}
+
+pub(crate) async fn run(global: &Global, out: &mut Output) -> Outcome {
+    let session = Session::open(global)?;
+    let (space, mut query) = (session.space().await?, CharterQuery::default());
+    let mut log = session.client.charter(&space, &query).await?;
+    while log.next.is_some() {
+        query.after = log.next;
+        let page = session.client.charter(&space, &query).await?;
+        log.items.extend(page.items);
+        log.next = page.next;
+    }
+    if out.is_json() {
+        out.json(&log)?;
+        return Ok(Exit::Done);
+    }
+    let row = |entry: CharterEntry| {
+        let state = if entry.stands { "stands" } else { "struck" }.to_owned();
+        vec![
+            out.id(&entry.statement),
+            entry.claimed_time.unwrap_or_default(),
+            entry.issuer_name,
+            entry.kind,
+            state,
+            entry.summary,
+        ]
+    };
+    let rows: Vec<_> = log.items.into_iter().map(row).collect();
+    out.rows_sparing(&["statement", "time", "by", "kind", "state", "what"], rows, &["kind"])?;
+    Ok(Exit::Done)
+}

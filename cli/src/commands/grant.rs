@@ -1,0 +1,69 @@
+//! `starling grant`
+
+use clap::Args;
+use starling_api::ExitCode as Exit;
+use starling_api::charter::Grant;
+use starling_api::space::Role;
+
+use crate::args::Global;
+use crate::commands::invite::RoleArg;
+use crate::commands::offline::admin_key::{AdminKeyArgs, Intent};
+use crate::connect::Session;
+use crate::failure::Outcome;
+use crate::output::{Output, hint};
+
+/// Give a member a role, or readmit a revoked key.
+///
+/// A grant only adds rights. To lower a role, revoke the member and then grant the lower one.
+#[derive(Debug, Args)]
+pub(crate) struct GrantArgs {
+    /// Name, key or key prefix. With --admin-key, the full key.
+    member: String,
+    /// The role to give.
+    #[arg(long, value_enum, default_value_t = RoleArg::Writer)]
+    role: RoleArg,
+    /// Limit the role to documents whose names start with this.
+    #[arg(long, value_name = "PREFIX")]
+    prefix: Option<String>,
+    /// What to call a key that has no name yet.
+    #[arg(long)]
+    name: Option<String>,
+    /// Only show the effect.
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    key: AdminKeyArgs,
+}
+
+pub(crate) async fn run(global: &Global, args: GrantArgs, out: &mut Output) -> Outcome {
+    let (key, role) = (args.key.load()?, Role::from(args.role));
+    let session = Session::open(global)?;
+    let space = session.space().await?;
+    let mut request = Grant::default();
+    (request.member, request.role, request.prefix, request.name) =
+        (args.member, Some(role), args.prefix, args.name);
+    (request.dry_run, request.issuer) = (args.dry_run, key.as_ref().map(|key| key.public()));
+    let mut change = session.client.grant(&space, &request).await?;
+    if let Some(key) = key.filter(|_| !args.dry_run) {
+        key.submit(&session, &space, &mut change, Intent::Grant(&request)).await?;
+    }
+    if out.is_json() {
+        out.json(&change)?;
+        return Ok(Exit::Done);
+    }
+    let right = request.prefix.map_or_else(|| role.to_string(), |prefix| format!("{role} under {prefix}"));
+    for member in &change.members {
+        let who = format!("{} ({})", member.name, out.id(&member.key));
+        if change.statements.is_empty() {
+            out.line(&format!("{who} is already {right} or more"))?;
+            out.flush()?;
+            hint("next: to lower its role, revoke it with --keep-invite and grant again");
+        } else {
+            out.line(&format!(
+                "{} {right} to {who}",
+                if change.applied { "granted" } else { "would grant" }
+            ))?;
+        }
+    }
+    Ok(Exit::Done)
+}

@@ -1,0 +1,70 @@
+//! `starling invite list` and `starling invite close`
+
+use clap::Subcommand;
+use starling_api::ExitCode as Exit;
+use starling_api::charter::{InviteItem, Revoke};
+
+use crate::args::Global;
+use crate::commands::revoke::{self, Question, RemovalArgs};
+use crate::connect::Session;
+use crate::failure::Outcome;
+use crate::output::Output;
+
+#[derive(Debug, Subcommand)]
+pub(super) enum InviteCommand {
+    /// List invites and who joined with them.
+    ///
+    /// Piped columns: invite, state, role, prefix, uses, expiry, issuer, members.
+    List,
+    /// Withdraw a ticket or bootstrap secret.
+    ///
+    /// The hosts that this node knows to have joined with it stay, and any others lose their membership. The gossip key
+    /// is replaced.
+    Close {
+        /// The invite's ID or its first digits, from `starling invite list`.
+        #[arg(value_name = "INVITE", required = true)]
+        invites: Vec<String>,
+        #[command(flatten)]
+        removal: RemovalArgs,
+    },
+}
+
+pub(super) async fn run(global: &Global, command: InviteCommand, out: &mut Output) -> Outcome {
+    let InviteCommand::Close { invites, removal } = command else { return list(global, out).await };
+    let mut request = Revoke::default();
+    request.invites = invites;
+    revoke::remove(global, request, &removal, Question::Skip, out).await
+}
+
+async fn list(global: &Global, out: &mut Output) -> Outcome {
+    let session = Session::open(global)?;
+    let list = session.client.invites(&session.space().await?).await?;
+    if out.is_json() {
+        out.json(&list)?;
+        return Ok(Exit::Done);
+    }
+    let row = |item: InviteItem| {
+        let joined: Vec<_> = item.joined.into_iter().map(|member| member.name).collect();
+        let uses =
+            format!("{}{}", joined.len(), item.uses.map_or_else(String::new, |uses| format!("/{uses}")));
+        let (prefix, expires) =
+            (item.prefix.unwrap_or_default(), item.expires.unwrap_or_else(|| "never".to_owned()));
+        vec![
+            out.id(&item.invite),
+            item.state,
+            item.role,
+            prefix,
+            uses,
+            expires,
+            item.issuer_name,
+            joined.join(","),
+        ]
+    };
+    let rows: Vec<_> = list.items.into_iter().map(row).collect();
+    out.rows_sparing(
+        &["invite", "state", "role", "prefix", "uses", "expires", "by", "joined"],
+        rows,
+        &["joined", "by"],
+    )?;
+    Ok(Exit::Done)
+}

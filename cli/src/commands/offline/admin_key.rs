@@ -1,0 +1,132 @@
+//! Signs a node's drafts with an admin key that the node never sees.
+
+use std::path::PathBuf;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use clap::Args;
+use starling_api::charter::{CharterChange, Grant, Statements};
+use starling_api::member::Holder;
+use starling_crdt::charter::{Amendment, Draft, Prefix, StatementBody, VerifiedStatement};
+use starling_crdt::identity::Identity;
+use starling_node::identity;
+
+use crate::connect::Session;
+use crate::failure::Failure;
+
+/// Statements in one request: as many of the largest fit the body limit.
+const REQUEST_STATEMENTS: usize = 64;
+
+#[derive(Debug, Args)]
+pub(crate) struct AdminKeyArgs {
+    /// Sign with the admin key in this file instead of the node's key. The key is not sent to the node.
+    #[arg(long, value_name = "FILE")]
+    admin_key: Option<PathBuf>,
+}
+
+pub(crate) struct AdminKey(Identity);
+
+/// What the user agreed to. The node may be compromised, so nothing else is signed.
+#[derive(Clone, Copy)]
+pub(crate) enum Intent<'a> {
+    /// Closing invites and revoking these keys.
+    Remove(&'a [Holder]),
+    Grant(&'a Grant),
+}
+
+impl AdminKeyArgs {
+    pub(crate) fn load(&self) -> Result<Option<AdminKey>, Failure> {
+        let Some(path) = &self.admin_key else { return Ok(None) };
+        let unusable = Failure::usage(format!("cannot use the admin key {}", path.display()));
+        match identity::load_file(path.clone()) {
+            Ok(Some(identity)) => Ok(Some(AdminKey(identity))),
+            Ok(None) => Err(unusable.because("the file does not exist")),
+            Err(identity::IdentityError::Damaged { what, .. }) => Err(unusable.because(what)),
+            Err(error) => Err(unusable.caused_by(&error)),
+        }
+    }
+}
+
+impl AdminKey {
+    pub(crate) fn public(&self) -> String {
+        self.0.key().to_string()
+    }
+
+    /// Signs the drafts in `change` and submits them.
+    pub(crate) async fn submit(
+        &self,
+        session: &Session,
+        space: &str,
+        change: &mut CharterChange,
+        intent: Intent<'_>,
+    ) -> Result<(), Failure> {
+        let signed: Option<Vec<_>> =
+            change.drafts.take().iter().flatten().map(|draft| self.sign(draft, intent)).collect();
+        let signed = signed.ok_or_else(|| {
+            Failure::usage("cannot verify that the node prepared what you asked for; nothing was submitted")
+                .next("name the member by its full key; if you did, use another node")
+        })?;
+        for chunk in signed.rchunks(REQUEST_STATEMENTS).rev() {
+            let mut request = Statements::default();
+            request.statements = chunk.to_vec();
+            session.client.submit(space, &request).await?;
+            change.applied = true;
+        }
+        Ok(())
+    }
+
+    fn sign(&self, draft: &str, intent: Intent<'_>) -> Option<String> {
+        let statement = Draft::from_bytes(&STANDARD.decode(draft).ok()?).ok()?.sign(&self.0).ok()?;
+        intent.covers(&statement).then(|| STANDARD.encode(statement.to_bytes()))
+    }
+}
+
+impl Intent<'_> {
+    fn covers(self, statement: &VerifiedStatement) -> bool {
+        match (self, statement.amendment(), &statement.body) {
+            (Self::Remove(shown), Some(Amendment::Revoke(revoke)), _) => {
+                revoke.member != statement.issuer
+                    && shown.iter().any(|member| member.key.parse() == Ok(revoke.member))
+            }
+            (Self::Remove(_), Some(Amendment::Frontier(_)), _)
+            | (Self::Remove(_), None, StatementBody::CloseInvite(_)) => true,
+            (Self::Grant(asked), None, StatementBody::Grant(grant)) => {
+                asked.member.parse() == Ok(grant.member)
+                    && asked.role.is_some_and(|role| role.to_string() == grant.role.name())
+                    && asked.prefix.as_deref() == grant.prefix.as_ref().map(Prefix::as_str)
+            }
+            _ => false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use starling_api::space::Role;
+    use starling_crdt::charter::{self, Drafts};
+    use starling_crdt::id::{AuthorKey, SpaceId};
+    use starling_crdt::time::WallTime;
+
+    use super::*;
+
+    #[test]
+    fn only_the_requested_grant_is_signed() {
+        let key = AdminKey(Identity::from_seed(&[1; 32]));
+        let draft = |member, role| {
+            let mut drafts = Drafts::new(SpaceId([0; 32]), key.0.key(), Vec::new(), WallTime(0));
+            drafts.push(StatementBody::Grant(charter::Grant {
+                member: AuthorKey([member; 32]),
+                role,
+                prefix: None,
+                name: None,
+            }));
+            STANDARD.encode(drafts.finish()[0].to_bytes())
+        };
+        let mut asked = Grant::default();
+        (asked.member, asked.role) = (AuthorKey([2; 32]).to_string(), Some(Role::Writer));
+        assert!(key.sign(&draft(2, charter::Role::Writer), Intent::Grant(&asked)).is_some());
+        assert!(key.sign(&draft(3, charter::Role::Writer), Intent::Grant(&asked)).is_none());
+        assert!(key.sign(&draft(2, charter::Role::Admin), Intent::Grant(&asked)).is_none());
+        assert!(key.sign(&draft(2, charter::Role::Writer), Intent::Remove(&[])).is_none());
+    }
+}

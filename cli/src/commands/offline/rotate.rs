@@ -1,0 +1,132 @@
+//! `starling id rotate`
+//!
+//! The new key is synced first, then all successions are committed at once, then the key files are swapped. After an
+//! interruption at any point, running the command again finishes the same rotation.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+use clap::Args;
+use starling_api::ExitCode as Exit;
+use starling_crdt::admin::Planner;
+use starling_crdt::charter::Charter;
+use starling_crdt::feature::Feature;
+use starling_crdt::id::AuthorKey;
+use starling_crdt::identity::Identity;
+use starling_crdt::presence::{SightingRecord, State, VerifiedBeacon};
+use starling_crdt::store::tables::{SpaceIndex, record};
+use starling_crdt::store::{Store, StoreRead, Table, WriteBatch};
+use starling_crdt::time::WallTime;
+use starling_crdt::view::Reader;
+use starling_node::identity::{self, IDENTITY_FILE};
+use starling_node::service::{ServiceError, read, would_stall};
+
+use super::{directory_or_own, give_to_owner, id, stopped, verify};
+use crate::args::Global;
+use crate::connect::Session;
+use crate::failure::Failure;
+use crate::output::{hint, note};
+
+/// The new key until the successions are committed.
+const NEXT_FILE: &str = "identity.pem.next";
+
+/// Replace this node's key, keeping its rights and data. The node must be stopped.
+///
+/// The old key is retired in every space, and the tickets that it issued stop working. Rotate one node at a time. If the
+/// old key may have been copied, afterwards have an admin `starling grant` the new one its role.
+#[derive(Debug, Args)]
+pub(crate) struct RotateArgs {
+    /// Proceed although members on an older release will stall until they are upgraded.
+    #[arg(long)]
+    force: bool,
+}
+
+pub(crate) fn run(global: &Global, args: &RotateArgs) -> Result<(), Failure> {
+    let Err(no_node) = Session::open(global) else {
+        return Err(Failure::new(
+            Exit::Precondition,
+            "node-running",
+            "cannot rotate the key of a running node",
+        )
+        .next("stop the node, run this again on its host, and start it"));
+    };
+    let directory = directory_or_own(global, no_node)?;
+    let mut store = verify::open(&directory)?;
+    let (path, next) = (directory.join(IDENTITY_FILE), directory.join(NEXT_FILE));
+    let old = identity::load(&directory).map_err(id::refused)?.ok_or_else(id::gone)?;
+    let unfinished = identity::load_file(next.clone()).map_err(id::refused)?;
+    let new = unfinished.map_or_else(identity::generate, Ok).map_err(id::refused)?;
+    let (batch, notes) = successions(&Reader::new(store.reader(), 0), &old, new.key(), args)?;
+    let failed = |error: io::Error| {
+        Failure::failed("cannot write the new key").caused_by(&error).next("fix the cause and run this again")
+    };
+    write_key(&new, &directory).map_err(failed)?;
+    store.commit(&batch).map_err(|error| stopped::damaged(error).next("fix the cause and run this again"))?;
+    fs::rename(&next, &path).and_then(|()| File::open(&directory)?.sync_all()).map_err(failed)?;
+    notes.iter().for_each(|line| note(line));
+    hint("next: start the node, and replace any backup that holds the old key");
+    Ok(())
+}
+
+/// The rows that pass the old key's rights on in every space, and what to tell the user.
+fn successions(
+    reader: &Reader,
+    old: &Identity,
+    new: AuthorKey,
+    args: &RotateArgs,
+) -> Result<(WriteBatch, Vec<String>), Failure> {
+    let (mut batch, mut notes) = (WriteBatch::default(), Vec::new());
+    let now = WallTime(jiff::Timestamp::now().as_millisecond());
+    for (id, name) in read::space_names(reader)? {
+        let space = reader.space(id).map_err(ServiceError::from)?;
+        let planner = Planner::new(reader.store(), &space, old.key(), now).map_err(stopped::damaged)?;
+        let charter = planner.charter();
+        if !charter.is_member(old.key()) {
+            notes.extend(
+                (!charter.is_member(new))
+                    .then(|| format!("{name}: not a member; the new key needs a ticket")),
+            );
+            continue;
+        }
+        let outdated = outdated(reader.store(), space.index, charter);
+        if !outdated.is_empty() && !args.force {
+            return Err(would_stall(outdated).into());
+        }
+        let plan = planner.rotate(new).map_err(ServiceError::from)?;
+        notes.extend(plan.closed.iter().map(|invite| format!("{name}: invite {invite:.12} no longer works")));
+        for draft in plan.drafts {
+            let statement =
+                draft.sign(old).map_err(|error| Failure::failed("cannot sign").caused_by(&error))?;
+            batch.put(Table::Statements, space.index.statement(statement.id()), statement.to_bytes());
+        }
+    }
+    Ok((batch, notes))
+}
+
+/// The members that were live and on an older release when the node stopped.
+fn outdated(store: &dyn StoreRead, index: SpaceIndex, charter: &Charter) -> Vec<String> {
+    let name_if_outdated = |key| {
+        let seen: SightingRecord =
+            record(&store.value(Table::Sightings, &index.sighting(key)).ok()??, "sighting").ok()?;
+        let beacon = VerifiedBeacon::from_bytes(&seen.beacon?).ok()?;
+        let is_old = !Feature::ALL.is_supported_by(beacon.facts.version.as_str());
+        (is_old && matches!(seen.state, State::Alive | State::Suspect))
+            .then(|| beacon.facts.name.as_str().to_owned())
+    };
+    charter.members().filter_map(|member| name_if_outdated(member.key)).collect()
+}
+
+/// Writes [`NEXT_FILE`] whole or not at all.
+fn write_key(key: &Identity, directory: &Path) -> io::Result<()> {
+    let (partial, current) = (directory.join("identity.pem.partial"), directory.join(IDENTITY_FILE));
+    // If a leftover cannot be removed, creating the file reports it.
+    fs::remove_file(&partial).ok();
+    let mut file = File::options().write(true).create_new(true).mode(0o600).open(&partial)?;
+    file.write_all(key.to_file().as_bytes())?;
+    give_to_owner(&partial, &current, &current)?;
+    file.sync_all()?;
+    fs::rename(&partial, directory.join(NEXT_FILE))?;
+    File::open(directory)?.sync_all()
+}

@@ -1,0 +1,35 @@
+//! `starling readmit`
+
+use clap::Args;
+use starling_api::ExitCode as Exit;
+use starling_api::charter::Readmit;
+
+use crate::args::Global;
+use crate::connect::Session;
+use crate::failure::Outcome;
+use crate::output::Output;
+
+/// Restore a change that a revocation quarantined.
+///
+/// This node signs an empty change on top of it, so it returns on every node, together with the changes it depends on.
+/// Its author stays revoked.
+#[derive(Debug, Args)]
+pub(crate) struct ReadmitArgs {
+    /// The document's name.
+    doc: String,
+    /// The change's hash or its first digits, from `starling quarantine`.
+    change: String,
+}
+
+pub(crate) async fn run(global: &Global, args: ReadmitArgs, out: &mut Output) -> Outcome {
+    let session = Session::open(global)?;
+    let mut request = Readmit::default();
+    (request.doc, request.change) = (args.doc, args.change);
+    let restored = session.client.readmit(&session.space().await?, &request).await?;
+    if out.is_json() {
+        out.json(&restored)?;
+    } else {
+        out.line(&format!("restored change {} in {}", out.id(&restored.change), restored.doc))?;
+    }
+    Ok(Exit::Done)
+}

@@ -1,0 +1,190 @@
+//! `starling revoke`, and the steps that `starling invite close` shares with it.
+
+use std::io::{self, BufRead, IsTerminal, Write};
+use std::time::Duration;
+
+use clap::Args;
+use starling_api::ExitCode as Exit;
+use starling_api::charter::{CharterChange, LateQuery, Revoke};
+use starling_api::member::Holder;
+
+use crate::args::{Global, duration};
+use crate::commands::counted;
+use crate::commands::offline::admin_key::{AdminKeyArgs, Intent};
+use crate::connect::Session;
+use crate::failure::{Failure, Outcome};
+use crate::output::{Output, hint, note};
+
+/// Remove members from the space.
+///
+/// The changes that this node has from them stay. Any others are quarantined on every node, unless a remaining member
+/// already built on them. The gossip key is replaced, and the reusable ticket or bootstrap secret that they joined
+/// with is closed. Run it again later to see what became of their late changes.
+#[derive(Debug, Args)]
+pub(crate) struct RevokeArgs {
+    /// Name, key or key prefix.
+    #[arg(value_name = "MEMBER", required_unless_present = "away_for", conflicts_with = "away_for")]
+    members: Vec<String>,
+    /// Revoke every member that this node has seen away or gone for this long, such as 30d.
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    away_for: Option<Duration>,
+    /// Revoke only the rights that were given within this prefix.
+    #[arg(long, value_name = "PREFIX")]
+    prefix: Option<String>,
+    /// Leave the ticket or bootstrap secret that they joined with open.
+    #[arg(long, alias = "keep-ticket")]
+    keep_invite: bool,
+    /// Also undo their grants, approvals and revocations from this entry of `starling charter` on.
+    #[arg(long, value_name = "STATEMENT")]
+    reject_from: Option<String>,
+    /// Do not ask.
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    removal: RemovalArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct RemovalArgs {
+    /// Only show the effect.
+    #[arg(long)]
+    dry_run: bool,
+    /// Proceed although members on an older release will stall until they are upgraded.
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    key: AdminKeyArgs,
+}
+
+/// Whether the effect is shown and confirmed first.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Question {
+    Ask,
+    Skip,
+}
+
+pub(crate) async fn run(global: &Global, args: RevokeArgs, out: &mut Output) -> Outcome {
+    let mut request = Revoke::default();
+    (request.members, request.away_for_s) = (args.members, args.away_for.map(|time| time.as_secs()));
+    (request.prefix, request.keep_invites, request.reject_from) =
+        (args.prefix, args.keep_invite, args.reject_from);
+    remove(global, request, &args.removal, if args.yes { Question::Skip } else { Question::Ask }, out).await
+}
+
+pub(crate) async fn remove(
+    global: &Global,
+    mut request: Revoke,
+    args: &RemovalArgs,
+    question: Question,
+    out: &mut Output,
+) -> Outcome {
+    let key = args.key.load()?;
+    let session = Session::open(global)?;
+    let space = session.space().await?;
+    (request.force, request.issuer) = (args.force, key.as_ref().map(|key| key.public()));
+    request.dry_run = args.dry_run || question == Question::Ask;
+    let mut change = session.client.revoke(&space, &request).await?;
+    let shown = [change.members.as_slice(), &change.revoked].concat();
+    if request.dry_run && !args.dry_run && !change.statements.is_empty() {
+        lines(&change, out).iter().for_each(|line| note(line));
+        confirm()?;
+        // Exactly the keys that were shown, whoever has changed its name or gone away since.
+        request.members = change.members.into_iter().map(|member| member.key).collect();
+        (request.away_for_s, request.dry_run) = (None, false);
+        change = session.client.revoke(&space, &request).await?;
+    }
+    if let Some(key) = key.filter(|_| !request.dry_run) {
+        key.submit(&session, &space, &mut change, Intent::Remove(&shown)).await?;
+    }
+    if out.is_json() {
+        out.json(&change)?;
+    } else {
+        lines(&change, out).iter().try_for_each(|line| out.line(line))?;
+    }
+    out.flush()?;
+    for member in &change.members {
+        report_late_changes(&session, &space, member).await?;
+    }
+    if change.applied {
+        hint(
+            "next: `starling members` shows who is in sync; a member that is away learns of this when it returns",
+        );
+    }
+    Ok(Exit::Done)
+}
+
+fn lines(change: &CharterChange, out: &Output) -> Vec<String> {
+    let who = |member: &Holder| format!("{} ({})", member.name, out.id(&member.key));
+    let names =
+        |members: &[Holder]| Vec::from_iter(members.iter().map(|member| member.name.as_str())).join(", ");
+    if change.statements.is_empty() {
+        let revoked = change.members.iter().map(|member| format!("{} is already revoked", who(member)));
+        return revoked
+            .chain(change.members.is_empty().then(|| "nothing to revoke or close".to_owned()))
+            .collect();
+    }
+    let [revoke, restore, close, keep] = match change.applied {
+        true => ["revoked", "restored", "closed", "kept"],
+        false => ["would revoke", "would restore", "would close", "would keep"],
+    };
+    let revoked = std::collections::BTreeSet::from_iter(change.members.iter().chain(&change.revoked));
+    let mut lines: Vec<_> = revoked.into_iter().map(|member| format!("{revoke} {}", who(member))).collect();
+    lines.extend(change.granted.iter().map(|member| format!("{restore} {}", who(member))));
+    if !change.members.is_empty() {
+        let (changes, documents) =
+            (counted(change.accepted_changes, "change"), counted(change.accepted_documents, "document"));
+        lines.push(format!("{keep} {changes} in {documents}; any others go to quarantine"));
+    }
+    for id in &change.closed_invites {
+        lines.push(format!(
+            "{close} invite {}: its ticket or bootstrap secret admits no more hosts",
+            out.id(id)
+        ));
+    }
+    for id in &change.open_invites {
+        lines.push(format!(
+            "invite {} stays open: whoever has its ticket can join under a new key",
+            out.id(id)
+        ));
+    }
+    if !change.admitted.is_empty() {
+        lines.push(format!("admitted by a revoked member, and staying: {}", names(&change.admitted)));
+    }
+    if !change.outdated.is_empty() {
+        let force = if change.applied { "" } else { " (needs --force)" };
+        lines
+            .push(format!("these members stall until they are upgraded{force}: {}", names(&change.outdated)));
+    }
+    lines
+}
+
+async fn report_late_changes(session: &Session, space: &str, member: &Holder) -> Result<(), Failure> {
+    let mut query = LateQuery::default();
+    query.author = Some(member.key.clone());
+    let (late, name) = (session.client.late_changes(space, &query).await?, &member.name);
+    if late.quarantined > 0 {
+        note(&format!(
+            "{} by {name} in quarantine; see `starling quarantine`",
+            counted(late.quarantined, "late change")
+        ));
+    }
+    if late.kept > 0 {
+        note(&format!(
+            "{} by {name} kept because a member built on top; see `starling history` of:",
+            counted(late.kept, "late change")
+        ));
+        late.items.iter().for_each(|run| note(&format!("  {}", run.doc)));
+    }
+    Ok(())
+}
+
+fn confirm() -> Result<(), Failure> {
+    let refused = |what: &str| Err(Failure::usage(what).next("pass --yes, or preview with --dry-run"));
+    if !io::stdin().is_terminal() {
+        return refused("revoking without a terminal requires --yes");
+    }
+    write!(io::stderr(), "proceed? [y/N] ")?;
+    let mut answer = String::new();
+    io::stdin().lock().read_line(&mut answer)?;
+    if matches!(answer.trim(), "y" | "Y" | "yes") { Ok(()) } else { refused("nobody was revoked") }
+}

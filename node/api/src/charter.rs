@@ -1,0 +1,264 @@
+//! Administering membership: revocations, grants, invites and the membership log.
+//!
+//! These types can gain fields. Build one from `default()` and set what you need.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{member::Holder, space::Role};
+
+/// Body of `POST /v1/spaces/{space}/revocations`. It needs `members`, `away_for_s` or `invites`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Revoke {
+    /// Members to revoke: names, keys or key prefixes.
+    #[serde(default)]
+    pub members: Vec<String>,
+    /// Also revoke the members that have been away or gone for this many seconds.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub away_for_s: Option<u64>,
+    /// Invites to close: IDs or ID prefixes.
+    #[serde(default)]
+    pub invites: Vec<String>,
+    /// Revoke only rights that lie within this prefix.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub prefix: Option<String>,
+    /// Leave open the reusable invites that the members joined with.
+    #[serde(default)]
+    pub keep_invites: bool,
+    /// Do not accept this statement, or later ones by the revoked members.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub reject_from: Option<String>,
+    /// Proceed although live members run a release that would stall.
+    #[serde(default)]
+    pub force: bool,
+    /// Only report the effect.
+    #[serde(default)]
+    pub dry_run: bool,
+    /// An admin's public key. The node changes nothing and returns `drafts` for that key to sign.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub issuer: Option<String>,
+}
+
+/// Body of `POST /v1/spaces/{space}/grants`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Grant {
+    /// A name or key prefix of a current or former member, or any full key.
+    pub member: String,
+    /// The role; writer if absent.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub role: Option<Role>,
+    /// Limit the role to documents under this prefix.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub prefix: Option<String>,
+    /// A name for a new member.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub name: Option<String>,
+    /// Only report the effect.
+    #[serde(default)]
+    pub dry_run: bool,
+    /// An admin's public key. The node changes nothing and returns `drafts` for that key to sign.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub issuer: Option<String>,
+}
+
+/// The effect of a revocation, a close or a grant.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct CharterChange {
+    /// Whether statements were committed on this node.
+    pub applied: bool,
+    /// The IDs of the statements. Empty if there is nothing to do.
+    pub statements: Vec<String>,
+    /// The members that the request names.
+    pub members: Vec<Holder>,
+    /// The keys that lose a right.
+    pub revoked: Vec<Holder>,
+    /// The keys that gain a right or get one back.
+    pub granted: Vec<Holder>,
+    /// The invites that stop working.
+    pub closed_invites: Vec<String>,
+    /// Reusable invites that a revoked member joined with and that still work.
+    pub open_invites: Vec<String>,
+    /// Remaining members that a revoked one granted, invited or approved.
+    pub admitted: Vec<Holder>,
+    /// How many changes by the revoked keys stay.
+    pub accepted_changes: u64,
+    /// In how many documents.
+    pub accepted_documents: u64,
+    /// Live members that stall until they are upgraded.
+    pub outdated: Vec<Holder>,
+    /// With `issuer`: the unsigned statements, in base64 and in order.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub drafts: Option<Vec<String>>,
+}
+
+/// Body of `POST /v1/spaces/{space}/statements`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Statements {
+    /// Signed statements, in base64, each after those it cites.
+    pub statements: Vec<String>,
+}
+
+/// Answer of `POST /v1/spaces/{space}/statements`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct Submitted {
+    /// The IDs of the statements, which are committed on this node.
+    pub statements: Vec<String>,
+}
+
+/// Query of `GET /v1/spaces/{space}/charter`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct CharterQuery {
+    /// The `next` of the previous page.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub after: Option<String>,
+}
+
+/// One entry of the membership log.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct CharterEntry {
+    /// The statement's ID; the space's ID for the first entry.
+    pub statement: String,
+    /// One of create, grant, invite, join, close, revoke and rotate. Later releases may add more.
+    pub kind: String,
+    /// The key that signed it.
+    pub issuer: String,
+    /// That member's name, or the first digits of its key.
+    pub issuer_name: String,
+    /// When, by the issuer's clock, in RFC 3339.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub claimed_time: Option<String>,
+    /// The key that it admits or removes.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub member: Option<Holder>,
+    /// What it says, for people.
+    pub summary: String,
+    /// False if a concurrent removal struck it.
+    pub stands: bool,
+}
+
+/// Answer of `GET /v1/spaces/{space}/charter`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct CharterPage {
+    /// In causal order, oldest first.
+    pub items: Vec<CharterEntry>,
+    /// What to pass as `after`; absent on the last page.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub next: Option<String>,
+}
+
+/// One invite, without its secret.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct InviteItem {
+    /// Its ID.
+    pub invite: String,
+    /// One of open, closed, expired and used-up.
+    pub state: String,
+    /// The role it gives.
+    pub role: String,
+    /// The prefix that the role is limited to.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub prefix: Option<String>,
+    /// The key that issued it.
+    pub issuer: String,
+    /// That member's name, or the first digits of its key.
+    pub issuer_name: String,
+    /// When, by the issuer's clock, in RFC 3339.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub created: Option<String>,
+    /// When it expires; absent if never.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub expires: Option<String>,
+    /// How many may join; absent if unlimited.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub uses: Option<u32>,
+    /// Who joined with it. After a partition they can exceed `uses`.
+    pub joined: Vec<Holder>,
+}
+
+/// Answer of `GET /v1/spaces/{space}/invites`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct InviteList {
+    /// Oldest first.
+    pub items: Vec<InviteItem>,
+}
+
+/// Query of `GET /v1/spaces/{space}/late-changes`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct LateQuery {
+    /// Only this document.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub doc: Option<String>,
+    /// Only changes by this full key.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub author: Option<String>,
+}
+
+/// Consecutive changes that a removal did not accept, but that stay because a member built on them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct KeptRun {
+    /// The document.
+    pub doc: String,
+    /// The removed key.
+    pub author: String,
+    /// The actor.
+    pub actor: String,
+    /// The first sequence number.
+    pub first_seq: u64,
+    /// How many.
+    pub changes: u64,
+    /// The ID of the removal.
+    pub removal: String,
+}
+
+/// Answer of `GET /v1/spaces/{space}/late-changes`: changes that a removal did not accept.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct LateChanges {
+    /// How many are in quarantine.
+    pub quarantined: u64,
+    /// How many stay in their documents.
+    pub kept: u64,
+    /// The first 1,000 runs of those that stay, by document name.
+    pub items: Vec<KeptRun>,
+}
+
+/// Body and answer of `POST /v1/spaces/{space}/readmit`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Readmit {
+    /// The document.
+    pub doc: String,
+    /// The hash of a quarantined change. A request may give a prefix.
+    pub change: String,
+}

@@ -1,0 +1,72 @@
+//! Requests that administer membership.
+
+use hyper::Method;
+
+use super::{Client, ClientError};
+use crate::{
+    charter::{
+        CharterChange, CharterPage, CharterQuery, Grant, InviteList, LateChanges, LateQuery, Readmit, Revoke,
+        Statements, Submitted,
+    },
+    route,
+};
+
+impl Client {
+    /// Revokes members and closes invites.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn revoke(&self, space: &str, request: &Revoke) -> Result<CharterChange, ClientError> {
+        self.send_json(Method::POST, &route::of_space(route::REVOCATIONS, space), request).await
+    }
+
+    /// Gives a key a right.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn grant(&self, space: &str, request: &Grant) -> Result<CharterChange, ClientError> {
+        self.send_json(Method::POST, &route::of_space(route::GRANTS, space), request).await
+    }
+
+    /// Submits statements that were signed elsewhere.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn submit(&self, space: &str, request: &Statements) -> Result<Submitted, ClientError> {
+        self.send_json(Method::POST, &route::of_space(route::STATEMENTS, space), request).await
+    }
+
+    /// Restores a change that a revocation quarantined.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn readmit(&self, space: &str, request: &Readmit) -> Result<Readmit, ClientError> {
+        self.send_json(Method::POST, &route::of_space(route::READMIT, space), request).await
+    }
+
+    /// One page of the membership log.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn charter(&self, space: &str, query: &CharterQuery) -> Result<CharterPage, ClientError> {
+        let members = [("after", query.after.as_deref())];
+        self.read_json(&route::with_query(&route::of_space(route::CHARTER, space), &members)).await
+    }
+
+    /// Every invite of a space.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn invites(&self, space: &str) -> Result<InviteList, ClientError> {
+        self.read_json(&route::invites(space)).await
+    }
+
+    /// What became of the changes that removals did not accept.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn late_changes(&self, space: &str, query: &LateQuery) -> Result<LateChanges, ClientError> {
+        let members = [("doc", query.doc.as_deref()), ("author", query.author.as_deref())];
+        self.read_json(&route::with_query(&route::of_space(route::LATE_CHANGES, space), &members)).await
+    }
+}

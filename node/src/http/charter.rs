@@ -1,0 +1,61 @@
+//! Routes that administer membership.
+
+use starling_api::charter::{
+    CharterChange, CharterPage, CharterQuery, Grant, InviteList, LateChanges, LateQuery, Readmit, Revoke,
+    Statements, Submitted,
+};
+
+use super::answer::{Answered, Asked, Names, Shaped, ok};
+use crate::service::Service;
+
+pub(super) async fn log(
+    service: Service,
+    Names(space): Names<String>,
+    Asked(query): Asked<CharterQuery>,
+) -> Answered<CharterPage> {
+    service.charter(&space, query).await.map(ok)
+}
+
+pub(super) async fn invites(service: Service, Names(space): Names<String>) -> Answered<InviteList> {
+    service.invites(&space).await.map(ok)
+}
+
+pub(super) async fn revoke(
+    service: Service,
+    Names(space): Names<String>,
+    Shaped(asked): Shaped<Revoke>,
+) -> Answered<CharterChange> {
+    service.revoke(&space, asked).await.map(ok)
+}
+
+pub(super) async fn grant(
+    service: Service,
+    Names(space): Names<String>,
+    Shaped(asked): Shaped<Grant>,
+) -> Answered<CharterChange> {
+    service.grant(&space, asked).await.map(ok)
+}
+
+pub(super) async fn submit(
+    service: Service,
+    Names(space): Names<String>,
+    Shaped(asked): Shaped<Statements>,
+) -> Answered<Submitted> {
+    service.submit_statements(&space, asked).await.map(ok)
+}
+
+pub(super) async fn late_changes(
+    service: Service,
+    Names(space): Names<String>,
+    Asked(query): Asked<LateQuery>,
+) -> Answered<LateChanges> {
+    service.late_changes(&space, query).await.map(ok)
+}
+
+pub(super) async fn readmit(
+    service: Service,
+    Names(space): Names<String>,
+    Shaped(asked): Shaped<Readmit>,
+) -> Answered<Readmit> {
+    service.readmit(&space, asked).await.map(ok)
+}

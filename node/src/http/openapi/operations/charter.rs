@@ -1,0 +1,58 @@
+//! The operations that administer membership.
+
+use starling_api::{
+    Code,
+    charter::{
+        CharterChange, CharterPage, CharterQuery, Grant, InviteList, LateChanges, LateQuery, Readmit, Revoke,
+        Statements, Submitted,
+    },
+    route,
+};
+
+use super::{BODY, INBOX, Operation, READ, SPACE, Writer};
+
+const ISSUE: &[Code] = &[Code::NotAllowed, Code::WithoutEffect, Code::LimitReached];
+const MEMBER: &[Code] = &[Code::UnknownPeer, Code::AmbiguousPeer];
+
+pub(super) fn write(to: &mut Writer) {
+    let operation = Operation::new("charter", "Read the membership log.")
+        .parameters(to.query::<CharterQuery>())
+        .answers(200, "Oldest first; pass `next` as `after`.", to.schema::<CharterPage>())
+        .refuses(&[SPACE, INBOX]);
+    to.operation(route::CHARTER, "get", operation);
+    let operation = Operation::new("list_invites", "List invites, without their secrets.")
+        .answers(200, "Oldest first.", to.schema::<InviteList>())
+        .refuses(&[SPACE, INBOX]);
+    to.operation(route::INVITES, "get", operation);
+    let operation = Operation::new("revoke", "Revoke members and close invites.")
+        .body(to.schema::<Revoke>())
+        .answers(200, "The effect.", to.schema::<CharterChange>())
+        .refuses(&[SPACE, BODY, INBOX, ISSUE, MEMBER, &[Code::PreconditionFailed]]);
+    to.operation(route::REVOCATIONS, "post", operation);
+    let operation = Operation::new("grant", "Give a key a right.")
+        .body(to.schema::<Grant>())
+        .answers(200, "The effect.", to.schema::<CharterChange>())
+        .refuses(&[SPACE, BODY, INBOX, ISSUE, MEMBER]);
+    to.operation(route::GRANTS, "post", operation);
+    let operation = Operation::new("submit_statements", "Submit statements that were signed elsewhere.")
+        .body(to.schema::<Statements>())
+        .answers(200, "Durable on this node.", to.schema::<Submitted>())
+        .refuses(&[SPACE, BODY, INBOX, ISSUE]);
+    to.operation(route::STATEMENTS, "post", operation);
+    let operation = Operation::new("late_changes", "Report on the changes that removals did not accept.")
+        .parameters(to.query::<LateQuery>())
+        .answers(200, "Totals, and the changes that stay.", to.schema::<LateChanges>())
+        .refuses(&[SPACE, READ]);
+    to.operation(route::LATE_CHANGES, "get", operation);
+    let operation = Operation::new("readmit", "Restore a change that a revocation quarantined.")
+        .body(to.schema::<Readmit>())
+        .answers(200, "Durable on this node.", to.schema::<Readmit>())
+        .refuses(&[
+            SPACE,
+            BODY,
+            INBOX,
+            READ,
+            &[Code::NotAllowed, Code::UnknownHeads, Code::AmbiguousHeads, Code::SpaceFull],
+        ]);
+    to.operation(route::READMIT, "post", operation);
+}

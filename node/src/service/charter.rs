@@ -1,0 +1,243 @@
+//! Revocations and grants. They are planned on a snapshot, off the replica's thread, and then signed by this node or
+//! by an admin key that is kept elsewhere.
+
+pub(super) mod late;
+mod log;
+
+use std::time::Duration;
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use starling_api::{
+    Code, Problem,
+    charter::{CharterChange, Grant, Revoke, Statements, Submitted},
+    space::Role,
+};
+use starling_crdt::{
+    admin::{Plan, PlanError, Planner, Removal},
+    charter::{self, Admitted, Amendment, Charter, Draft, InviteState, Label, Prefix, VerifiedStatement},
+    feature::Feature,
+    id::{AuthorKey, SpaceId, StatementId},
+    replica::Command,
+};
+
+use super::{
+    Service, ServiceError,
+    access::Part,
+    backend::Backend,
+    refused, report,
+    roster::{PREFIX_DIGITS_MIN, Roster},
+};
+
+/// Statements given to the replica at once, so that a large frontier does not delay writes.
+const STEP_STATEMENTS: usize = 32;
+
+type Planned = Result<(CharterChange, Vec<Draft>), ServiceError>;
+
+impl Service {
+    /// Revokes members and closes invites. The changes that this node shows at this moment stay.
+    pub async fn revoke(&self, space: &str, asked: Revoke) -> Result<CharterChange, ServiceError> {
+        let (node, space) = self.authorize_space(Role::Admin, space, Part::Whole)?;
+        if asked.members.is_empty() && asked.invites.is_empty() && asked.away_for_s.is_none() {
+            return Err(refused(Code::BadRequest, "give members, away_for_s or invites"));
+        }
+        let signing =
+            Signing { issuer: asked.issuer.as_deref().map(key).transpose()?, dry_run: asked.dry_run };
+        signing.run(node, space, move |planner, roster| plan_removal(planner, roster, &asked)).await
+    }
+
+    /// Gives a key a right, in addition to those it has. This also readmits a revoked key.
+    pub async fn grant(&self, space: &str, asked: Grant) -> Result<CharterChange, ServiceError> {
+        let (node, space) = self.authorize_space(Role::Admin, space, Part::Whole)?;
+        let signing =
+            Signing { issuer: asked.issuer.as_deref().map(key).transpose()?, dry_run: asked.dry_run };
+        let prefix = asked.prefix.map(Prefix::new).transpose().map_err(malformed)?;
+        let name = asked.name.map(Label::new).transpose().map_err(malformed)?;
+        let role = report::role_for_core(asked.role.unwrap_or(Role::Writer));
+        let plan = move |planner: &Planner<'_>, roster: &Roster| {
+            let member = find_member(planner.charter(), roster, &asked.member)?;
+            let plan = planner.grant(charter::Grant { member, role, prefix, name })?;
+            Ok((describe(&plan, roster, [member]), plan.drafts))
+        };
+        signing.run(node, space, plan).await
+    }
+
+    /// Adds statements that were signed elsewhere, up to the first one that is not authorised.
+    pub async fn submit_statements(&self, space: &str, asked: Statements) -> Result<Submitted, ServiceError> {
+        let (node, space) = self.authorize_space(Role::Admin, space, Part::Whole)?;
+        let verify = |text: &String| {
+            VerifiedStatement::from_bytes(&STANDARD.decode(text).map_err(malformed)?).map_err(malformed)
+        };
+        let statements =
+            node.aside(move |_| asked.statements.iter().map(verify).collect::<Result<Vec<_>, _>>()).await??;
+        for chunk in statements.rchunks(STEP_STATEMENTS).rev() {
+            node.command(space, Command::Submit(chunk.to_vec())).await?;
+        }
+        let mut submitted = Submitted::default();
+        submitted.statements = statements.iter().map(|statement| statement.id().to_string()).collect();
+        Ok(submitted)
+    }
+}
+
+/// What happens to a plan.
+struct Signing {
+    /// The key that signs it, if not this node's.
+    issuer: Option<AuthorKey>,
+    dry_run: bool,
+}
+
+impl Signing {
+    async fn run(
+        self,
+        node: &Backend,
+        space: SpaceId,
+        plan: impl FnOnce(&Planner<'_>, &Roster) -> Planned + Send + 'static,
+    ) -> Result<CharterChange, ServiceError> {
+        let roster = Roster::load(node, space).await?;
+        let (issuer, now) = (self.issuer.unwrap_or(node.key()), node.handle.clock().now().wall);
+        let planned = node.aside(move |reader| {
+            let store = reader.store().snapshot()?;
+            plan(&Planner::new(&*store, &reader.space(space)?, issuer, now)?, &roster)
+        });
+        let (mut change, drafts) = planned.await??;
+        if self.dry_run {
+            return Ok(change);
+        }
+        if self.issuer.is_some() {
+            change.drafts = Some(drafts.iter().map(|draft| STANDARD.encode(draft.to_bytes())).collect());
+            return Ok(change);
+        }
+        // The removals come last and share the last commit. Frontier parts without them have no effect.
+        for chunk in drafts.rchunks(STEP_STATEMENTS).rev() {
+            node.command(space, Command::Issue(chunk.to_vec())).await?;
+            change.applied = true;
+        }
+        Ok(change)
+    }
+}
+
+fn plan_removal(planner: &Planner<'_>, roster: &Roster, asked: &Revoke) -> Planned {
+    let charter = planner.charter();
+    let mut removal = Removal::default();
+    removal.members =
+        asked.members.iter().map(|text| find_member(charter, roster, text)).collect::<Result<_, _>>()?;
+    removal
+        .members
+        .extend(asked.away_for_s.iter().flat_map(|seconds| roster.away_for(Duration::from_secs(*seconds))));
+    let invite =
+        |text: &String| find_statement(charter.invites().map(InviteState::statement), "invite", text);
+    removal.invites = asked.invites.iter().map(invite).collect::<Result<_, _>>()?;
+    removal.scope = asked.prefix.clone().map(Prefix::new).transpose().map_err(malformed)?;
+    removal.keep_invites = asked.keep_invites;
+    removal.reject_from = asked
+        .reject_from
+        .as_ref()
+        .map(|text| find_statement(charter.ids(), "statement", text))
+        .transpose()?;
+    let named = removal.members.clone();
+    let is_revoked =
+        |key| matches!(removed_by(charter, key), Some(Amendment::Revoke(revoke)) if revoke.member == key);
+    removal.members.retain(|key| asked.reject_from.is_some() || !is_revoked(*key));
+
+    let plan = planner.remove(&removal)?;
+    let mut change = describe(&plan, roster, named);
+    let remains = |key: &AuthorKey| plan.removed.binary_search(key).is_err();
+    let admitted = charter.members().filter(|member| match member.admitted {
+        Admitted::Founder => false,
+        Admitted::Granted { by, .. } => removal.members.contains(&by),
+        Admitted::Joined { invited_by, witness, .. } => {
+            removal.members.contains(&invited_by) || removal.members.contains(&witness)
+        }
+    });
+    change.admitted = roster.holders(admitted.map(|member| member.key).filter(remains));
+    // The version that a revoked member claims does not count.
+    change.outdated = roster.holders(roster.outdated().filter(|key| remains(key) && !plan.drafts.is_empty()));
+    if change.outdated.is_empty() || asked.force || asked.dry_run {
+        return Ok((change, plan.drafts));
+    }
+    Err(would_stall(change.outdated.into_iter().map(|holder| holder.name)))
+}
+
+/// The error for a removal that these members, on an older release, would not understand.
+pub fn would_stall(members: impl IntoIterator<Item = String>) -> ServiceError {
+    let detail = format!(
+        "these members run a release before {} and would stall until upgraded, still trusting the removed keys: {}",
+        Feature::ALL.since(),
+        Vec::from_iter(members).join(", ")
+    );
+    Problem::new(Code::PreconditionFailed, detail)
+        .with_hint("upgrade them first, or pass --force; they catch up after their upgrade")
+        .into()
+}
+
+fn describe(plan: &Plan, roster: &Roster, named: impl IntoIterator<Item = AuthorKey>) -> CharterChange {
+    let mut change = CharterChange::default();
+    let listed = plan.drafts.iter().filter(|draft| !draft.is_frontier());
+    change.statements = listed.map(|draft| draft.id().to_string()).collect();
+    change.members = roster.holders(named);
+    change.revoked = roster.holders(plan.removed.iter().copied());
+    change.granted = roster.holders(plan.granted.iter().copied());
+    change.closed_invites = plan.closed.iter().map(ToString::to_string).collect();
+    change.open_invites = plan.left_open.iter().map(ToString::to_string).collect();
+    (change.accepted_changes, change.accepted_documents) = (plan.changes, plan.documents);
+    change
+}
+
+fn removed_by(charter: &Charter, key: AuthorKey) -> Option<&Amendment> {
+    charter.removal_of(key)?.amendment()
+}
+
+fn find_member(charter: &Charter, roster: &Roster, text: &str) -> Result<AuthorKey, ServiceError> {
+    let has_rotated = |key| {
+        let mut own = charter
+            .statements()
+            .filter(|statement| statement.issuer == key && charter.stands(statement.id()));
+        !charter.is_member(key)
+            && own.any(|statement| matches!(statement.amendment(), Some(Amendment::Succession(_))))
+    };
+    roster.exactly(text, has_rotated)
+}
+
+fn find_statement(
+    ids: impl Iterator<Item = StatementId>,
+    what: &str,
+    text: &str,
+) -> Result<StatementId, ServiceError> {
+    let found: Vec<_> =
+        ids.filter(|id| text.len() >= PREFIX_DIGITS_MIN && id.to_string().starts_with(text)).collect();
+    if let [one] = found[..] {
+        return Ok(one);
+    }
+    // The text may be a pasted ticket, which is a secret.
+    let detail = format!(
+        "{} {what} has an ID that starts with \"{text:.16}\"",
+        if found.is_empty() { "no" } else { "more than one" }
+    );
+    Err(Problem::new(Code::BadRequest, detail)
+        .with_hint("`starling invite list` and `starling charter` show IDs")
+        .into())
+}
+
+fn key(text: &str) -> Result<AuthorKey, ServiceError> {
+    text.parse().map_err(malformed)
+}
+
+fn malformed(error: impl std::fmt::Display) -> ServiceError {
+    refused(Code::BadRequest, error.to_string())
+}
+
+impl From<PlanError> for ServiceError {
+    fn from(error: PlanError) -> Self {
+        let (code, hint) = match &error {
+            PlanError::Store(error) => return error.clone().into(),
+            PlanError::NotAdmin => {
+                (Code::NotAllowed, "run this on an admin's node, or pass --admin-key FILE")
+            }
+            PlanError::Senior(_) => (Code::NotAllowed, "ask the admin who appointed it, or a founder"),
+            PlanError::LastAdmin => {
+                (Code::NotAllowed, "appoint another first: `starling grant MEMBER --role admin`")
+            }
+            _ => (Code::WithoutEffect, "`starling charter` shows who has which right"),
+        };
+        Problem::new(code, error.to_string()).with_hint(hint).into()
+    }
+}

@@ -1,0 +1,129 @@
+//! The membership log and the list of invites.
+
+use starling_api::{
+    charter::{CharterEntry, CharterPage, CharterQuery, InviteItem, InviteList},
+    space::Role,
+};
+use starling_crdt::{
+    charter::{Amendment, Charter, InviteState, Prefix, StatementBody, VerifiedStatement},
+    id::AuthorKey,
+    time::WallTime,
+};
+
+use super::find_statement;
+use crate::service::{Service, ServiceError, access::Part, limits::PAGE_ITEMS_MAX, report, roster::Roster};
+
+impl Service {
+    /// One page of the membership log.
+    pub async fn charter(&self, space: &str, query: CharterQuery) -> Result<CharterPage, ServiceError> {
+        let (charter, roster, _) = self.load_charter(space).await?;
+        let after = query.after.map(|text| find_statement(charter.ids(), "statement", &text)).transpose()?;
+        let log = charter.log();
+        let start = log.iter().position(|statement| Some(statement.id()) == after).map_or(0, |at| at + 1);
+        let mut entries = log[start..].iter().filter_map(|statement| entry(&charter, &roster, statement));
+        let mut page = CharterPage::default();
+        page.items.extend(after.is_none().then(|| creation(&charter, &roster)));
+        page.items.extend(entries.by_ref().take(PAGE_ITEMS_MAX));
+        page.next = entries.next().and(page.items.last()).map(|last| last.statement.clone());
+        Ok(page)
+    }
+
+    /// Every invite of a space, oldest first.
+    pub async fn invites(&self, space: &str) -> Result<InviteList, ServiceError> {
+        let (charter, roster, now) = self.load_charter(space).await?;
+        let invites = charter.log().into_iter().filter_map(|statement| charter.invite(statement.id()));
+        let mut list = InviteList::default();
+        list.items = invites.map(|state| invite(state, &roster, now)).collect();
+        Ok(list)
+    }
+
+    async fn load_charter(&self, space: &str) -> Result<(Charter, Roster, WallTime), ServiceError> {
+        let (node, space) = self.authorize_space(Role::Reader, space, Part::Whole)?;
+        let charter = node.aside(move |reader| -> Result<_, ServiceError> {
+            Ok(Charter::load(&*reader.store().snapshot()?, &reader.space(space)?)?)
+        });
+        Ok((charter.await??, Roster::load(node, space).await?, node.handle.clock().now().wall))
+    }
+}
+
+fn signed_by(
+    roster: &Roster,
+    issuer: AuthorKey,
+    time: WallTime,
+    kind: &str,
+    summary: String,
+) -> CharterEntry {
+    let (mut entry, issuer) = (CharterEntry::default(), roster.holder(issuer));
+    (entry.issuer, entry.issuer_name, entry.claimed_time) = (issuer.key, issuer.name, report::time(time));
+    (entry.kind, entry.summary) = (kind.to_owned(), summary);
+    entry
+}
+
+fn creation(charter: &Charter, roster: &Roster) -> CharterEntry {
+    let genesis = charter.genesis();
+    let founders: Vec<_> = genesis.founders().iter().map(|key| called(roster, *key)).collect();
+    let summary = format!("created {} with admin {}", genesis.name().as_str(), founders.join(", "));
+    let mut entry = signed_by(roster, genesis.founders()[0], genesis.time(), "create", summary);
+    (entry.statement, entry.stands) = (charter.space().to_string(), true);
+    entry
+}
+
+/// Frontier parts have no entry.
+fn entry(charter: &Charter, roster: &Roster, statement: &VerifiedStatement) -> Option<CharterEntry> {
+    let who = |key| called(roster, key);
+    let under = |prefix: &Option<Prefix>| {
+        prefix.as_ref().map_or_else(String::new, |prefix| format!(" under {prefix}"))
+    };
+    let (kind, member, summary) = match (statement.amendment(), &statement.body) {
+        (Some(Amendment::Revoke(revoke)), _) => {
+            ("revoke", Some(revoke.member), format!("revoked {}{}", who(revoke.member), under(&revoke.scope)))
+        }
+        (Some(Amendment::Succession(next)), _) => (
+            "rotate",
+            Some(next.successor),
+            format!("rotated key {:.8} to {:.8}", statement.issuer, next.successor),
+        ),
+        (Some(_), _) => return None,
+        (None, StatementBody::Grant(grant)) => (
+            "grant",
+            Some(grant.member),
+            format!("granted {}{} to {}", grant.role, under(&grant.prefix), who(grant.member)),
+        ),
+        (None, StatementBody::Invite(invite)) => {
+            let is_overrun = charter.invite(statement.id()).is_some_and(InviteState::is_overrun);
+            let overrun = if is_overrun { " (more joined than allowed)" } else { "" };
+            ("invite", None, format!("invited {}s{}{overrun}", invite.role, under(&invite.prefix)))
+        }
+        (None, StatementBody::CloseInvite(close)) => {
+            ("close", None, format!("closed invite {:.12}", close.invite))
+        }
+        (None, StatementBody::Join(join)) => {
+            let name = join.name.as_str();
+            (
+                "join",
+                Some(join.member),
+                format!("admitted {name} ({:.8}) by invite {:.12}", join.member, join.invite),
+            )
+        }
+    };
+    let mut entry = signed_by(roster, statement.issuer, statement.time, kind, summary);
+    (entry.statement, entry.stands) = (statement.id().to_string(), charter.stands(statement.id()));
+    entry.member = member.map(|key| roster.holder(key));
+    Some(entry)
+}
+
+fn called(roster: &Roster, key: AuthorKey) -> String {
+    format!("{} ({key:.8})", roster.holder(key).name)
+}
+
+fn invite(state: &InviteState, roster: &Roster, now: WallTime) -> InviteItem {
+    let (mut item, invite, issuer) = (InviteItem::default(), state.invite(), roster.holder(state.issuer()));
+    let states =
+        [(state.is_closed(), "closed"), (state.is_used_up(), "used-up"), (state.is_expired(now), "expired")];
+    item.state = states.iter().find(|(holds, _)| *holds).map_or("open", |(_, word)| word).to_owned();
+    (item.invite, item.issuer, item.issuer_name) = (state.statement().to_string(), issuer.key, issuer.name);
+    (item.role, item.prefix) = (invite.role.to_string(), invite.prefix.as_ref().map(ToString::to_string));
+    (item.created, item.expires) = (report::time(state.time()), invite.expires.and_then(report::time));
+    (item.uses, item.joined) = (invite.uses, roster.holders(state.joined()));
+    item
+}

@@ -1,0 +1,110 @@
+//! A space's current and former members, and which of them a name means.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use starling_api::{Code, Problem, duration, member::Holder};
+use starling_crdt::{
+    feature::Feature,
+    id::{AuthorKey, SpaceId},
+    presence::State,
+    replica::MemberReport,
+};
+
+use super::{ServiceError, backend::Backend, report};
+use crate::network::address::author_of_peer_id;
+
+/// Fewest digits that stand for a key or an ID.
+pub(super) const PREFIX_DIGITS_MIN: usize = 4;
+
+pub(super) struct Roster(BTreeMap<AuthorKey, MemberReport>);
+
+impl Roster {
+    pub(super) async fn load(node: &Backend, space: SpaceId) -> Result<Self, ServiceError> {
+        let (current, former) = tokio::try_join!(node.members(space), node.former_members(space))?;
+        Ok(Self(current.into_iter().chain(former).map(|report| (report.member.key, report)).collect()))
+    }
+
+    pub(super) fn holder(&self, key: AuthorKey) -> Holder {
+        report::holder(key, self.0.get(&key).map_or(&[], std::slice::from_ref))
+    }
+
+    pub(super) fn holders(&self, keys: impl IntoIterator<Item = AuthorKey>) -> Vec<Holder> {
+        keys.into_iter().map(|key| self.holder(key)).collect()
+    }
+
+    pub(super) fn names(&self) -> BTreeMap<AuthorKey, String> {
+        self.0.keys().map(|key| (*key, self.holder(*key).name)).collect()
+    }
+
+    /// The key of the live member with this name, or else the text itself.
+    pub(super) fn prefer_live(&self, text: String) -> String {
+        live_member(self.0.values(), &text).map_or(text, |key| key.to_string())
+    }
+
+    /// The one key that `text` can mean, for a command that changes rights.
+    ///
+    /// A host chooses its own name and can change it, so the name it joined under counts too, and nothing is preferred.
+    /// Keys for which `is_superseded` holds are found only in full.
+    pub(super) fn exactly(
+        &self,
+        text: &str,
+        is_superseded: impl Fn(AuthorKey) -> bool,
+    ) -> Result<AuthorKey, ServiceError> {
+        if let Some(key) = text.parse().ok().or_else(|| author_of_peer_id(text)) {
+            return Ok(key);
+        }
+        let matches = |report: &&MemberReport| {
+            report.name.as_deref() == Some(text)
+                || report.member.name.as_ref().is_some_and(|name| name.as_str() == text)
+                || (text.len() >= PREFIX_DIGITS_MIN && report.member.key.to_string().starts_with(text))
+        };
+        let found: Vec<_> =
+            self.0.values().filter(matches).filter(|report| !is_superseded(report.member.key)).collect();
+        let problem = match found.as_slice() {
+            [one] => return Ok(one.member.key),
+            [] => Problem::new(Code::UnknownPeer, format!("no member matches {text:?}"))
+                .with_hint("`starling members` and `starling charter` show names and keys"),
+            several => Problem::new(Code::AmbiguousPeer, format!("{} members match {text:?}", several.len()))
+                .with_candidates(several.iter().map(|report| describe(report)).collect())
+                .with_hint("give the key instead of the name"),
+        };
+        Err(problem.into())
+    }
+
+    /// The members that ran a node once and have been gone for this long. Offline keys never ran one.
+    pub(super) fn away_for(&self, time: Duration) -> impl Iterator<Item = AuthorKey> {
+        let gone = self.0.values().filter(|report| matches!(report.state, Some(State::Away | State::Left)));
+        gone.filter(move |report| {
+            report.last_word.is_some() && report.since.is_some_and(|since| since >= time)
+        })
+        .map(|report| report.member.key)
+    }
+
+    /// The live members whose release does not know removals.
+    pub(super) fn outdated(&self) -> impl Iterator<Item = AuthorKey> {
+        let is_old = |report: &&MemberReport| {
+            report.last_word.as_ref().is_some_and(|word| !Feature::ALL.is_supported_by(&word.version))
+        };
+        self.0.values().filter(|report| is_live(report)).filter(is_old).map(|report| report.member.key)
+    }
+}
+
+/// The only live member with this name. A replacement host usually takes the name of the dead one.
+pub(super) fn live_member<'a>(
+    members: impl IntoIterator<Item = &'a MemberReport>,
+    name: &str,
+) -> Option<AuthorKey> {
+    let mut named =
+        members.into_iter().filter(|report| is_live(report) && report.name.as_deref() == Some(name));
+    named.next().filter(|_| named.next().is_none()).map(|report| report.member.key)
+}
+
+fn is_live(report: &MemberReport) -> bool {
+    report.this_node || matches!(report.state, Some(State::Alive | State::Suspect))
+}
+
+fn describe(report: &MemberReport) -> String {
+    let state = if report.member.rights.is_empty() { "revoked" } else { report::member(report).state.name() };
+    let since = report.since.map_or_else(String::new, |since| format!(" for {}", duration::told(since)));
+    format!("{} ({state}{since})", report.member.key)
+}
