@@ -9,8 +9,10 @@ mod document_history;
 mod held;
 mod items;
 mod load;
+mod reissue;
 
 pub use document_history::{DocumentHistory, Misfit};
 pub(crate) use held::{Counted, Held};
 pub use items::{Item, ItemKey, Items, item_fingerprint};
 pub use load::{Pending, StoredChange, changes_up_to, chunks_up_to, frontier, load_verified, stored_delta};
+pub(crate) use reissue::reissue_message;

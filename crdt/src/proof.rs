@@ -95,7 +95,24 @@ pub struct ProvenFork {
     pub changes: [Contradiction; 2],
 }
 
+/// A checked proof, in the parts that a store keeps.
+#[derive(Clone, Debug)]
+pub struct VerifiedFork {
+    pub(crate) fork: ProvenFork,
+    pub(crate) incarnation: VerifiedIncarnation,
+    pub(crate) deltas: [Vec<u8>; 2],
+}
+
 impl ForkProof {
+    pub(crate) fn into_verified(self) -> Result<VerifiedFork, ProofFault> {
+        let fork = self.verify()?;
+        Ok(VerifiedFork {
+            fork,
+            incarnation: VerifiedIncarnation::verify(self.incarnation)?,
+            deltas: [self.first.into(), self.second.into()],
+        })
+    }
+
     /// Of a certificate and two encoded deltas. Whether they prove anything, [`ForkProof::verify`] says.
     pub fn new(incarnation: Incarnation, first: Vec<u8>, second: Vec<u8>) -> Self {
         Self { kind: KIND.into(), version: VERSION, incarnation, first: first.into(), second: second.into() }

@@ -23,6 +23,7 @@ mod doubt;
 mod effect;
 mod event;
 mod fetches;
+mod forks;
 mod gather;
 mod input;
 mod leave;

@@ -138,7 +138,7 @@ fn prospects(told: &Told) -> Vec<&'static str> {
         lines.push("replication continues during a comparison, so these changes may already be in transit");
     }
     if forks > 0 {
-        lines.push("a fork does not resolve itself: see `starling forks`");
+        lines.push("sync cuts both branches of a fork: see `starling forks`");
     }
     lines
 }

@@ -85,6 +85,7 @@ fn directory_with_evidence(directory: &Path) -> [ChangeHash; 2] {
     let second = rogue.change(1, 1, &[], vec![put("x", "second")]);
     stepped.take(&rogue, "config/web", &[&first]);
     stepped.take(&rogue, "config/web", &[&second]);
+    stepped.take(&rogue, "config/ok", &[&first]);
     let good = rogue.change(1, 1, &[], vec![put("good", 1)]);
     let bad = rogue.change(2, 2, &[good.hash], vec![poison(rogue.actor())]);
     let above = rogue.change(3, 3, &[bad.hash], vec![put("more", 1)]);
@@ -150,19 +151,20 @@ fn evidence_is_told_of_a_stopped_node_and_a_running_one_and_proven_without_eithe
         told,
         [
             (&json!("poison-object"), &json!(2), &json!(1)),
-            (&json!("rests-on-quarantined"), &json!(3), &Value::Null)
+            (&json!("rests-on-quarantined"), &json!(3), &Value::Null),
+            (&json!("not-reissued"), &json!(1), &json!(0))
         ]
     );
     assert_eq!(kept[1]["rests_on"], json!([kept[0]["change"]]));
     assert_eq!(kept[0]["author"], fork["author"]);
-    stopped(&["quarantine", "config/web", "--fail-if-any"]).expect(0);
+    stopped(&["quarantine", "config/ok", "--fail-if-any"]).expect(0);
     stopped(&["quarantine", "--fail-if-any"]).expect(8);
     stopped(&["forks", "config/db", "--fail-if-any"]).expect(0);
     stopped(&["forks", "--fail-if-any"]).expect(8);
 
     // What is said of one document is not said of all, and nothing of one that is not there.
     for (command, doc, said) in
-        [("quarantine", "config/web", "in config/web"), ("forks", "config/db", "of config/db found")]
+        [("quarantine", "config/ok", "in config/ok"), ("forks", "config/db", "of config/db found")]
     {
         stopped(&[command, "config/absent", "--fail-if-any"]).expect(3);
         let shown = on_terminal(&[command, doc], 100, home.path(), &data).expect(0).stdout;

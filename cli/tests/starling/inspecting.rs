@@ -22,7 +22,7 @@ const QUESTIONS_MAX: usize = 12;
 const COLUMNS: u16 = 100;
 
 /// Commands that end with something else than 0 where something is wrong, as it is in this fleet.
-const EXITS: [(&str, i32); 2] = [("compare", 8), ("doctor", 8)];
+const EXITS: [(&str, i32); 1] = [("doctor", 8)];
 
 const PATIENCE: Duration = Duration::from_secs(60);
 

@@ -9,7 +9,7 @@ use super::statement::sign_option;
 use super::{Prefix, StatementError};
 use crate::bounded::decode_list;
 use crate::codec::{Signable, decode, encode};
-use crate::history::ItemKey;
+use crate::history::{DocumentHistory, ItemKey};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, StatementId};
 use crate::limits::FRONTIER_PART_ENTRIES_MAX;
 
@@ -71,7 +71,7 @@ pub struct Accepted {
     pub(crate) seq: u64,
     /// The first half of the change's hash: as long as an actor ID.
     #[cbor(n(2), with = "minicbor::bytes")]
-    hash: [u8; 16],
+    pub(super) hash: [u8; 16],
 }
 
 impl Accepted {
@@ -79,6 +79,14 @@ impl Accepted {
     #[must_use]
     pub fn new(document: &DocumentName, actor: Actor, seq: u64, hash: ChangeHash) -> Self {
         Self { item: ItemKey::of(document, actor), seq, hash: std::array::from_fn(|at| hash.0[at]) }
+    }
+
+    /// Whether the actor's branch in `history` has this very change.
+    pub(crate) fn is_in(&self, history: &DocumentHistory, actor: Actor) -> bool {
+        history
+            .run_after(actor, self.seq.saturating_sub(1))
+            .next()
+            .is_some_and(|held| held.0.starts_with(&self.hash))
     }
 }
 

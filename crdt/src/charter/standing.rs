@@ -48,6 +48,18 @@ impl Charter {
         Some(Cutoff { seq, removal: self.graph.statement(removal?).id() })
     }
 
+    /// The last change of an item that a standing revocation accepted. Of rival branches, the longer one.
+    pub(crate) fn pin(&self, document: &DocumentName, item: ItemKey) -> Option<Accepted> {
+        let covers = |at: &usize| match self.graph.statement(*at).amendment() {
+            Some(Amendment::Revoke(revoke)) => {
+                revoke.scope.as_ref().is_none_or(|scope| document.as_str().starts_with(scope.as_str()))
+            }
+            _ => false,
+        };
+        let revocations = self.authority.removals().filter(|at| self.authority.stands(*at)).filter(covers);
+        revocations.filter_map(|at| self.accepted(at, item)).max_by_key(|pin| (pin.seq, pin.hash))
+    }
+
     /// Whether a removal after the first `known` statements limits any title of `warrant`.
     pub(crate) fn limits(&self, warrant: &Warrant, known: usize) -> bool {
         let accepted = |removal| if removal < known { u64::MAX } else { 0 };

@@ -9,6 +9,7 @@ use super::confirm::Envelope;
 use crate::bounded::decode_list;
 use crate::id::SpaceId;
 use crate::presence::{Liveness, View};
+use crate::proof::ForkProof;
 use crate::seal::EpochKey;
 
 /// Signed items in one notice. As many of the longest heartbeats fit into a frame.
@@ -52,6 +53,14 @@ pub(crate) enum Notice {
         covers: [u8; 32],
         #[n(2)]
         key: EpochKey,
+    },
+    /// A proof that the receiver may lack.
+    #[n(33)]
+    Fork {
+        #[n(0)]
+        space: SpaceId,
+        #[n(1)]
+        proof: Box<ForkProof>,
     },
 }
 

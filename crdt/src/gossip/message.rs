@@ -10,6 +10,7 @@ use crate::exchange::confirm::{ACK_BYTES_MAX, Ack, ConfirmRequest, Envelope, Sig
 use crate::exchange::notice::Notice;
 use crate::id::SpaceId;
 use crate::presence::{BeaconError, Hearsay, VerifiedBeacon, View};
+use crate::proof::VerifiedFork;
 use crate::seal::{self, EpochKey};
 
 /// Further kinds of [`super::Frame`], in the same numbering. A 0.1 node drops them without a penalty.
@@ -58,6 +59,8 @@ pub enum ScreenedNotice {
     WellConnected(bool),
     /// The neighbour's gossip key, after the hash of the removals that it covers.
     GossipKey(SpaceId, [u8; 32], EpochKey),
+    /// A proven fork.
+    Fork(Box<VerifiedFork>),
     /// It is refused.
     Refused(Refused),
 }
@@ -83,6 +86,14 @@ impl ScreenedNotice {
                 Self::Heartbeats(space, heard.collect::<Result<_, BeaconError>>()?)
             }
             Notice::GossipKey { space, covers, key } => Self::GossipKey(space, covers, key),
+            Notice::Fork { space, .. } if !holds(space) => Self::Refused(Refused::UnknownTopic),
+            Notice::Fork { proof, .. } => {
+                let malformed = |fault: crate::proof::ProofFault| codec::CodecError::Malformed {
+                    what: "fork proof",
+                    why: fault.to_string(),
+                };
+                Self::Fork(Box::new(proof.into_verified().map_err(malformed)?))
+            }
             Notice::View { space, view } => Self::View(space, view),
             Notice::WellConnected(well_connected) => Self::WellConnected(well_connected),
         })
@@ -95,6 +106,7 @@ impl ScreenedNotice {
             | Self::GossipKey(space, ..)
             | Self::View(space, _)
             | Self::Heartbeats(space, _) => Some(*space),
+            Self::Fork(verified) => Some(verified.fork.space),
             Self::WellConnected(_) | Self::Refused(_) => None,
         }
     }

@@ -59,6 +59,11 @@ pub enum Misfit {
 }
 
 impl Misfit {
+    /// Whether the change belongs to another branch of its actor.
+    pub(crate) fn is_fork(&self) -> bool {
+        matches!(self, Self::Fork { .. } | Self::OtherRun { .. })
+    }
+
     /// Stable short code, for metrics and logs.
     pub fn code(&self) -> &'static str {
         match self {
@@ -80,6 +85,8 @@ pub struct DocumentHistory {
     /// Kept out of the view, with everything that rests on it.
     excluded: BTreeSet<ChangeHash>,
     view_heads: BTreeSet<ChangeHash>,
+    /// Each re-issue with the changes that it gives up.
+    reissues: BTreeMap<ChangeHash, Vec<ChangeHash>>,
     bytes: usize,
     change_bytes: u64,
     /// Bytes that each stored delta holds beyond history, by its actor and first number.
@@ -154,6 +161,10 @@ impl DocumentHistory {
         self.ops += chunk.charged_ops();
         self.by_actor.insert((chunk.actor, chunk.seq), chunk.hash);
         self.nodes.insert(chunk.hash, node);
+        if let Some(originals) = chunk.message.as_deref().and_then(super::reissue::originals) {
+            self.bytes += 100 + ChangeHash::LEN * originals.len();
+            self.reissues.insert(chunk.hash, originals);
+        }
         let shown = !chunk.dependencies.iter().any(|hash| self.excluded.contains(hash));
         if shown {
             self.shown.add(&chunk.into());
@@ -174,14 +185,7 @@ impl DocumentHistory {
         if left.is_empty() {
             return left;
         }
-        // Dependents are rarely asked for, so they are gathered when they are: one pass, however long
-        // the chain that rests on what is excluded.
-        let mut dependents: BTreeMap<ChangeHash, Vec<ChangeHash>> = BTreeMap::new();
-        for (hash, node) in &self.nodes {
-            for dependency in &node.dependencies {
-                dependents.entry(*dependency).or_default().push(*hash);
-            }
-        }
+        let mut dependents = self.dependents();
         let mut next = 0;
         while let Some(hash) = left.get(next) {
             next += 1;

@@ -185,7 +185,7 @@ impl Core {
                 // A space that was left meanwhile is compared no further.
                 if let Some(held) = self.spaces.get(&space) {
                     run.take_answers(&held.items, answers);
-                    self.sessions().reconcile_on(step, key, space, holdings, run)?;
+                    self.sessions().reconcile_on(step, key, space, holdings, run);
                 }
             }
             (Asked::Task(Task::Offer { space, items }), ScreenedAnswer::Plain(Response::Done)) => {

@@ -16,7 +16,7 @@ use crate::history::{ItemKey, frontier};
 use crate::id::{Actor, AuthorKey, DocumentName, SpaceId, StatementId};
 use crate::incarnation::VerifiedIncarnation;
 use crate::store::tables::{
-    DocumentRecord, META_KEY, MetaRecord, SpaceIndex, SpaceRecord, changed_key, record,
+    DocumentRecord, META_KEY, MetaRecord, SpaceIndex, SpaceRecord, changed_key, delta_key, record,
 };
 use crate::store::{KeyRange, StoreError, StoreRead, Table, after_prefix};
 use crate::verify::{Aside, AsideDigest, Authors, Checked, Damage, DocumentCheck, Finding, Mended};
@@ -213,6 +213,9 @@ impl Core {
         }
         space.items.replace(&Arc::new(document.clone()), &tips);
         let proofs = wrong.mend.aside.iter().filter(|row| row.table == Table::Forks);
+        for (actor, _) in proofs.clone().filter_map(|row| delta_key(&row.key)) {
+            space.forks.remove_cut(document, actor);
+        }
         let proof_bytes = proofs.map(|row| row.value.len() as u64).sum();
         space.proof_bytes = space.proof_bytes.saturating_sub(proof_bytes);
         let key = (space.index, document.clone());

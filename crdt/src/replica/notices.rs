@@ -40,6 +40,9 @@ impl Core {
                 ScreenedNotice::Heartbeats(space, heard) => self.take_hearsay(step, space, peer, heard),
                 ScreenedNotice::WellConnected(is) => self.connect.on_connectivity(now, peer, is),
                 ScreenedNotice::GossipKey(space, covers, key) => self.take_key(space, peer, covers, key),
+                ScreenedNotice::Fork(verified) => {
+                    self.part(step, |core, step| core.take_proof(step, *verified))
+                }
                 ScreenedNotice::Refused(why) => self.refuse(step, peer, why.offence(), why.code()),
             }
             Response::Done

@@ -100,7 +100,12 @@ impl Core {
         Ok(())
     }
 
-    fn last_touch(&self, step: &Step<'_>, space: SpaceId, document: &DocumentName) -> Result<Touch, Refusal> {
+    pub(super) fn last_touch(
+        &self,
+        step: &Step<'_>,
+        space: SpaceId,
+        document: &DocumentName,
+    ) -> Result<Touch, Refusal> {
         let own = Touch { author: self.identity.key(), time: step.now.wall };
         if let Some(touch) = step.touched.get(&(space, document.clone())) {
             return Ok(*touch);

@@ -211,7 +211,15 @@ impl Core {
     /// Admits what was found in the store to wait for nothing any more.
     pub(super) fn admit_ripe(&mut self, step: &mut Step<'_>) -> Result<(), StoreError> {
         while let Some(delta) = self.documents.take_ripe() {
-            self.admit(step, delta.author(), delta, None)?;
+            // The stored end of an evicted branch must not take the pinned one's place again.
+            let sent = delta.delta();
+            if self
+                .spaces
+                .get(&sent.space)
+                .is_none_or(|space| space.pin(&sent.document, sent.actor).is_none())
+            {
+                self.admit(step, delta.author(), delta, None)?;
+            }
         }
         Ok(())
     }
@@ -252,6 +260,7 @@ impl Core {
             step.count(Counted::Admitted, admitted.len() as u64);
             woken.extend(admitted.iter().map(|(_, hash)| *hash));
         }
+        self.note_forked_delta(step, from, &delta);
         match ended {
             None => Ok(Taken::Whole),
             Some(Misfit::Missing(missing)) => {
@@ -281,7 +290,12 @@ impl Core {
             }
             Misfit::OtherRun { seq, .. } => {
                 step.count(Counted::Refused("other_run"), 1);
-                if !self.sessions().fork_proven(step, space, document, actor)? {
+                if self
+                    .spaces
+                    .get(&space)
+                    .and_then(|held| held.forks.cut(document, actor))
+                    .is_none_or(|cut| seq < cut)
+                {
                     self.sessions().plan_contradiction(step.now.monotonic, from, space, document, actor, seq);
                 }
                 Ok(Taken::AuthorsFault)

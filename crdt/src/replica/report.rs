@@ -136,7 +136,12 @@ fn last_word(space: &Space, now: Moment, seen: &Sighting) -> Option<LastWord> {
         version: facts.version.as_str().to_owned(),
         addresses: facts.addresses.clone(),
         documents: facts.document_count,
-        changes: facts.change_count,
+        // Nodes that agree can still hold different amounts of a cut branch.
+        changes: if facts.documents == space.items.fingerprint().to_be_bytes() && !space.forks.is_empty() {
+            space.changes
+        } else {
+            facts.change_count
+        },
         own_documents: space.documents,
         own_changes: space.changes,
         in_sync: facts.documents == space.items.fingerprint().to_be_bytes()

@@ -1,35 +1,41 @@
-//! Decides which changes of a document count under the charter's removals (rule 11 of `docs/charter-rules.md`).
+//! Decides which changes of a document count under the charter's removals and the proven forks.
 //!
 //! A late change stays in history and is replicated like any other, since a member may turn out to have built on it.
 //! Only its quarantine row comes and goes. A document is reviewed before this node writes to it (invariant 15), at the
 //! end of a step that admitted a late change, and by a sweep after the removals changed.
 
+mod judge;
 pub(super) mod state;
 mod sweep;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use self::judge::Judgement;
 use super::core::Core;
 use super::effect::{Counted, Note, Refusal};
 use super::step::{Step, Touch};
 use crate::document::RULES;
 use crate::id::{ChangeHash, DocumentName, SpaceId, StatementId};
-use crate::planted::is_planted;
-use crate::store::Table;
-use crate::store::tables::{QuarantineRecord, REVOKED, record, walk_prefix};
+
+use crate::store::tables::{FORKED, QuarantineRecord, REVOKED, SpaceIndex, record, walk_prefix};
+use crate::store::{StoreError, StoreRead, Table};
 
 /// Why a valid change does not count.
 #[derive(Clone, Copy)]
 pub(super) enum Exclusion {
     /// This removal does not accept it, and no standing change depends on it.
     Revoked(StatementId),
+    /// It lies on a cut branch or depends on one.
+    Forked,
 }
 
 impl Exclusion {
-    const CODES: [&str; 1] = [REVOKED];
-
     fn row(self) -> QuarantineRecord {
         let (code, reason) = match self {
+            Self::Forked => {
+                (FORKED, "it lies on a forked branch, or depends on a change that does".to_owned())
+            }
             Self::Revoked(removal) => {
                 (REVOKED, format!("statement {removal:.12} ended its author's right and did not accept it"))
             }
@@ -57,7 +63,11 @@ impl Core {
 
     /// Has a document reviewed before this step ends, if anything in its space can exclude valid changes.
     pub(super) fn mark_for_review(&self, step: &mut Step<'_>, id: SpaceId, document: &DocumentName) {
-        if self.spaces.get(&id).is_some_and(|space| space.charter.revision() > 0) {
+        if self
+            .spaces
+            .get(&id)
+            .is_some_and(|space| space.charter.revision() > 0 || space.forks.affects(document))
+        {
             step.unreviewed.insert((id, document.clone()));
         }
     }
@@ -71,23 +81,30 @@ impl Core {
         Ok(())
     }
 
-    fn review(&mut self, step: &mut Step<'_>, id: SpaceId, document: &DocumentName) -> Result<(), Refusal> {
+    pub(super) fn review(
+        &mut self,
+        step: &mut Step<'_>,
+        id: SpaceId,
+        document: &DocumentName,
+    ) -> Result<(), Refusal> {
         self.load_history(step, id, document)?;
+        let is_forked = self.space(id)?.forks.affects(document);
+        if is_forked {
+            // Items must not run ahead of what is stored.
+            self.sign_run(step, id, document)?;
+        }
         let space = self.spaces.get_mut(&id).ok_or(Refusal::UnknownSpace(id))?;
         let history = self.documents.history(&(space.index, document.clone())).ok_or(Refusal::Internal)?;
-        let mut excluded = BTreeMap::new();
-        for (actor, _) in history.actors() {
-            if let Some(cutoff) = space.cutoff(&step.transaction, document, actor)? {
-                let late =
-                    history.run_after(actor, cutoff.seq).filter(|_| !is_planted("keep-revoked-changes"));
-                excluded.extend(late.map(|hash| (hash, Exclusion::Revoked(cutoff.removal))));
+        let Judgement { excluded, withheld, losers } = space.judge(&step.transaction, document, history)?;
+        if is_forked {
+            space.items.replace(&Arc::new(document.clone()), &history.tips_without(&withheld));
+            if !losers.is_empty() || excluded.keys().any(|hash| history.shows(hash)) {
+                space.forks.recover(self.now, document, losers);
             }
         }
         if excluded.is_empty() && history.excluded().is_empty() {
             return Ok(());
         }
-        let clean = history.ancestors(history.hashes().filter(|hash| !excluded.contains_key(hash)));
-        excluded.retain(|hash, _| !clean.contains(hash));
         self.exclude(step, id, document, &excluded)
     }
 
@@ -100,16 +117,8 @@ impl Core {
         excluded: &BTreeMap<ChangeHash, Exclusion>,
     ) -> Result<(), Refusal> {
         let index = self.space(id)?.index;
-        let (prefix, mut rows) = (index.document_rows(document), BTreeMap::new());
-        walk_prefix(&step.transaction, Table::Quarantine, &prefix, |key, row| {
-            let row =
-                record(row, "quarantine record").unwrap_or_else(|_| QuarantineRecord::of_what_rests(None));
-            rows.extend(ChangeHash::from_slice(&key[prefix.len()..]).map(|hash| (hash, row)));
-            Ok(())
-        })?;
-        let is_invalid = |row: &QuarantineRecord| {
-            row.code.as_deref().is_some_and(|code| !Exclusion::CODES.contains(&code))
-        };
+        let mut rows = quarantine_rows(&step.transaction, index, document)?;
+        let is_invalid = |row: &QuarantineRecord| row.code.is_some() && !row.is_overruled();
         let invalid = rows.iter().filter(|(_, row)| is_invalid(row)).map(|(hash, _)| hash);
         let history = self.loaded_history(id, document)?;
         history.exclude_only(invalid.chain(excluded.keys()).copied());
@@ -119,7 +128,10 @@ impl Core {
             let mut row =
                 excluded.get(&change).map_or_else(|| QuarantineRecord::of_what_rests(None), |why| why.row());
             row.since = old.as_ref().map_or(Some(step.now.wall), |old| old.since);
-            if old.as_ref().is_none_or(|old| !is_invalid(old) && *old != row) {
+            let stays = |old: &QuarantineRecord| {
+                is_invalid(old) || *old == row || (old.is_forked() && row.is_forked())
+            };
+            if !old.as_ref().is_some_and(stays) {
                 step.transaction.put(Table::Quarantine, index.quarantined(document, change), &row);
             }
             if old.is_none() {
@@ -156,4 +168,19 @@ impl Core {
         step.touch(id, document, Touch { author, time: step.now.wall });
         self.retire_excluded_actor(id, document)
     }
+}
+
+/// A document's quarantine. A damaged row reads as one without a reason of its own.
+pub(super) fn quarantine_rows(
+    store: &dyn StoreRead,
+    index: SpaceIndex,
+    document: &DocumentName,
+) -> Result<BTreeMap<ChangeHash, QuarantineRecord>, StoreError> {
+    let (prefix, mut rows) = (index.document_rows(document), BTreeMap::new());
+    walk_prefix(store, Table::Quarantine, &prefix, |key, row| {
+        let row = record(row, "quarantine record").unwrap_or_else(|_| QuarantineRecord::of_what_rests(None));
+        rows.extend(ChangeHash::from_slice(&key[prefix.len()..]).map(|hash| (hash, row)));
+        Ok(())
+    })?;
+    Ok(rows)
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::confirm::routes::Routes;
+use super::forks::state::Forks;
 use super::membership::schedule::ViewSchedule;
 use super::rekey::state::Rotation;
 use super::review::state::Review;
@@ -16,7 +17,8 @@ use crate::presence::{Presence, Progress};
 use crate::seal::{self, EpochKey};
 use crate::store::tables::LEAVING_PREFIX;
 use crate::store::tables::{
-    DocumentRecord, SpaceIndex, SpaceRecord, document_record, frontier_key, record, walk_prefix,
+    DocumentRecord, SpaceIndex, SpaceRecord, delta_key, document_record, frontier_key, named_key, record,
+    walk_prefix,
 };
 use crate::store::{StoreError, StoreRead, Table};
 use crate::time::{Moment, Now};
@@ -37,6 +39,7 @@ pub(super) struct Space {
     pub(super) ticket_key: EpochKey,
     pub(super) rotation: Rotation,
     pub(super) review: Review,
+    pub(super) forks: Forks,
     pub(super) topic: Topic,
     pub(super) charter: Charter,
     pub(super) items: Items,
@@ -109,6 +112,7 @@ impl Space {
             ticket_key: key.clone(),
             rotation: Rotation::default(),
             review: Review::default(),
+            forks: Forks::default(),
             key,
             charter: Charter::new(genesis),
             items: Items::new(id),
@@ -143,9 +147,7 @@ impl Space {
         space.charter = Charter::load(store, stored)?;
         space.load_key(store)?;
         space.load_items(store)?;
-        if space.charter.revision() > 0 {
-            space.review.restart();
-        }
+
         walk_prefix(store, Table::Documents, &space.index.all(), |key, value| {
             // A damaged record is told of and keeps no other document from being served: what it said
             // follows from history, and the next change of the document writes it anew.
@@ -166,10 +168,19 @@ impl Space {
             }
             Ok(())
         })?;
-        walk_prefix(store, Table::Forks, &space.index.all(), |_, value| {
+        walk_prefix(store, Table::Forks, &space.index.all(), |key, value| {
             space.proof_bytes += value.len() as u64;
+            let document = named_key(key).and_then(|(name, _)| DocumentName::new(name).ok());
+            if let Some((document, (actor, seq @ 1..))) = document.zip(delta_key(key))
+                && super::forks::cuts(value)
+            {
+                space.forks.set_cut(document, actor, seq);
+            }
             Ok(())
         })?;
+        if space.charter.revision() > 0 || !space.forks.is_empty() {
+            space.review.restart();
+        }
         space.members_changed(now.monotonic);
         space.load_sightings(store, now)?;
         Ok(space)

@@ -42,6 +42,7 @@ impl Core {
         self.part(step, Self::admit_ripe);
         self.sweep_tick(step);
         self.rekey_tick(step);
+        self.part(step, Self::forks_tick);
         let mut from = Bound::Unbounded;
         while let Some((space, held)) = self.spaces.range_mut((from, Bound::Unbounded)).next() {
             let space = *space;
@@ -92,7 +93,7 @@ impl Core {
     }
 
     /// Does one part; rows that it cannot read keep no other from its turn.
-    fn part(
+    pub(super) fn part(
         &mut self,
         step: &mut Step<'_>,
         part: impl FnOnce(&mut Self, &mut Step<'_>) -> Result<(), StoreError>,
@@ -253,6 +254,7 @@ impl Core {
             .chain(self.documents.wakeup())
             .chain(self.leave_wakeup())
             .chain(self.sweep_wakeup())
+            .chain(self.forks_wakeup())
             .chain((!self.fetches.is_empty()).then_some(self.now))
             .chain(self.is_to_be_stored().then_some(self.upkeep.store_peers_at))
             .chain(self.documents.may_drop_idle().then_some(self.upkeep.drop_idle_at))

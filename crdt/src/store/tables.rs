@@ -138,6 +138,16 @@ impl QuarantineRecord {
     pub fn of_what_rests(since: Option<WallTime>) -> Self {
         Self { reason: RESTS_ON_QUARANTINED.into(), code: None, since, rules: None }
     }
+
+    /// Whether a fork excludes the change.
+    pub(crate) fn is_forked(&self) -> bool {
+        matches!(self.code.as_deref(), Some(FORKED | REISSUED | NOT_REISSUED))
+    }
+
+    /// Whether a fork or a removal excludes the change, rather than validation.
+    pub(crate) fn is_overruled(&self) -> bool {
+        self.is_forked() || self.code.as_deref() == Some(REVOKED)
+    }
 }
 
 /// Why a change is in quarantine that is not at fault itself. Which of its ancestors is depends on the
@@ -146,6 +156,12 @@ pub const RESTS_ON_QUARANTINED: &str = "rests on a quarantined change";
 
 /// Quarantine code of a change that a removal did not accept.
 pub const REVOKED: &str = "revoked";
+/// Quarantine code of a change that lies on a forked branch or depends on one.
+pub const FORKED: &str = "forked";
+/// Replaces [`FORKED`] on the author's node once it has written the edit again.
+pub const REISSUED: &str = "reissued";
+/// Replaces [`FORKED`] on the author's node if it cannot write the edit again.
+pub const NOT_REISSUED: &str = "not-reissued";
 
 /// Two signed runs of one actor that disagree: proof of equivocation.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]

@@ -15,9 +15,7 @@ use crate::history::{chunks_up_to, frontier, stored_delta};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::incarnation::Incarnation;
 use crate::proof::{ForkProof, ProvenFork};
-use crate::store::tables::{
-    ForkRecord, QuarantineRecord, REVOKED, SpaceIndex, delta_key, record, walk_prefix,
-};
+use crate::store::tables::{ForkRecord, QuarantineRecord, SpaceIndex, delta_key, record, walk_prefix};
 use crate::store::{KeyRange, Row, StoreError, StoreRead, Table, after_prefix};
 use crate::time::WallTime;
 
@@ -91,7 +89,7 @@ pub type ForkPlace = (DocumentName, Actor, u64);
 /// that are [`KeptOutCounts::FORKS_MOST`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct KeptOutCounts {
-    /// Changes in quarantine, except those that an admin put there by a removal.
+    /// Changes in quarantine, except those that a removal or a fork put there.
     pub quarantined: u64,
     /// Those among them that this node could not build and others may show.
     pub diverged: u64,
@@ -119,8 +117,7 @@ impl Reader {
         let most = usize::try_from(KeptOutCounts::MOST).unwrap_or(usize::MAX);
         let mut quarantined = self.store().rows(Table::Quarantine, range, most)?;
         quarantined.retain(|(_, row)| {
-            !record::<QuarantineRecord>(row, "quarantine record")
-                .is_ok_and(|row| row.code.as_deref() == Some(REVOKED))
+            !record::<QuarantineRecord>(row, "quarantine record").is_ok_and(|row| row.is_overruled())
         });
         let diverged = quarantined.iter().filter(|(_, value)| {
             // A row that cannot be read is for `verify` to tell of.

@@ -128,8 +128,15 @@ impl Reader {
             if view.document().heads() == record.heads || !poison.is_empty() {
                 break;
             }
+            let (was_built, commit) = (view.document().changes() > 0, record.commit);
             poison = view.refresh(self.store(), index, name)?;
             record = self.document(space, name)?;
+            let is_stuck =
+                view.document().heads() != record.heads && (record.commit == commit || !poison.is_empty());
+            if was_built && is_stuck && self.has_fork(index, name)? {
+                // The view may hold a branch that has since been replaced.
+                (*view, poison) = (BuiltView::empty(), Vec::new());
+            }
         }
         let seen = look(&view, &record);
         let bytes = view.approximate_bytes();
@@ -189,6 +196,12 @@ impl Reader {
         let shared = Shared::new(Mutex::new(BuiltView::empty()));
         views.insert(key.clone(), shared.clone(), 0);
         shared
+    }
+
+    fn has_fork(&self, index: SpaceIndex, name: &DocumentName) -> Result<bool, StoreError> {
+        let first = index.document_rows(name);
+        let past = after_prefix(&first).unwrap_or_default();
+        Ok(self.store.last_row(Table::Forks, KeyRange::between(&first, &past))?.is_some())
     }
 
     /// Up to `limit` documents whose names start with `prefix` and follow `after`; deleted ones only

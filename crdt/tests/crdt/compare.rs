@@ -9,6 +9,7 @@ use starling_crdt::replica::{
     Compared, Comparison, Input, LocalRequest, Refusal, Reply, RequestTicket, Unasked,
 };
 use starling_testkit::mesh::Mesh;
+use starling_testkit::mesh::failing::How;
 use starling_testkit::mesh::rogue::{Rogue, put};
 
 const SOON: Duration = Duration::from_millis(200);
@@ -121,12 +122,17 @@ fn the_two_sides_of_a_fork_differ_though_their_numbers_do_not() {
         let change = rogue.change(1, 1, &[], vec![put("x", text)]);
         mesh.gossip(node, rogue.key(), rogue.topic(), &rogue.payload("doc", &[&change]));
     }
+    // Nodes that cannot store the proof keep their branches.
+    (0..3).for_each(|node| mesh.nodes[node].store_now(How::Loses));
     mesh.heal();
     mesh.run(Duration::from_secs(60));
     let found = with(&mut mesh, 0, space, None, 1);
     assert_eq!(told(&found), [("doc".to_owned(), 1, 1)]);
     assert!(found.differences[0].forked);
     assert_eq!(found.differences[0].author, Some(rogue.key()));
+    (0..3).for_each(|node| mesh.nodes[node].store_now(How::Works));
+    mesh.run(Duration::from_secs(300));
+    assert_eq!(with(&mut mesh, 0, space, None, 1).differing, 0);
 }
 
 #[test]

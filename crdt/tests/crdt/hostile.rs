@@ -245,7 +245,7 @@ fn a_stranger_and_a_reader_store_nothing() {
 }
 
 #[test]
-fn a_second_change_with_a_known_number_is_proven_and_the_first_stays() {
+fn a_second_change_with_a_known_number_is_proven_and_both_are_cut() {
     let (mut mesh, space, rogue) = scene(5);
     let (one, two) =
         (rogue.change(1, 1, &[], vec![put("x", "first")]), rogue.change(1, 1, &[], vec![put("x", "second")]));
@@ -258,12 +258,12 @@ fn a_second_change_with_a_known_number_is_proven_and_the_first_stays() {
     assert!(says(&effects, &format!("Offence {{ peer: {:?}, offence: Equivocation", rogue.key())));
     assert!(!says(&effects, &format!("Offence {{ peer: {relay:?}")), "{effects:?}");
     assert_eq!(rows(&mesh, 0, Table::Forks), 1);
-    assert_eq!(mesh.document(0, space, "doc").unwrap().0, r#"{"x":"first"}"#);
+    assert_eq!(mesh.document(0, space, "doc"), None);
     // The same again stores nothing more.
     mesh.gossip(0, relay, rogue.topic(), &rogue.payload("doc", &[&two]));
     assert_eq!(rows(&mesh, 0, Table::Forks), 1);
     mesh.restart(0);
-    assert_eq!(mesh.document(0, space, "doc").unwrap().0, r#"{"x":"first"}"#);
+    assert_eq!(mesh.document(0, space, "doc"), None);
 }
 
 #[test]

@@ -16,6 +16,7 @@ mod document_json;
 mod document_past;
 mod document_patch;
 mod fleets;
+mod fork_recovery;
 mod fuzz;
 mod heal;
 mod hostile;

@@ -378,12 +378,16 @@ fn the_proof_of_a_fork_for_which_there_is_no_room_is_not_fetched_with_every_repa
     mesh.run(Duration::from_secs(300));
     let told =
         |mesh: &Mesh, code: &str| mesh.nodes[1].effects.iter().filter(|effect| effect.contains(code)).count();
-    assert_eq!(told(&mesh, "proofs_full"), 1, "it was fetched so often");
+    // The other node proves the fork too, and sends its proof.
+    let refused = told(&mesh, "proofs_full");
+    assert!((1..=4).contains(&refused), "{refused}");
+    mesh.run(Duration::from_secs(300));
+    assert_eq!(told(&mesh, "proofs_full"), refused, "it was fetched so often");
     // Nor is it when more of that run comes.
     let more = rogue.change(2, 2, &[other.hash], vec![put("y", 1)]);
     gossip(&mut mesh, 0, FORKS - 1, &more);
     mesh.run(Duration::from_secs(60));
-    assert_eq!((told(&mesh, "other_run"), told(&mesh, "proofs_full")), (1, 1));
+    assert_eq!((told(&mesh, "other_run"), told(&mesh, "proofs_full")), (0, refused));
 }
 
 #[test]

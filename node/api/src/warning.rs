@@ -91,8 +91,8 @@ warnings! {
         "starling quarantine";
     FORK "fork"
         "An author signed two different changes with the same sequence number.",
-        "The author is malicious or its identity is running twice. Each node keeps the change it \
-         received first, so nodes may disagree.",
+        "The author is malicious or its identity is running twice. Both branches are quarantined, with \
+         the changes that depend on them.",
         "starling forks";
     UNSAFE_NAME "unsafe-name"
         "A document's name has a `.` or `..` segment.",

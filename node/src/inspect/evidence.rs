@@ -9,6 +9,7 @@ use starling_api::{
 use starling_crdt::{
     document::{PastChange, PoisonReason},
     id::{DocumentName, Hex},
+    store::tables::{FORKED, NOT_REISSUED, REISSUED, REVOKED},
     time::WallTime,
     view::{ForkPlace, KeptFork, KeptOut},
 };
@@ -142,15 +143,21 @@ impl Inspector<'_> {
 
 /// What to do about an author who signed two changes with one number.
 const FORK_ADVICE: &str = "stop all but one of the processes that use this author's identity; if there is only one, treat its key \
- as compromised";
+ as compromised and run `starling revoke`";
 
 fn advice(code: &str) -> &'static str {
     if code == PoisonReason::Crash.code() {
         "report this as a bug; other nodes may show the change"
     } else if code == PoisonReason::NoRoom.code() {
         "the document has reached the size limit: continue in a new one; other nodes may show the change"
-    } else if code == starling_crdt::store::tables::REVOKED {
+    } else if code == REVOKED {
         "no action needed; if the change is legitimate, restore it with `starling readmit DOC CHANGE`"
+    } else if code == FORKED {
+        "see `starling forks`; `starling quarantine` on its author's node shows whether it was written again"
+    } else if code == REISSUED {
+        "no action needed"
+    } else if code == NOT_REISSUED {
+        "write these values again if you still need them"
     } else if code == RESTS {
         "inspect the change it depends on, and write its values again if you need them"
     } else if code == LOST {

@@ -31,14 +31,23 @@ pub(super) async fn picture(node: &Backend) -> Result<Picture, ServiceError> {
         // A damaged document record must not hide the node's status.
         let unsafe_names = node.aside(move |reader| scanner.scan(reader, id).unwrap_or_default()).await?;
         match tokio::try_join!(node.members(id), node.kept_out_counts(id), large) {
-            Ok((members, kept_out, large)) => Ok(Some(SpacePicture {
-                report,
-                members,
-                kept_out,
-                large,
-                unsafe_names,
-                conflicted: node.conflicts.of(id),
-            })),
+            Ok((members, mut kept_out, large)) => {
+                if kept_out.forks > 0
+                    && let Ok((forks, None)) = node.aside(move |reader| reader.forks(id, None, None)).await?
+                {
+                    // Revoking its author settles a fork.
+                    let is_member = |key| members.iter().any(|report| report.member.key == key);
+                    kept_out.forks = forks.iter().filter(|kept| is_member(kept.fork.author)).count() as u64;
+                }
+                Ok(Some(SpacePicture {
+                    report,
+                    members,
+                    kept_out,
+                    large,
+                    unsafe_names,
+                    conflicted: node.conflicts.of(id),
+                }))
+            }
             // It was left meanwhile.
             Err(ServiceError(problem)) if problem.code == Code::UnknownSpace => Ok(None),
             Err(refused) => Err(refused),

@@ -1,9 +1,10 @@
 //! Walks over a document's history, for deciding which changes count.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::DocumentHistory;
 use crate::id::{Actor, ChangeHash};
+use crate::store::tables::FrontierRecord;
 
 impl DocumentHistory {
     /// Each actor with its last sequence number.
@@ -40,6 +41,41 @@ impl DocumentHistory {
             }
         }
         found
+    }
+
+    /// These changes and everything that depends on them.
+    pub(crate) fn descendants(&self, of: impl IntoIterator<Item = ChangeHash>) -> BTreeSet<ChangeHash> {
+        let (mut open, mut found) = (Vec::from_iter(of), BTreeSet::new());
+        let mut dependents = if open.is_empty() { BTreeMap::new() } else { self.dependents() };
+        while let Some(hash) = open.pop() {
+            found.insert(hash);
+            open.extend(dependents.remove(&hash).unwrap_or_default());
+        }
+        found
+    }
+
+    /// Dependents are rarely needed, so they are gathered on demand, in one pass.
+    pub(super) fn dependents(&self) -> BTreeMap<ChangeHash, Vec<ChangeHash>> {
+        let mut dependents: BTreeMap<ChangeHash, Vec<ChangeHash>> = BTreeMap::new();
+        for (hash, node) in &self.nodes {
+            for dependency in &node.dependencies {
+                dependents.entry(*dependency).or_default().push(*hash);
+            }
+        }
+        dependents
+    }
+
+    /// Each actor's last change outside `left_out`.
+    pub(crate) fn tips_without(&self, left_out: &BTreeSet<ChangeHash>) -> BTreeMap<Actor, FrontierRecord> {
+        let mut tips = BTreeMap::new();
+        for (&(actor, seq), &hash) in self.by_actor.iter().filter(|(_, hash)| !left_out.contains(*hash)) {
+            tips.insert(actor, FrontierRecord { seq, hash });
+        }
+        tips
+    }
+
+    pub(crate) fn reissues(&self) -> &BTreeMap<ChangeHash, Vec<ChangeHash>> {
+        &self.reissues
     }
 
     pub(crate) fn excluded(&self) -> &BTreeSet<ChangeHash> {

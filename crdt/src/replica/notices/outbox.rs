@@ -39,6 +39,11 @@ impl Outbox {
         }
     }
 
+    /// How many notices wait for a peer; `None` if it takes none.
+    pub(in crate::replica) fn queued(&self, peer: AuthorKey) -> Option<usize> {
+        self.0.get(&peer).map(|queue| queue.notices.len())
+    }
+
     pub(in crate::replica) fn push_ack(&mut self, peer: AuthorKey, space: SpaceId, ack: Envelope, hops: u8) {
         match self.0.get_mut(&peer).and_then(|queue| queue.notices.back_mut()) {
             Some(Notice::Acks { space: of, acks }) if *of == space && acks.len() < NOTICE_ITEMS_MAX => {

@@ -8,12 +8,12 @@ use crate::delta::VerifiedDelta;
 use crate::history::{DocumentHistory, load_verified, stored_delta};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::incarnation::VerifiedIncarnation;
-use crate::limits::PROOF_BYTES_WITHOUT_ROOM_MAX;
+
 use crate::planted::is_planted;
 use crate::replica::core::Core;
-use crate::replica::effect::{Counted, Note, Refusal};
+use crate::replica::effect::{Counted, Refusal};
 use crate::replica::step::{Step, Touch};
-use crate::store::tables::{ForkRecord, FrontierRecord, QuarantineRecord, walk_prefix};
+use crate::store::tables::{ForkRecord, FrontierRecord, QuarantineRecord};
 use crate::store::{StoreError, Table};
 use crate::time::WallTime;
 
@@ -110,15 +110,7 @@ impl Core {
         else {
             return Ok(false);
         };
-        let key = space.index.delta(document, actor, seq);
-        let (mut proven, mut replaced) = (Vec::new(), 0);
-        let rows = space.index.actor_rows(document, actor);
-        walk_prefix(&step.transaction, Table::Forks, &rows, |key, row| {
-            proven.push(key.to_vec());
-            replaced += row.len() as u64;
-            Ok(())
-        })?;
-        if proven.iter().any(|proven| *proven <= key) {
+        if space.forks.cut(document, actor).is_some_and(|cut| cut <= seq) {
             return Ok(false);
         }
         let first = stored_delta(&step.transaction, space.index, document, actor, seq)?;
@@ -128,22 +120,7 @@ impl Core {
             second: codec::encode(second.delta()),
             since: Some(step.now.wall),
         };
-        let proof = codec::encode(&proof);
-        let bytes = (space.proof_bytes + proof.len() as u64).saturating_sub(replaced);
-        // A small change can be contradicted by a large one, so proofs get no more than the changes leave.
-        let room = self.options.space_bytes_max.map(|most| most.saturating_sub(space.bytes));
-        if bytes > PROOF_BYTES_WITHOUT_ROOM_MAX && room.is_some_and(|room| bytes > room) {
-            step.count(Counted::Refused("proofs_full"), 1);
-            return Ok(false);
-        }
-        proven.into_iter().for_each(|later| step.transaction.remove(Table::Forks, later));
-        step.transaction.put_bytes(Table::Forks, key, proof);
-        if let Some(space) = self.spaces.get_mut(&space_id) {
-            space.proof_bytes = bytes;
-        }
-        step.count(Counted::Forks, 1);
-        step.note(Note::Fork { space: space_id, document: document.clone(), author: second.author(), seq });
-        Ok(true)
+        self.store_proof(step, space_id, second.author(), (document, actor, seq), &proof)
     }
 
     /// Brings the history of a document into memory. Stored deltas are verified again the first time.

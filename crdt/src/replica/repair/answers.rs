@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use rand_chacha::rand_core::Rng;
+
 use super::Sessions;
 use super::standoff::Holdings;
 use super::{Goal, Goals, REPAIR_BUSY, REPAIR_RETRY, REPAIR_RETRY_DOUBLINGS, Task};
@@ -10,8 +12,7 @@ use crate::history::ItemKey;
 use crate::id::{Actor, AuthorKey, DocumentName, SpaceId};
 use crate::jitter::between;
 use crate::replica::step::Step;
-use crate::store::tables::walk_prefix;
-use crate::store::{StoreError, Table};
+
 use crate::time::Moment;
 
 impl Sessions<'_> {
@@ -45,23 +46,23 @@ impl Sessions<'_> {
         space: SpaceId,
         holdings: Holdings,
         run: Box<Reconciliation>,
-    ) -> Result<(), StoreError> {
+    ) {
         if !run.is_done() {
             self.push_task(key, Task::Reconcile { space, holdings, run });
-            return Ok(());
+            return;
         }
         let is_complete = run.is_complete();
         let Reconciliation { wants, offers, forked, .. } = *run;
         let now = step.now.monotonic;
-        let Some(peer) = self.state.peers.get(&key) else { return Ok(()) };
+        let forked: Vec<_> =
+            forked.into_iter().filter_map(|item| Some((item, self.unproven_fork(space, item)?))).collect();
+        let Some(peer) = self.state.peers.get(&key) else { return };
         let takes = !self.is_full(space);
         let wants =
             wants.into_iter().filter(|(item, seq)| takes && !peer.is_refused(now, (space, *item), *seq));
         let mut goals: Goals = wants.map(|(item, seq)| (item, Goal::Reach(seq))).collect();
-        for item in forked {
-            if let Some(seq) = self.unproven_fork(step, space, item)?
-                && !peer.is_refused(now, (space, item), seq)
-            {
+        for (item, seq) in forked {
+            if !peer.is_refused(now, (space, item), seq) {
                 goals.insert(item, Goal::Contradict(seq));
             }
         }
@@ -78,38 +79,17 @@ impl Sessions<'_> {
         if !goals.is_empty() {
             self.push_task(key, Task::Fetch { space, goals });
         }
-        Ok(())
     }
 
-    /// The sequence number at which an item differs, unless the fork is proven already.
-    fn unproven_fork(
-        &self,
-        step: &Step<'_>,
-        space: SpaceId,
-        item: ItemKey,
-    ) -> Result<Option<u64>, StoreError> {
-        let Some(space) = self.context.spaces.get(&space) else { return Ok(None) };
-        let Some(item) = space.items.item(item) else { return Ok(None) };
-        let proven = self.fork_proven(step, space.id, &item.document, item.actor)?;
-        Ok((!proven).then_some(item.tip.seq))
-    }
-
-    /// Whether a fork of the actor in the document is proven.
-    pub(in crate::replica) fn fork_proven(
-        &self,
-        step: &Step<'_>,
-        space: SpaceId,
-        document: &DocumentName,
-        actor: Actor,
-    ) -> Result<bool, StoreError> {
-        let Some(space) = self.context.spaces.get(&space) else { return Ok(false) };
-        let prefix = space.index.actor_rows(document, actor);
-        let mut proven = false;
-        walk_prefix(&step.transaction, Table::Forks, &prefix, |_, _| {
-            proven = true;
-            Ok(())
-        })?;
-        Ok(proven)
+    /// From where to fetch a differing item's other branch, unless the fork is already proven there.
+    fn unproven_fork(&mut self, space: SpaceId, item: ItemKey) -> Option<u64> {
+        let space = self.context.spaces.get(&space)?;
+        let item = space.items.item(item)?;
+        match space.forks.cut(&item.document, item.actor) {
+            None => Some(item.tip.seq),
+            // The branches part before the known cut. Random probes find the place in a logarithmic number of rounds.
+            Some(cut) => (item.tip.seq < cut).then(|| 1 + self.context.rng.next_u64() % item.tip.seq.max(1)),
+        }
     }
 
     /// Plans to ask a peer for its other change at `seq`, which proves a fork.

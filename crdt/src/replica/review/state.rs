@@ -47,7 +47,7 @@ impl Review {
         if self.cursor.is_some() || !self.queue.is_empty() { Some(now) } else { self.retry_at }
     }
 
-    pub(super) fn retry_later(&mut self, now: Moment) {
+    pub(in crate::replica) fn retry_later(&mut self, now: Moment) {
         self.retry_at = Some(now + RETRY_DELAY);
     }
 

@@ -50,6 +50,10 @@ impl Core {
             let space = self.spaces.get_mut(&id).filter(|_| changes < PAGE_CHANGES);
             let Some(document) = space.and_then(|space| space.review.queue.pop_first()) else { break };
             self.review(step, id, &document).map_err(store_error)?;
+            if let Some(space) = self.spaces.get_mut(&id).filter(|space| space.forks.affects(&document)) {
+                // A restart may have interrupted its recovery, or a new pin may need the other branch.
+                space.forks.recover(self.now, &document, []);
+            }
             changes += self.loaded_history(id, &document).map_or(0, |history| history.changes());
         }
         Ok(())
@@ -96,6 +100,9 @@ impl Space {
         let page: Vec<_> = self.items.range(from, next).map(|(_, item)| item.clone()).collect();
         let mut scanned = Ok(());
         for item in page {
+            if self.forks.affects(&item.document) {
+                self.review.queue.insert((*item.document).clone());
+            }
             match self.cutoff(store, &item.document, item.actor) {
                 Ok(Some(cutoff)) if cutoff.seq < item.tip.seq => {
                     self.review.queue.insert((*item.document).clone());

@@ -1,0 +1,161 @@
+//! Reads what a lost change did, and does it again on another base.
+//!
+//! Map fields, counters and deletion are repeated by path. A position in a list or text means nothing on another base,
+//! so a change that has one is not repeated at all.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::document::{Commit, Deed, Document, Edit, Json, Pointer, Telling, Told};
+use crate::history::{DocumentHistory, StoredChange, reissue_message};
+use crate::id::ChangeHash;
+
+/// Characters of values kept in a quarantine row.
+const VALUES_CHARS_MAX: usize = 64 * 1024;
+
+/// One lost change.
+pub(super) struct Lost {
+    pub(super) hash: ChangeHash,
+    /// What it did, for people.
+    pub(super) values: String,
+    /// The message that gives it up, with the changes that it repeated itself.
+    message: String,
+    /// Its merge tag, such as `~set`.
+    tag: String,
+    /// What nobody honest has overwritten since; `None` if it cannot all be read. A deletion removes the root.
+    deeds: Option<Vec<Told>>,
+}
+
+/// The `lost` changes in causal order. `honest` are all cut changes whose overwrites count, and `whole` contains them.
+pub(super) fn lost_edits(
+    whole: &Document,
+    history: &DocumentHistory,
+    changes: &[StoredChange],
+    honest: &BTreeSet<ChangeHash>,
+    lost: &BTreeSet<ChangeHash>,
+) -> Vec<Lost> {
+    let (mut edits, mut writers) = (Vec::new(), BTreeMap::<Vec<String>, Vec<ChangeHash>>::new());
+    for change in changes.iter().filter(|change| honest.contains(&change.chunk.hash)) {
+        let (hash, telling) = (change.chunk.hash, tell(whole, change));
+        if !lost.contains(&hash) {
+            for told in telling
+                .told
+                .iter()
+                .filter(|told| !told.gone && matches!(told.deed, Deed::Set(_) | Deed::Remove))
+            {
+                writers.entry(told.pointer.steps().to_vec()).or_default().push(hash);
+            }
+            continue;
+        }
+        let earlier = history.reissues().get(&hash).into_iter().flatten().copied();
+        let tag = change
+            .chunk
+            .message
+            .as_deref()
+            .and_then(|message| message.lines().next_back()?.split(' ').next());
+        edits.push(Lost {
+            hash,
+            values: describe(&telling),
+            message: reissue_message(earlier.chain([hash])),
+            tag: tag.filter(|tag| tag.starts_with('~')).unwrap_or("~op").to_owned(),
+            deeds: (telling.omitted == 0 && !telling.told.is_empty()).then_some(telling.told),
+        });
+    }
+    for (path, writers) in writers {
+        let is_below = |told: &Told| told.pointer.steps().starts_with(&path);
+        if edits.iter().flat_map(|edit| edit.deeds.iter().flatten()).any(is_below) {
+            let overwritten = history.ancestors(writers);
+            let edits = edits.iter_mut().filter(|edit| overwritten.contains(&edit.hash));
+            edits
+                .filter_map(|edit| edit.deeds.as_mut())
+                .for_each(|deeds| deeds.retain(|told| !is_below(told)));
+        }
+    }
+    edits
+}
+
+fn tell(whole: &Document, change: &StoredChange) -> Telling {
+    if change.chunk.deletes() {
+        return Telling {
+            told: vec![Told { pointer: Pointer::root(), deed: Deed::Remove, gone: false }],
+            omitted: 0,
+        };
+    }
+    let told = whole.contains(&change.chunk.hash).then(|| whole.tell(&[&change.bytes]).ok()?.pop());
+    told.flatten().unwrap_or(Telling { told: Vec::new(), omitted: change.chunk.ops as usize })
+}
+
+impl Lost {
+    /// Repeats the change on `base` and appends the new changes to `made`. Returns `None` unless all of it was repeated.
+    pub(super) fn replay(
+        &self,
+        base: &mut Document,
+        commit: Commit<'_>,
+        made: &mut Vec<Vec<u8>>,
+    ) -> Option<()> {
+        let deeds = self.deeds.as_ref()?;
+        deeds.iter().try_for_each(|told| self.edits(base, told).map(drop))?;
+        for told in deeds {
+            for (edit, tag) in self.edits(base, told)? {
+                let message = format!("{}\n{tag}", self.message);
+                let edited = base.edit(Commit { message: Some(&message), ..commit }, &edit).ok()?;
+                made.extend(edited.changes.into_iter().map(|change| change.bytes));
+            }
+        }
+        Some(())
+    }
+
+    /// The edits that repeat one deed, each with its merge tag.
+    fn edits(&self, base: &Document, told: &Told) -> Option<Vec<(Edit, &str)>> {
+        let exists = base.changes() > 0 && !base.is_deleted(None);
+        let read = |pointer: &Pointer| base.read(Some(pointer), None).ok().filter(|_| exists);
+        let (mut edits, mut parent) = (Vec::new(), Pointer::root());
+        for pair in told.pointer.steps().windows(2) {
+            parent = parent.child(&pair[0]);
+            match read(&parent) {
+                Some(Json::Map(_)) => {}
+                // A number may have been a position in a list.
+                None if pair[1].parse::<usize>().is_err() => {
+                    edits.push((
+                        Edit::Set { pointer: parent.clone(), value: Json::Map(BTreeMap::new()) },
+                        "~set",
+                    ));
+                }
+                _ => return None,
+            }
+        }
+        let pointer = told.pointer.clone();
+        edits.push(match (&told.deed, read(&pointer)) {
+            _ if told.gone => return None,
+            (Deed::Remove, None) => return Some(Vec::new()),
+            (Deed::Remove, Some(_)) if pointer.is_root() => (Edit::Remove, "~op"),
+            (Deed::Remove, Some(_)) => (Edit::Unset { pointer }, "~op"),
+            (Deed::Set(Json::Counter(by)), Some(Json::Counter(_))) if self.tag == "~inc" => {
+                (Edit::Increment { pointer, by: *by }, "~op")
+            }
+            (Deed::Set(value), _) => (Edit::Set { pointer, value: value.clone() }, self.tag.as_str()),
+            (Deed::Increment(by), None) => (Edit::Increment { pointer, by: *by }, "~inc"),
+            (Deed::Increment(by), Some(Json::Counter(_))) => (Edit::Increment { pointer, by: *by }, "~op"),
+            _ => return None,
+        });
+        Some(edits)
+    }
+}
+
+fn describe(telling: &Telling) -> String {
+    let deeds = telling.told.iter().map(|Told { pointer, deed, .. }| match deed {
+        Deed::Remove if pointer.is_root() => "delete the document".to_owned(),
+        Deed::Remove => format!("remove at {pointer}"),
+        Deed::Set(value) => format!("set {pointer} to {}", value.to_text()),
+        Deed::Increment(by) => format!("add {by} to {pointer}"),
+        Deed::Insert(value) => format!("insert {} into {pointer}", value.to_text()),
+        Deed::InsertText(text) => format!("insert {text:?} into {pointer}"),
+        Deed::RemoveText(count) => format!("erase {count} characters of {pointer}"),
+    });
+    let omitted = (telling.omitted > 0).then(|| format!("{} more operations", telling.omitted));
+    let text = Vec::from_iter(deeds.chain(omitted)).join("; ");
+    match text.char_indices().nth(VALUES_CHARS_MAX) {
+        Some((end, _)) => format!("{} (truncated)", &text[..end]),
+        None if text.is_empty() => "no values".to_owned(),
+        None => text,
+    }
+}

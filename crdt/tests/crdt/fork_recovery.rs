@@ -1,0 +1,166 @@
+//! An author shows each side of a partition another branch. Honest nodes converge, and keep their own edits.
+
+use std::time::Duration;
+
+use starling_crdt::document::{Edit, Json};
+use starling_crdt::id::{ChangeHash, SpaceId};
+use starling_crdt::replica::{LocalRequest, Reply};
+use starling_testkit::mesh::Mesh;
+use starling_testkit::mesh::rogue::{Made, Rogue, put};
+
+const SETTLE: Duration = Duration::from_secs(90);
+const HONEST: [usize; 3] = [0, 1, 2];
+
+struct Scene {
+    mesh: Mesh,
+    space: SpaceId,
+    rogue: Rogue,
+    /// The change that created the document.
+    root: ChangeHash,
+}
+
+impl Scene {
+    /// Four nodes that are all cut off from each other. The last one's key equivocates.
+    fn new(seed: u64) -> Self {
+        let mut mesh = Mesh::new(4, seed);
+        let space = mesh.shared_space();
+        let root = mesh.put(0, space, "doc", r#"{"l":[],"n":{"$counter":0}}"#).heads[0];
+        mesh.run(Duration::from_secs(1));
+        (1..4).for_each(|node| mesh.partition(&Vec::from_iter(0..node), &[node]));
+        mesh.run(Duration::from_secs(1));
+        Self { rogue: Rogue::of(&mesh.nodes[3], space, 77), mesh, space, root }
+    }
+
+    /// Gives a node one delta whose changes each set one of these one-letter fields.
+    fn feed(&mut self, node: usize, fields: &str) {
+        let mut run: Vec<Made> = Vec::new();
+        for (field, seq) in fields.chars().zip(1..) {
+            let last = run.last().map_or(self.root, |change| change.hash);
+            run.push(self.rogue.change(seq, seq + 2, &[last], vec![put(&field.to_string(), 1)]));
+        }
+        let payload = self.rogue.payload("doc", &Vec::from_iter(&run));
+        self.mesh.gossip(node, self.rogue.key(), self.rogue.topic(), &payload);
+        self.mesh.document(node, self.space, "doc");
+    }
+
+    fn add(&mut self, node: usize, by: i64) {
+        self.mesh
+            .write(node, self.space, "doc", Edit::Increment { pointer: "/n".parse().unwrap(), by })
+            .unwrap();
+    }
+
+    fn link(&mut self, a: usize, b: usize) {
+        self.mesh.cut.remove(&(a, b));
+        self.mesh.connect(a, b);
+        self.mesh.run(SETTLE);
+    }
+
+    /// Heals, and expects the same before and after restarts, with nothing left for anti-entropy to disagree on.
+    #[track_caller]
+    fn ends_as(&mut self, json: &str) {
+        for _ in 0..2 {
+            self.mesh.heal();
+            self.mesh.connect_all();
+            self.mesh.run(SETTLE);
+            self.mesh.assert_shown(&HONEST, self.space, "doc", Some(json).filter(|json| !json.is_empty()));
+            let [a, b, c] = HONEST.map(|node| match self.mesh.request(node, LocalRequest::Status) {
+                Ok(Reply::Status(status)) => status.spaces[0].fingerprint,
+                other => panic!("{other:?}"),
+            });
+            assert_eq!([a, a], [b, c]);
+            HONEST.into_iter().for_each(|node| self.mesh.restart(node));
+        }
+    }
+}
+
+#[test]
+fn both_branches_are_cut_and_honest_edits_count_once() {
+    for (seed, (left, right)) in [("ab", "ac"), ("abcdefg", "ah"), ("abcde", "afghi")].into_iter().enumerate()
+    {
+        let mut scene = Scene::new(seed as u64);
+        scene.feed(0, left);
+        scene.feed(1, right);
+        [(0, 1), (1, 10), (2, 100), (0, 1_000)].into_iter().for_each(|(node, by)| scene.add(node, by));
+        scene.mesh.set(0, scene.space, "doc", "/a", "2");
+        scene.mesh.set(1, scene.space, "doc", "/m", r#"{"x":1}"#);
+        scene.mesh.set(1, scene.space, "doc", "/m/y", "2");
+        scene.ends_as(r#"{"a":2,"l":[],"m":{"x":1,"y":2},"n":{"$counter":1111}}"#);
+    }
+}
+
+#[test]
+fn a_list_edit_stays_in_quarantine_with_its_value() {
+    let mut scene = Scene::new(1);
+    scene.feed(0, "a");
+    scene.feed(1, "b");
+    let insert = Edit::Insert { pointer: "/l/0".parse().unwrap(), value: Json::String("milk".into()) };
+    scene.mesh.write(0, scene.space, "doc", insert).unwrap();
+    scene.add(0, 1);
+    scene.ends_as(r#"{"l":[],"n":{"$counter":1}}"#);
+    let kept = scene.mesh.quarantined(0, scene.space, "doc");
+    assert_eq!(
+        Vec::from_iter(kept.iter().flat_map(|kept| kept.code.as_deref())),
+        ["forked", "not-reissued", "reissued"]
+    );
+    assert!(kept[1].reason.ends_with(r#"insert "milk" into /l"#), "{}", kept[1].reason);
+}
+
+#[test]
+fn a_value_that_a_member_overwrote_does_not_return_and_a_deletion_does() {
+    for deletes in [false, true] {
+        let mut scene = Scene::new(2);
+        scene.feed(0, "a");
+        scene.feed(2, "b");
+        scene.add(0, 1);
+        scene.mesh.set(0, scene.space, "doc", "/v", "1");
+        scene.link(0, 1);
+        scene.mesh.set(1, scene.space, "doc", "/v", "2");
+        if deletes {
+            scene.mesh.write(1, scene.space, "doc", Edit::Remove).unwrap();
+        }
+        scene.mesh.run(SETTLE);
+        scene.ends_as(if deletes { "" } else { r#"{"l":[],"n":{"$counter":1},"v":2}"# });
+    }
+}
+
+#[test]
+fn ever_earlier_forks_repeat_an_edit_at_most_twice() {
+    let mut scene = Scene::new(3);
+    scene.feed(0, "abcd");
+    scene.add(0, 1);
+    for rival in ["abcx", "abx", "ax", "x"] {
+        scene.feed(0, rival);
+        scene.mesh.run(SETTLE);
+    }
+    scene.ends_as(r#"{"l":[],"n":{"$counter":1}}"#);
+    let kept = scene.mesh.quarantined(0, scene.space, "doc");
+    assert_eq!(kept.iter().filter(|kept| kept.writer.author == scene.mesh.nodes[0].key).count(), 2);
+}
+
+#[test]
+fn the_branch_that_a_revocation_accepted_wins_on_nodes_that_held_the_other() {
+    for (seed, rival) in ["x", "ax", "axy", "wxyz"].into_iter().enumerate() {
+        let mut scene = Scene::new(seed as u64);
+        scene.feed(0, "abc");
+        scene.feed(1, rival);
+        scene.add(0, 1);
+        scene.add(1, 10);
+        scene.mesh.revoke(0, scene.space, 3).unwrap();
+        scene.ends_as(r#"{"a":1,"b":1,"c":1,"l":[],"n":{"$counter":11}}"#);
+    }
+}
+
+#[test]
+fn an_original_that_a_pin_brings_back_does_not_count_beside_its_reissue() {
+    let mut scene = Scene::new(4);
+    scene.feed(1, "a");
+    scene.add(1, 1);
+    scene.link(0, 1);
+    scene.mesh.partition(&[0], &[1]);
+    scene.add(0, 10);
+    scene.mesh.revoke(0, scene.space, 3).unwrap();
+    scene.feed(2, "b");
+    scene.link(1, 2);
+    scene.mesh.assert_shown(&[1, 2], scene.space, "doc", Some(r#"{"l":[],"n":{"$counter":1}}"#));
+    scene.ends_as(r#"{"a":1,"l":[],"n":{"$counter":11}}"#);
+}
