@@ -30,8 +30,7 @@ use rand_chacha::ChaCha8Rng;
 
 pub use beacon::{Beacon, BeaconError, Facts, Lost, VerifiedBeacon};
 pub use memory::{Everybody, SightingRecord};
-pub(crate) use state::Progress;
-pub use state::{Reason, Seen, Sighting, State, StateChange};
+pub use state::{Progress, Reason, Seen, Sighting, State, StateChange};
 pub use view::{Hearsay, View};
 pub(crate) use view::{Liveness, ShortKey};
 pub use voice::{

@@ -136,6 +136,27 @@ mod tests {
     use super::*;
 
     #[test]
+    fn bodies_are_encoded_as_the_protocol_says() {
+        let to = AuthorKey([9; 32]);
+        let request =
+            ConfirmRequest { number: (1, 2), targets: vec![to.into()], documents: vec![], items: Some(7) };
+        assert_eq!(
+            codec::encode(&request),
+            [&[0xa4, 0, 0x82, 1, 2, 1, 0x81, 0x1b][..], &[9; 8], &[2, 0x80, 3, 7]].concat()
+        );
+        let progress = Progress { fingerprint: 4, documents: 5, changes: 6 };
+        let ack = Ack { to, request: [8; 32], held: vec![true], progress };
+        let parts = [
+            &[0xa4, 0, 0x58, 32][..],
+            &[9; 32],
+            &[1, 0x58, 32],
+            &[8; 32],
+            &[2, 0x81, 0xf5, 3, 0x83, 4, 5, 6],
+        ];
+        assert_eq!(codec::encode(&ack), parts.concat());
+    }
+
+    #[test]
     fn a_signature_covers_the_space_the_author_the_kind_and_the_body() {
         let (space, other) = (SpaceId([1; 32]), Identity::from_seed(&[2; 32]).key());
         let progress = Progress { fingerprint: 1, documents: 1, changes: 1 };

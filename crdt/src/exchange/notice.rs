@@ -8,7 +8,7 @@ use minicbor::{Decode, Decoder, Encode};
 use super::confirm::Envelope;
 use crate::bounded::decode_list;
 use crate::id::SpaceId;
-use crate::presence::{Liveness, View};
+use crate::presence::{Liveness, Progress, View};
 use crate::proof::ForkProof;
 use crate::seal::EpochKey;
 
@@ -41,6 +41,9 @@ pub(crate) enum Notice {
         #[cbor(n(1), decode_with = "decode_items")]
         heartbeats: Vec<(ByteVec, u64, Liveness)>,
     },
+    /// The sender has fetched changes by anti-entropy, which gossip will not bring, and now holds this much.
+    #[n(20)]
+    Fetched(#[n(0)] SpaceId, #[n(1)] Progress),
     /// Whether the sender could do without this connection.
     #[n(19)]
     WellConnected(#[n(0)] bool),

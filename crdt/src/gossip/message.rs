@@ -9,7 +9,7 @@ use crate::codec;
 use crate::exchange::confirm::{ACK_BYTES_MAX, Ack, ConfirmRequest, Envelope, Signed};
 use crate::exchange::notice::Notice;
 use crate::id::SpaceId;
-use crate::presence::{BeaconError, Hearsay, VerifiedBeacon, View};
+use crate::presence::{BeaconError, Hearsay, Progress, VerifiedBeacon, View};
 use crate::proof::VerifiedFork;
 use crate::seal::{self, EpochKey};
 
@@ -55,6 +55,8 @@ pub enum ScreenedNotice {
     View(SpaceId, View),
     /// Heartbeats that this node has missed.
     Heartbeats(SpaceId, Vec<Hearsay>),
+    /// The neighbour has fetched changes, and now holds this much.
+    Fetched(SpaceId, Progress),
     /// Whether the neighbour could do without this connection.
     WellConnected(bool),
     /// The neighbour's gossip key, after the hash of the removals that it covers.
@@ -94,6 +96,7 @@ impl ScreenedNotice {
                 };
                 Self::Fork(Box::new(proof.into_verified().map_err(malformed)?))
             }
+            Notice::Fetched(space, progress) => Self::Fetched(space, progress),
             Notice::View { space, view } => Self::View(space, view),
             Notice::WellConnected(well_connected) => Self::WellConnected(well_connected),
         })
@@ -102,7 +105,8 @@ impl ScreenedNotice {
     /// The space it is about, if it is about one.
     pub fn space(&self) -> Option<SpaceId> {
         match self {
-            Self::Acks(space, _)
+            Self::Fetched(space, _)
+            | Self::Acks(space, _)
             | Self::GossipKey(space, ..)
             | Self::View(space, _)
             | Self::Heartbeats(space, _) => Some(*space),

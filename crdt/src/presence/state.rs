@@ -125,7 +125,7 @@ impl Seen {
 
 /// How much of a space a node holds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
-pub(crate) struct Progress {
+pub struct Progress {
     /// Of its items.
     #[n(0)]
     pub(crate) fingerprint: u64,

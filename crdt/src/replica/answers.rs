@@ -267,6 +267,11 @@ impl Core {
             told.extend(item);
             grown.extend(item.filter(|_| self.held_items(space) != before).map(ItemKey::document));
         }
+        if !grown.is_empty()
+            && let Some(held) = self.spaces.get_mut(&space)
+        {
+            held.views.on_fetched(step.now.monotonic);
+        }
         let in_vain = |item: &ItemKey| told.contains(item) && !grown.contains(&item.document());
         let (again, goals): (Goals, Goals) = goals.into_iter().partition(|(item, _)| in_vain(item));
         // A peer that says there is more and sends nothing of what is wanted is not asked again.

@@ -145,6 +145,7 @@ impl Core {
             if let Some(old) = self.spaces.remove(id) {
                 space.presence.resume(old.presence);
                 (space.views, space.routes) = (old.views, old.routes);
+                space.views.reload();
                 space.join_refused = old.join_refused;
                 space.members_changed(now.monotonic);
             } else {

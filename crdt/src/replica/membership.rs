@@ -1,4 +1,4 @@
-//! Exchanges views of the membership with neighbours, so that states are right soon after a heal or a restart.
+//! Tells neighbours about members and fetched changes, so that news spreads soon after a heal or a restart.
 
 pub(super) mod schedule;
 
@@ -7,15 +7,35 @@ use super::step::Step;
 use crate::connect::AddressSource;
 use crate::exchange::notice::{NOTICE_ITEMS_MAX, Notice};
 use crate::id::{AuthorKey, SpaceId};
-use crate::presence::{Hearsay, State, StateChange, View};
+use crate::presence::{Hearsay, Progress, State, StateChange, View};
+use crate::time::Moment;
+
+/// A neighbour that lacks more changes than this is still catching up, and not worth a sync yet.
+const CATCHING_UP: u64 = 64;
 
 impl Core {
     pub(super) fn send_views(&mut self, step: &Step<'_>) {
         for space in self.spaces.values_mut() {
+            for peer in space.views.take_fetched(step.now.monotonic) {
+                if space.charter.is_member(peer) {
+                    self.notices.push(peer, Notice::Fetched(space.id, space.progress()));
+                }
+            }
             let due = space.views.take_due(step.now.monotonic, &mut self.rng, &space.presence);
             if let Some(peer) = due.filter(|peer| space.charter.is_member(*peer)) {
                 self.notices.push(peer, Notice::View { space: space.id, view: space.presence.view() });
             }
+        }
+    }
+
+    pub(super) fn take_fetched(&mut self, now: Moment, space: SpaceId, peer: AuthorKey, theirs: Progress) {
+        let Some(held) = self.spaces.get_mut(&space) else { return };
+        held.note_fingerprint(now, peer, theirs.fingerprint);
+        let own = held.progress();
+        let may_have_more = theirs.fingerprint != own.fingerprint
+            && own.changes.saturating_sub(theirs.changes) <= CATCHING_UP;
+        if may_have_more && self.fullness(space).is_none() {
+            self.sessions().repair_soon(now, peer);
         }
     }
 

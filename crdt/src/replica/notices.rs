@@ -36,6 +36,7 @@ impl Core {
         } else {
             match notice {
                 ScreenedNotice::Acks(space, acks) => self.take_acks(now, space, acks),
+                ScreenedNotice::Fetched(space, progress) => self.take_fetched(now, space, peer, progress),
                 ScreenedNotice::View(space, view) => self.take_view(step, space, peer, &view),
                 ScreenedNotice::Heartbeats(space, heard) => self.take_hearsay(step, space, peer, heard),
                 ScreenedNotice::WellConnected(is) => self.connect.on_connectivity(now, peer, is),

@@ -174,3 +174,15 @@ fn a_hub_reports_more_losses_than_fit_into_one_heartbeat() {
     mesh.run(7 * SECOND);
     assert_eq!(count(&mut mesh, 1, space, State::Away), 18);
 }
+
+#[test]
+fn what_a_leaf_wrote_offline_reaches_the_other_leaves_soon_after_it_returns() {
+    let (mut mesh, space) = star(8);
+    mesh.partition(&[0], &[1]);
+    mesh.put(1, space, "offline", "{}");
+    mesh.run(20 * SECOND);
+    mesh.cut.remove(&(0, 1));
+    mesh.connect(1, 0);
+    mesh.run(2 * SECOND);
+    assert!((0..8).all(|index| mesh.document(index, space, "offline").is_some()));
+}

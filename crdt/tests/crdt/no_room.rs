@@ -265,7 +265,11 @@ fn what_a_failed_step_lost_is_asked_for_once_when_the_store_takes_again() {
     assert_eq!(documents(&mesh, 2, space), 1, "it is lost");
     mesh.run(Duration::from_millis(500));
     assert_eq!(documents(&mesh, 2, space), 2);
-    assert!(asked(&mesh, 2) <= 4, "once: greeting, comparison, fetch, offer, not {}", asked(&mesh, 2));
+    assert!(
+        asked(&mesh, 2) <= 4 + 2,
+        "once: greeting, comparison, fetch, offer, and a notice to each neighbour, not {}",
+        asked(&mesh, 2)
+    );
 }
 
 #[test]

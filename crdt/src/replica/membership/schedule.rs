@@ -1,4 +1,4 @@
-//! When this node sends its view of one space's members, and to whom.
+//! When this node sends its view of one space's members or its own progress, and to whom.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -23,6 +23,9 @@ const CHECK_DELAY_MAX: Duration = Duration::from_secs(2);
 /// Least time between checks while a member is not alive. In a large space it is the heartbeat period.
 const CHECK_PERIOD_MIN: Duration = Duration::from_secs(60);
 
+/// Least time between two reports of fetched changes, each of which may start a sync at every neighbour.
+const FETCHED_SPACING: Duration = Duration::from_secs(2);
+
 /// Holds each connected member at most once.
 #[derive(Default)]
 pub(in crate::replica) struct ViewSchedule {
@@ -30,6 +33,8 @@ pub(in crate::replica) struct ViewSchedule {
     queue: VecDeque<AuthorKey>,
     send_at: Moment,
     check_at: Option<Moment>,
+    fetched_at: Option<Moment>,
+    fetched_not_before: Moment,
 }
 
 impl ViewSchedule {
@@ -44,6 +49,25 @@ impl ViewSchedule {
     pub(in crate::replica) fn on_peer_down(&mut self, peer: AuthorKey) {
         self.neighbours.remove(&peer);
         self.queue.retain(|queued| *queued != peer);
+    }
+
+    /// Anti-entropy has brought changes that the other neighbours may lack too.
+    pub(in crate::replica) fn on_fetched(&mut self, now: Moment) {
+        self.fetched_at.get_or_insert(self.fetched_not_before.max(now + DELAY));
+    }
+
+    /// A commit failed, so what was fetched may be lost.
+    pub(in crate::replica) fn reload(&mut self) {
+        self.fetched_at = None;
+    }
+
+    /// The neighbours that are to hear of fetched changes now.
+    pub(super) fn take_fetched(&mut self, now: Moment) -> BTreeSet<AuthorKey> {
+        if self.fetched_at.take_if(|at| *at <= now).is_none() {
+            return BTreeSet::new();
+        }
+        self.fetched_not_before = now + FETCHED_SPACING;
+        self.neighbours.clone()
     }
 
     /// Gets a second opinion soon.
@@ -86,7 +110,7 @@ impl ViewSchedule {
     }
 
     pub(in crate::replica) fn next_wakeup(&self) -> Option<Moment> {
-        self.queue.front().map(|_| self.send_at).into_iter().chain(self.check_at).min()
+        self.queue.front().map(|_| self.send_at).into_iter().chain(self.check_at).chain(self.fetched_at).min()
     }
 
     fn enqueue(&mut self, now: Moment, peer: AuthorKey) {
