@@ -134,11 +134,13 @@ impl Presence {
         seen.take_beacon(beacon, Seen { at: now, before: age });
         seen.second_hand = true;
         let is_gone = matches!(seen.state, State::Away | State::Left);
+        let is_away = seen.state == State::Away && seen.reason != Reason::NeverHeard;
         self.news.insert(author);
         match liveness {
             _ if self.is_connected(author) && !is_gone => None,
             _ if leaving => self.enter(author, now, State::Left, Reason::Farewell),
             Liveness::Up => self.believe_up(now, author),
+            _ if is_away => None,
             _ if is_gone => self.enter(author, now, State::Away, Reason::ReportedLost(from)),
             said => self.weigh(now, from, author, said),
         }

@@ -144,7 +144,8 @@ impl Fleet {
 
     /// Nobody reaches a node any more.
     fn cut_off(&self, node: &Node) {
-        for from in [&self.shore, &self.ship] {
+        // `shore` comes last, or it might still hear the node through `ship` and learn of the loss by report.
+        for from in [&self.ship, &self.shore] {
             from.run(&["peers", "block", &peer(from, name(node))]).expect(0);
         }
     }
