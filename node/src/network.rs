@@ -26,6 +26,7 @@ mod event;
 mod exchange;
 mod gossip;
 mod handle;
+mod instances;
 mod introductions;
 mod lasting;
 mod limits;

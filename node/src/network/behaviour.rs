@@ -44,7 +44,7 @@ impl Protocols {
         nat: Nat,
     ) -> Result<Self, NetworkError> {
         let identify = identify::Config::new(PROTOCOL.to_owned(), keypair.public())
-            .with_agent_version(config.agent.clone())
+            .with_agent_version(super::instances::with_instance(&config.agent))
             .with_hide_listen_addrs(true)
             .with_cache_size(0);
         let ping = ping::Config::new()

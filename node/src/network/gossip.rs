@@ -88,7 +88,7 @@ pub(super) struct FollowedOnly(Followed);
 impl DataTransform for FollowedOnly {
     fn inbound_transform(&self, message: RawMessage) -> Result<Message, io::Error> {
         if message.data.len() > GOSSIP_BYTES_MAX {
-            return Err(io::Error::other("longer than gossip may be"));
+            return Err(io::Error::other("exceeds the gossip size limit"));
         }
         if !self.0.contains(&message.topic) {
             return Err(io::Error::other("on a topic this node does not follow"));

@@ -26,6 +26,7 @@ use super::dials::Dials;
 use super::directory::{Agenda, Errand, Named, place};
 use super::gossip::{Followed, accept, topic_hash};
 use super::handle::{CommandQueue, NetworkHandle, Order};
+use super::instances::Instances;
 use super::introductions::Introductions;
 use super::lasting::Lasting;
 use super::limits::{
@@ -66,6 +67,7 @@ pub(super) struct SwarmTask {
     introductions: Introductions,
     /// Peers whose key proves further connections although they are connected: two processes have it.
     doubled: Lasting,
+    instances: Instances,
     /// Peers that end every connection before anything passed over it.
     closed_to_us: Lasting,
     unjudged: Unjudged,
@@ -143,6 +145,7 @@ impl SwarmTask {
             up: BTreeMap::new(),
             liveness: Liveness::new(config.patience, Instant::now()),
             introductions: Introductions::default(),
+            instances: Instances::default(),
             doubled: Lasting::new(config.patience),
             closed_to_us: Lasting::new(config.patience),
             unjudged: Unjudged::default(),

@@ -108,6 +108,8 @@ impl SwarmTask {
         };
         self.liveness.connected(connection, Instant::now());
         self.introductions.connected(connection);
+        let remote = address::without_peer(endpoint.get_remote_address()).to_string();
+        self.instances.connected(connection, author, remote, Instant::now());
         let relayed = endpoint.is_relayed();
         let address = address::without_peer(match endpoint {
             ConnectedPoint::Listener { local_addr, .. } if relayed => local_addr,
@@ -150,6 +152,7 @@ impl SwarmTask {
     fn disconnected(&mut self, peer_id: &PeerId, connection: ConnectionId, by: ClosedBy) {
         let was_useless = self.liveness.closed(connection);
         self.introductions.closed(connection);
+        self.instances.closed(connection);
         let Some(peer) = peer::author_key(peer_id) else {
             return;
         };
@@ -322,7 +325,8 @@ impl SwarmTask {
                 self.agenda.neighbour(Instant::now());
             }
         }
-        let how = Discovery::Identify { agent: shown(&info.agent_version) };
+        let how =
+            Discovery::Identify { agent: shown(self.instances.identified(connection, &info.agent_version)) };
         self.discovered(peer, info.listen_addrs, how);
     }
 
@@ -360,6 +364,9 @@ impl SwarmTask {
         if let (Ok(duration), Some(peer)) = (event.result, peer::author_key(&event.peer)) {
             self.liveness.answered(event.connection, Instant::now());
             self.closed_to_us.over(&peer);
+            if let Some(address) = self.instances.duplicate(event.connection, duration, Instant::now()) {
+                self.outbox.mention(Event::Doubled { peer, address });
+            }
             self.outbox.mention(Event::RoundTrip { peer, duration });
         }
     }

@@ -1,0 +1,92 @@
+//! Detects two processes that are connected to this node with the same key.
+//!
+//! Each process appends a random instance ID to its identify agent string. Two IDs for one key are normal just
+//! after a restart, while the dead connection lingers. They prove a copy once the older instance answers a ping
+//! that was sent after the newer one appeared. Version 0.1.0 sends no ID.
+
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, RandomState};
+use std::time::Duration;
+
+use libp2p::swarm::ConnectionId;
+use starling_crdt::id::AuthorKey;
+use tokio::time::Instant;
+
+const SEPARATOR: &str = " instance/";
+/// Allows for the time between an event on a connection and its handling here.
+const MARGIN: Duration = Duration::from_secs(2);
+
+/// Appends a new instance ID to an agent string.
+pub(super) fn with_instance(agent: &str) -> String {
+    format!("{agent}{SEPARATOR}{:016x}", RandomState::new().hash_one(agent))
+}
+
+/// One entry per open connection.
+#[derive(Default)]
+pub(super) struct Instances(BTreeMap<ConnectionId, Connection>);
+
+struct Connection {
+    peer: AuthorKey,
+    address: String,
+    since: Instant,
+    instance: Option<u64>,
+}
+
+impl Instances {
+    pub(super) fn connected(&mut self, id: ConnectionId, peer: AuthorKey, address: String, now: Instant) {
+        self.0.insert(id, Connection { peer, address, since: now, instance: None });
+    }
+
+    pub(super) fn closed(&mut self, id: ConnectionId) {
+        self.0.remove(&id);
+    }
+
+    /// Records the instance ID in an agent string, and returns the string without it.
+    pub(super) fn identified<'a>(&mut self, id: ConnectionId, agent: &'a str) -> &'a str {
+        let Some((agent, instance)) = agent.rsplit_once(SEPARATOR) else { return agent };
+        if let Some(connection) = self.0.get_mut(&id) {
+            connection.instance = u64::from_str_radix(instance, 16).ok();
+        }
+        agent
+    }
+
+    /// Given a ping that was just answered, returns the address of a newer process with the same key.
+    pub(super) fn duplicate(&self, id: ConnectionId, round_trip: Duration, now: Instant) -> Option<String> {
+        let older = self.0.get(&id)?;
+        let is_copy = |newer: &&Connection| {
+            newer.peer == older.peer
+                && newer.instance.zip(older.instance).is_some_and(|(one, other)| one != other)
+                && newer.since >= older.since
+                && newer.since + MARGIN + round_trip < now
+        };
+        self.0.values().find(is_copy).map(|newer| newer.address.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_two_live_instances_of_one_key_are_a_duplicate() {
+        let (start, id) = (Instant::now(), ConnectionId::new_unchecked);
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let (first, second) = (with_instance("s/1"), with_instance("s/1"));
+        for (key, agent, is_copy) in
+            [(1, &*second, true), (1, &*first, false), (2, &*second, false), (1, "s/1", false)]
+        {
+            let mut instances = Instances::default();
+            instances.connected(id(1), AuthorKey([1; 32]), "old".to_owned(), at(0));
+            instances.connected(id(2), AuthorKey([key; 32]), "new".to_owned(), at(10));
+            assert_eq!([instances.identified(id(1), &first), instances.identified(id(2), agent)], ["s/1"; 2]);
+            assert_eq!(instances.duplicate(id(2), Duration::ZERO, at(20)), None, "a restart");
+            assert_eq!(instances.duplicate(id(1), Duration::from_secs(11), at(20)), None, "a late answer");
+            assert_eq!(
+                instances.duplicate(id(1), Duration::ZERO, at(20)).as_deref(),
+                is_copy.then_some("new")
+            );
+            instances.closed(id(2));
+            assert_eq!(instances.duplicate(id(1), Duration::ZERO, at(20)), None);
+        }
+    }
+}
