@@ -66,7 +66,7 @@ pub enum PemError {
     #[error("expected a PEM block that starts with `-----BEGIN PRIVATE KEY-----`")]
     NotPem,
     /// A private key, but none we can use.
-    #[error("the PEM block holds no ed25519 private key in PKCS#8 form: {0}")]
+    #[error("the PEM block is not an ed25519 private key in PKCS#8 form: {0}")]
     NotEd25519(String),
     /// The public half in the file belongs to another secret.
     #[error("the public key in the PEM block does not belong to its secret key")]

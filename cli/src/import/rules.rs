@@ -11,6 +11,10 @@ use super::{Size, steps};
 
 /// Why every node would refuse the line, if it would.
 pub(crate) fn check(line: &BatchLine, size: Size) -> Result<(), String> {
+    let has_dot_segment = DocumentName::new(line.doc()).is_ok_and(|name| name.has_dot_segment());
+    if has_dot_segment && !matches!(line, BatchLine::Delete { .. }) {
+        return Err(format!("a new document's name cannot have a `.` or `..` segment: {:?}", line.doc()));
+    }
     if let Some((doc, value)) = steps::large_put(line, size) {
         DocumentName::new(doc).map_err(|error| error.to_string())?;
         return steps::plan(value).map(drop).map_err(|problem| problem.to_string());

@@ -113,8 +113,10 @@ fn dot_segments_are_refused_in_new_names_and_reported_in_existing_ones() {
     for name in [".", "..", "a/./b", "a/..", "../a"] {
         node.refuses(&["put", name, "{}"], Code::BadDocumentName);
     }
-    let batch = run_with_input(node.command(&["batch"]), r#"{"op":"put","doc":"a/../b","value":{}}"#);
-    assert!(batch.code != Some(0) && batch.stderr.contains("segment"), "{}", batch.stderr);
+    for command in [&["batch"][..], &["batch", "--dry-run"]] {
+        let batch = run_with_input(node.command(command), r#"{"op":"put","doc":"a/../b","value":{}}"#);
+        assert!(batch.code != Some(0) && batch.stderr.contains("segment"), "{}", batch.stderr);
+    }
     for name in ["config/web", ".hidden", "a/...", "a..b"] {
         node.run(&["put", name, "{}"]).expect(0);
     }
@@ -159,4 +161,15 @@ fn reading_before_the_first_change_says_that_the_document_did_not_exist() {
     node.run(&["put", "a", "{}"]).expect(0);
     let error = node.run(&["get", "a", "--at", "2001-01-01"]).expect(3).stderr;
     assert!(error.contains("did not exist at 2001-01-01") && !error.contains("heads"), "{error}");
+}
+
+#[test]
+fn two_running_copies_raise_a_warning() {
+    let directory = tempfile::tempdir().unwrap();
+    let (one, two) = pair(directory.path());
+    let copies = [two.directory.clone(), directory.path().join("copy")];
+    two.kill();
+    copy_node(&copies[0], &copies[1]);
+    let _running = copies.map(|copy| Node::start(&copy, &[]));
+    until("the peer warns", TIMEOUT, || one.run(&["status"]).stdout.contains("same-identity"));
 }

@@ -254,7 +254,7 @@ impl Core {
             }
             _ => {
                 self.offend(step, comparing.wish.peer, Offence::Garbage, "unexpected_answer");
-                let why = Unasked::Refused("it answered another question".to_owned());
+                let why = Unasked::Refused("its response does not match the request".to_owned());
                 return Ok(Some(Ok(Compared::Unasked(why))));
             }
         }

@@ -66,7 +66,7 @@ impl<S: Store> Replica<S> {
             return Ok(());
         }
         self.stale = true;
-        Err(StoreError::Io("what became of an earlier commit shows only now".to_owned()))
+        Err(StoreError::Io("an earlier commit that was reported as failed took effect".to_owned()))
     }
 }
 

@@ -324,10 +324,10 @@ pub struct Waited {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// This node does not hold the space.
-    #[error("this node holds no space {0}")]
+    #[error("this node is not in space {0}")]
     UnknownSpace(SpaceId),
     /// It holds the space already.
-    #[error("this node holds space {0} already")]
+    #[error("this node is already in space {0}")]
     KnownSpace(SpaceId),
     /// The own key lacks the right.
     #[error("this node may not {action}")]
@@ -336,7 +336,7 @@ pub enum Refusal {
         action: &'static str,
     },
     /// The precondition does not hold.
-    #[error("the document is not as the precondition says")]
+    #[error("the document does not match the precondition")]
     Precondition {
         /// Its heads.
         heads: Vec<ChangeHash>,
@@ -357,7 +357,7 @@ pub enum Refusal {
     #[error(transparent)]
     Issue(#[from] IssueError),
     /// The charter takes no more statements.
-    #[error("the charter is full")]
+    #[error("the membership log is full")]
     CharterFull,
     /// A bound of this node is reached.
     #[error("too many {what}")]
@@ -366,7 +366,7 @@ pub enum Refusal {
         what: &'static str,
     },
     /// The space holds as much as this node keeps of one.
-    #[error("the space holds {bytes} bytes of changes, and this node keeps {most} of one")]
+    #[error("the space uses {bytes} bytes, and its quota on this node is {most} bytes")]
     SpaceFull {
         /// Bytes of its changes.
         bytes: u64,
@@ -374,13 +374,13 @@ pub enum Refusal {
         most: u64,
     },
     /// No other node is known to hold what this one holds of the space.
-    #[error("no other node confirmed that it holds all of this space")]
+    #[error("no other node confirmed that it has all of this space's changes")]
     HeldNowhereElse,
     /// A peer cannot be this node itself.
-    #[error("that is this node itself")]
+    #[error("that peer is this node")]
     ThisNode,
     /// The address is no seed.
-    #[error("this node was not told to dial that address")]
+    #[error("that address is not among this node's added peers")]
     UnknownAddress {
         /// Those it was told.
         seeds: Vec<Address>,
@@ -389,6 +389,6 @@ pub enum Refusal {
     #[error("the store failed; whether the write is durable is unknown")]
     Store(#[from] StoreError),
     /// Automerge failed on the document: a defect of Starling. Nothing was written.
-    #[error("building or changing the document failed inside; nothing was written")]
+    #[error("internal error while loading or editing the document; nothing was written")]
     Internal,
 }

@@ -135,7 +135,7 @@ pub(super) fn say_repaired(repaired: &Repaired, asked: &str, out: &mut Output) -
         .findings
         .iter()
         .filter(|finding| finding.mendable)
-        .try_for_each(|finding| line(out, "mended", finding))?;
+        .try_for_each(|finding| line(out, out.wording("repaired", "mended"), finding))?;
     losses(found, out)?;
     if let Some(aside) = aside {
         note(&format!("damaged rows were moved to {aside}"));
@@ -151,7 +151,7 @@ pub(super) fn print(found: &Verified, out: &mut Output) -> std::io::Result<()> {
     if out.is_json() {
         return out.json_line(found);
     }
-    found.findings.iter().try_for_each(|finding| line(out, "wrong", finding))?;
+    found.findings.iter().try_for_each(|finding| line(out, out.wording("damaged", "wrong"), finding))?;
     losses(found, out)?;
     let unnamed = found.wrong.saturating_sub(found.findings.len() as u64);
     if unnamed > 0 {
@@ -174,7 +174,7 @@ fn line(out: &mut Output, verb: &str, finding: &Finding) -> std::io::Result<()> 
         _ if finding.mendable => "",
         // A page of the file, of which only a stopped node can make a new one.
         "unreadable" => " (stop the node, then repeat with --repair)",
-        _ => " (not mendable: restore a backup, or join again with a ticket)",
+        _ => " (cannot be repaired: restore a backup, or join again with a ticket)",
     };
     out.line(&format!("{verb} {}: {space}{doc}{}{remedy}", finding.code, finding.what))
 }
