@@ -82,7 +82,7 @@ pub enum InsertError {
     #[error("the statement belongs to space {0}")]
     ForeignSpace(SpaceId),
     /// This node's bound on statements is reached. The charter stays as it is.
-    #[error("the charter is full: it holds {0} statements")]
+    #[error("the membership log is full ({0} statements)")]
     Full(usize),
 }
 

@@ -58,6 +58,7 @@ pub use documents::Memory;
 pub use effect::*;
 pub use event::{Action, Event};
 pub use input::*;
+pub use leave::finish_leaving;
 pub use options::Options;
 pub use write::WRITE_AFTER_REMOVAL;
 
@@ -218,6 +219,7 @@ impl<S: Store> Replica<S> {
             let checked = self.core.documents.unchecked().checked(commit);
             let meta = MetaRecord { commit, arrival: self.core.arrival, checked };
             transaction.put(Table::Meta, META_KEY.to_vec(), &meta);
+            self.core.timeline.save(commit, &mut transaction);
         }
         let batch = transaction.into_batch();
         let failure = match finished {
@@ -324,6 +326,13 @@ impl<S: Store> Replica<S> {
     /// as much or [`crate::limits::HISTORIES_BYTES_MAX`].
     pub fn bound_documents(&mut self, bytes_max: usize) {
         self.core.documents.set_budget(bytes_max);
+    }
+
+    /// Gives this run's commits positions that no copy of the store shares; see [`crate::store::Timeline`].
+    /// Call it once after opening, with a random nonce.
+    pub fn begin_run(&mut self, nonce: u32) {
+        let last_commit = self.core.last_commit();
+        self.core.timeline.begin_run(last_commit, nonce);
     }
 
     /// Documents that exist and changes held, in all spaces together.

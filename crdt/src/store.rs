@@ -11,12 +11,14 @@ mod memory;
 
 pub mod contract;
 pub mod tables;
+mod timeline;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
 pub use memory::MemoryStore;
+pub use timeline::Timeline;
 
 use crate::id::StoreId;
 

@@ -227,6 +227,7 @@ impl NodeBuilder {
             nonce
         });
         let mut replica = Replica::open(store, author, options, random()?, nonces, clock.now())?;
+        replica.begin_run(u32::from_le_bytes(random()?));
         // Half for the writer, half for readers.
         let documents_bytes = usize::try_from(config.documents_memory.bytes() / 2).unwrap_or(usize::MAX);
         replica.bound_documents(documents_bytes);

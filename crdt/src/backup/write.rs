@@ -8,6 +8,7 @@ use sha2::{Digest, Sha256};
 use super::{END, End, FRAME_BYTES, HEADER, Header, MAGIC, PAGE_ROWS, ROWS, Rows, VERSION, frame};
 use crate::codec;
 use crate::id::AuthorKey;
+use crate::store::tables::{LEAVING_PREFIX, walk_prefix};
 use crate::store::{KeyRange, StoreError, StoreRead, Table};
 use crate::time::WallTime;
 
@@ -18,6 +19,8 @@ pub struct BackupWriter<'s> {
     tables: std::array::IntoIter<Table, { Table::ALL.len() }>,
     table: Option<Table>,
     after: Bound<Vec<u8>>,
+    /// Key prefixes of the spaces that the node has left. Their remaining rows are not backed up.
+    left: Vec<[u8; 4]>,
     rows: u64,
     hash: Sha256,
     ended: bool,
@@ -30,7 +33,17 @@ impl<'s> BackupWriter<'s> {
         let mut tables = Table::ALL.into_iter();
         let table = tables.next();
         let (header, after) = (Some(header), Bound::Unbounded);
-        Self { store, header, tables, table, after, rows: 0, hash: Sha256::new(), ended: false }
+        Self {
+            store,
+            header,
+            tables,
+            table,
+            after,
+            left: Vec::new(),
+            rows: 0,
+            hash: Sha256::new(),
+            ended: false,
+        }
     }
 
     /// The next bytes; none after the last.
@@ -39,6 +52,12 @@ impl<'s> BackupWriter<'s> {
     /// [`StoreError`] of the store: the backup is then worth nothing.
     pub fn next_bytes(&mut self) -> Result<Option<Vec<u8>>, StoreError> {
         let bytes = if let Some(header) = self.header.take() {
+            walk_prefix(self.store, Table::Meta, LEAVING_PREFIX, |key, _| {
+                self.left.extend(
+                    key.strip_prefix(LEAVING_PREFIX).and_then(|index| <[u8; 4]>::try_from(index).ok()),
+                );
+                Ok(())
+            })?;
             [MAGIC.as_slice(), &frame(HEADER, &codec::encode(&header))].concat()
         } else if let Some(rows) = self.next_rows()? {
             frame(ROWS, &codec::encode(&rows))
@@ -65,8 +84,13 @@ impl<'s> BackupWriter<'s> {
                 let page = self.store.rows(table, range, PAGE_ROWS)?;
                 let ended = page.is_empty();
                 for (key, value) in page {
-                    bytes += key.len() + value.len();
                     self.after = Bound::Excluded(key.clone());
+                    if Table::OF_SPACES.contains(&table)
+                        && self.left.iter().any(|space| key.starts_with(space))
+                    {
+                        continue;
+                    }
+                    bytes += key.len() + value.len();
                     self.rows += 1;
                     cells.extend([ByteVec::from(key), ByteVec::from(value)]);
                     if bytes >= FRAME_BYTES {

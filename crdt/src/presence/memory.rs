@@ -90,6 +90,11 @@ impl Presence {
         self.news.extend(told.map(|(author, _)| *author));
     }
 
+    /// Makes this node's heartbeats continue above `floor`.
+    pub(crate) fn raise_own_counter(&mut self, floor: u64) {
+        self.voice.counter = self.voice.counter.max(floor);
+    }
+
     /// Whether there is news that the store does not know.
     pub fn has_news(&self) -> bool {
         !self.news.is_empty()

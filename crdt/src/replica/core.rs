@@ -22,11 +22,11 @@ use crate::address::Address;
 use crate::budget::Budget;
 use crate::connect::{ConnectPolicy, PeerRecord};
 use crate::gossip::Screener;
-use crate::id::{AuthorKey, DocumentName, SpaceId, StoreId};
+use crate::id::{AuthorKey, DocumentName, SpaceId};
 use crate::identity::Identity;
 use crate::presence::Everybody;
 use crate::store::tables::{META_KEY, MetaRecord, SpaceIndex, SpaceRecord, record, walk_prefix};
-use crate::store::{StoreError, StoreRead, Table};
+use crate::store::{StoreError, StoreRead, Table, Timeline};
 use crate::time::{Moment, Now};
 use crate::view::{DocumentKey, WriterView};
 
@@ -43,7 +43,7 @@ pub(super) fn stored_meta(store: &dyn StoreRead) -> Result<MetaRecord, StoreErro
 pub(super) struct Core {
     pub(super) identity: Identity,
     pub(super) options: Options,
-    pub(super) store_id: StoreId,
+    pub(super) timeline: Timeline,
     pub(super) rng: ChaCha8Rng,
     pub(super) nonces: NonceSource,
     pub(super) screener: Screener,
@@ -89,7 +89,7 @@ impl Core {
         let mut core = Self {
             identity,
             options,
-            store_id: store.store_id(),
+            timeline: Timeline::load(store)?,
             rng: ChaCha8Rng::from_seed(seed),
             nonces,
             screener: Screener::default(),
@@ -124,6 +124,7 @@ impl Core {
             Ok(())
         })?;
         core.load_seeds(store)?;
+        core.load_heartbeat_counter(store)?;
         Ok(core)
     }
 

@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use super::core::Core;
 use super::effect::{Effect, Refusal};
+use super::space::still_leaving;
 use super::step::Step;
 use crate::id::SpaceId;
-use crate::store::tables::{SpaceIndex, gossip_key_key, leaving_key};
-use crate::store::{KeyRange, StoreError, StoreRead, Table, after_prefix};
+use crate::store::tables::{SpaceIndex, Transaction, gossip_key_key, leaving_key};
+use crate::store::{KeyRange, Store, StoreError, StoreRead, Table, after_prefix};
 use crate::time::Moment;
 
 /// Rows removed in one step. A row holds up to 1 MiB and is read before it goes.
@@ -72,22 +73,43 @@ impl Core {
     }
 
     fn remove_rows(&mut self, step: &mut Step<'_>, index: SpaceIndex) -> Result<(), StoreError> {
-        step.transaction.make_room();
-        let mut room = ROWS_REMOVED_MAX;
-        for table in Table::OF_SPACES {
-            room -= remove_page(step, table, index, room)?;
-            if room == 0 {
-                return Ok(());
-            }
+        if remove_some(&mut step.transaction, index)? {
+            self.leaving.remove(&index);
         }
-        step.transaction.remove(Table::Meta, leaving_key(index));
-        self.leaving.remove(&index);
         Ok(())
     }
 }
 
+/// Removes all remaining rows of the spaces that a stopped node has left.
+///
+/// # Errors
+/// [`StoreError`] of the store. The removal can be resumed.
+pub fn finish_leaving(store: &mut impl Store) -> Result<(), StoreError> {
+    while let Some(index) = still_leaving(store)?.pop_first() {
+        let mut transaction = Transaction::new(store);
+        remove_some(&mut transaction, index)?;
+        let batch = transaction.into_batch();
+        store.commit(&batch)?;
+    }
+    Ok(())
+}
+
+/// Removes one page of a space's rows. Returns true after the last, when it also removes the space's mark.
+fn remove_some(transaction: &mut Transaction<'_>, index: SpaceIndex) -> Result<bool, StoreError> {
+    transaction.make_room();
+    let mut room = ROWS_REMOVED_MAX;
+    for table in Table::OF_SPACES {
+        room -= remove_page(transaction, table, index, room)?;
+        if room == 0 {
+            return Ok(false);
+        }
+    }
+    transaction.remove(Table::Meta, leaving_key(index));
+    Ok(true)
+}
+
 fn remove_page(
-    step: &mut Step<'_>,
+    transaction: &mut Transaction<'_>,
     table: Table,
     index: SpaceIndex,
     room: usize,
@@ -95,8 +117,8 @@ fn remove_page(
     let first = index.all();
     let past = after_prefix(&first);
     let end = past.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-    let rows = step.transaction.rows(table, KeyRange { start: Bound::Included(&first), end }, room)?;
+    let rows = transaction.rows(table, KeyRange { start: Bound::Included(&first), end }, room)?;
     let count = rows.len();
-    rows.into_iter().for_each(|(key, _)| step.transaction.remove(table, key));
+    rows.into_iter().for_each(|(key, _)| transaction.remove(table, key));
     Ok(count)
 }

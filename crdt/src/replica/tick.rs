@@ -28,9 +28,14 @@ const FORGET_REQUESTS_EVERY: Duration = Duration::from_secs(60);
 const FORGET_REQUESTS_PAUSE: Duration = Duration::from_secs(1);
 /// Remembered requests looked at in one page.
 const FORGET_REQUESTS_ROWS: usize = 512;
-/// Least time between two writings of peers' addresses to the store: a crash forgets no more than that,
-/// and peers that come and go cause no more commits.
+/// Sustained interval between writes of peers' addresses, so that flapping peers cause few commits.
 const PEERS_STORED_EVERY: Duration = Duration::from_secs(2);
+/// Writes allowed ahead of that rate, so that a new address is normally durable in the step that learns it.
+const PEERS_STORED_BURST: u32 = 8;
+/// Key in [`Table::Meta`] of this node's highest heartbeat counter. It is stored with the members' states.
+const HEARTBEAT_KEY: &[u8] = b"heartbeat";
+/// More heartbeats than a node sends within [`SIGHTINGS_STORED_EVERY`].
+const HEARTBEATS_UNSTORED_MAX: u64 = 1_000;
 /// After a commit failed, how long until what it said of peers and members is told again: no more often, for
 /// each further failure makes this node read its store anew.
 const TOLD_AGAIN_AFTER: Duration = Duration::from_secs(60);
@@ -77,7 +82,9 @@ impl Core {
             self.store_sightings(step, Everybody::Too);
         }
         if now >= self.upkeep.store_peers_at && self.is_to_be_stored() {
-            self.upkeep.store_peers_at = now + PEERS_STORED_EVERY;
+            let paid_at = self.upkeep.peer_writes_paid_at.max(now) + PEERS_STORED_EVERY;
+            self.upkeep.peer_writes_paid_at = paid_at;
+            self.upkeep.store_peers_at = now + paid_at.since(now + PEERS_STORED_EVERY * PEERS_STORED_BURST);
             self.store_peers(step);
             self.store_sightings(step, Everybody::Not);
         }
@@ -183,6 +190,21 @@ impl Core {
                 }
             }
         }
+        let counter = self.spaces.values().map(|space| space.presence.own_counter()).max();
+        if let Some(counter) = counter.filter(|_| !step.transaction.is_empty()) {
+            step.transaction.put(Table::Meta, HEARTBEAT_KEY.to_vec(), &counter);
+        }
+    }
+
+    /// Continues above the last run's heartbeats, which peers would otherwise prefer if the clock was set back.
+    /// Without a readable counter, the node relies on its peers to correct it.
+    pub(super) fn load_heartbeat_counter(&mut self, store: &dyn StoreRead) -> Result<(), StoreError> {
+        let row = store.value(Table::Meta, HEARTBEAT_KEY)?;
+        if let Some(counter) = row.and_then(|row| record::<u64>(&row, "heartbeat counter").ok()) {
+            let floor = counter.saturating_add(HEARTBEATS_UNSTORED_MAX);
+            self.spaces.values_mut().for_each(|space| space.presence.raise_own_counter(floor));
+        }
+        Ok(())
     }
 
     pub(super) fn store_peer(&mut self, step: &mut Step<'_>, peer: AuthorKey) {

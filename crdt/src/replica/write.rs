@@ -245,7 +245,7 @@ impl Core {
     }
 
     pub(super) fn position(&self, commit: u64) -> Position {
-        Position { store: self.store_id, commit }
+        self.timeline.position(commit)
     }
 }
 

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use starling_crdt::backup::BackupWriter;
 use starling_crdt::charter::Role;
 use starling_crdt::document::{Edit, Json};
 use starling_crdt::presence::{Reason, State};
-use starling_crdt::replica::{Input, LocalRequest, Refusal, Reply, RequestTicket};
-use starling_crdt::store::{KeyRange, StoreRead, Table};
+use starling_crdt::replica::{Input, LocalRequest, Refusal, Reply, RequestTicket, finish_leaving};
+use starling_crdt::store::{KeyRange, MemoryStore, Store, StoreRead, Table, WriteBatch};
+use starling_crdt::time::WallTime;
 use starling_testkit::mesh::Mesh;
 use starling_testkit::mesh::failing::How;
 
@@ -283,4 +285,30 @@ fn who_joins_again_has_all_although_comparing_had_brought_nothing_for_long() {
     mesh.request(1, LocalRequest::Join { ticket: Box::new(ticket) }).unwrap();
     mesh.run(Duration::from_secs(60));
     assert_eq!(mesh.contents(1, space).len(), 1);
+}
+
+#[test]
+fn rows_awaiting_removal_are_not_backed_up_and_can_be_removed_offline() {
+    let mut mesh = Mesh::new(1, 2);
+    let space = mesh.shared_space();
+    for number in 0..100 {
+        mesh.put(0, space, &format!("secret/{number}"), "{}");
+    }
+    mesh.request(0, LocalRequest::LeaveSpace { space, confirm: None }).unwrap();
+    let (original, mut batch) = (mesh.nodes[0].store(), WriteBatch::default());
+    for table in Table::ALL {
+        for (key, value) in original.rows(table, KeyRange::ALL, usize::MAX).unwrap() {
+            batch.put(table, key, value);
+        }
+    }
+    let mut store = MemoryStore::new(original.store_id());
+    store.commit(&batch).unwrap();
+    assert!(rows(&store) > 100);
+
+    let mut backup = BackupWriter::new(&store, mesh.nodes[0].key, WallTime(0));
+    while let Some(bytes) = backup.next_bytes().unwrap() {
+        assert!(!String::from_utf8_lossy(&bytes).contains("secret/"));
+    }
+    finish_leaving(&mut store).unwrap();
+    assert_eq!(rows(&store), 0);
 }

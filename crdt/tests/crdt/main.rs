@@ -29,6 +29,7 @@ mod old_rules;
 mod protocol_golden;
 mod relayed;
 mod replicas;
+mod restarts;
 mod revocation;
 mod rights;
 mod stored_bytes;

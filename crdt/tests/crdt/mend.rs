@@ -97,7 +97,9 @@ fn every_harmed_row_of_a_running_node_is_put_right_while_everybody_writes() {
     for table in tables {
         for harm in [Some(vec![0xff; 9]), None] {
             let (mut mesh, space) = busy(20);
-            let found = rows(mesh.nodes[1].store(), table);
+            let mut found = rows(mesh.nodes[1].store(), table);
+            // The other rows of this table are hints that a node can do without.
+            found.retain(|(key, _)| table != Table::Meta || key == starling_crdt::store::tables::META_KEY);
             let what = format!("{table:?} {harm:?}");
             let at = found.len().checked_sub(1).unwrap_or_else(|| panic!("{what}: no row")) / 2;
             // Bytes in the order of changes mean nothing; these keys are enough to be found by.

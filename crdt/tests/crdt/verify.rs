@@ -81,7 +81,9 @@ fn every_row_that_is_gone_is_found_and_the_store_heals() {
     let of_space = [Table::Deltas, Table::Frontiers, Table::Documents, Table::Changed, Table::Incarnations];
     for table in of_space.into_iter().chain([Table::Meta]) {
         let (mut mesh, space) = busy(3);
-        let found = rows(mesh.nodes[1].store(), table);
+        let mut found = rows(mesh.nodes[1].store(), table);
+        // The other rows of this table are hints that a node can do without.
+        found.retain(|(key, _)| table != Table::Meta || key == starling_crdt::store::tables::META_KEY);
         let key = found[found.len() / 2].0.clone();
         plant(&mut mesh, 1, table, key, None);
         assert!(!check(&mesh, 1).is_sound(), "{table:?}");

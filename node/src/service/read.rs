@@ -13,7 +13,7 @@ use starling_crdt::{
     document::{Json, Pointer, Poison},
     id::{ChangeHash, DocumentName, Position, SpaceId},
     store::{
-        Table,
+        Table, Timeline,
         tables::{META_KEY, MetaRecord, record},
     },
     view::Reader,
@@ -88,7 +88,7 @@ pub fn position(reader: &Reader) -> Result<Position, ServiceError> {
     let store = reader.store();
     let meta: Option<MetaRecord> =
         store.value(Table::Meta, META_KEY)?.map(|value| record(&value, "meta record")).transpose()?;
-    Ok(Position { store: store.store_id(), commit: meta.map_or(0, |meta| meta.commit) })
+    Ok(Timeline::load(store)?.position(meta.map_or(0, |meta| meta.commit)))
 }
 
 /// One page of documents, ordered by name.

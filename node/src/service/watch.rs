@@ -10,6 +10,7 @@ use starling_api::{Code, Problem};
 use starling_crdt::{
     id::{Position, SpaceId},
     replica::DocumentChange,
+    store::Timeline,
 };
 use tokio::sync::{
     OwnedSemaphorePermit,
@@ -63,14 +64,15 @@ impl Service {
         let live = node.handle.changes();
         node.reader().space(space)?;
         let now = read::position(node.reader())?;
+        let timeline = Timeline::load(node.store())?;
         let began = match since {
             None => now,
-            Some(since) if since.store != now.store || since.commit > now.commit => {
+            Some(since) if since != timeline.position(since.commit) || since.commit > now.commit => {
                 return Err(Problem::new(
                     Code::PositionOfAnotherStore,
                     format!("position {since} does not belong to this node's store, which is at {now}"),
                 )
-                .with_hint("a position is valid on one node until it is restored; start a new watch, then list the documents")
+                .with_hint("a position is valid on one node until it is restored or rolled back; start a new watch, then list the documents")
                 .into());
             }
             Some(since) => since,
@@ -142,14 +144,15 @@ impl Watch {
     async fn read_past(&mut self) -> Result<(), ServiceError> {
         // What is announced until then is in the store already.
         self.live = self.live.resubscribe();
-        let (space, since, store) = (self.space, self.reached, self.node.reader().store().store_id());
+        let (space, since) = (self.space, self.reached);
         let page = self.node.aside(move |reader| reader.changed_since(space, since, PAGE_CHANGES)).await??;
+        let timeline = Timeline::load(self.node.store())?;
         self.take(page.documents.into_iter().map(|(document, known)| DocumentChange {
             space,
             document,
             heads: known.heads,
             author: known.author,
-            position: Position { store, commit: known.commit },
+            position: timeline.position(known.commit),
             deleted: known.deleted,
         }));
         (self.behind, self.reached) = (page.more, page.reached);

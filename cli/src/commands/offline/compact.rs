@@ -2,6 +2,7 @@
 
 use clap::Args;
 use starling_api::ExitCode as Exit;
+use starling_crdt::replica::finish_leaving;
 use starling_crdt::store::StoreError;
 
 use super::{directory_or_own, stopped, store_path, verify};
@@ -67,7 +68,9 @@ fn stopped_node(global: &Global, failure: Failure, out: &mut Output) -> Outcome 
     };
     let before = size()?;
     let working = at_work("compacting");
-    verify::open(&directory)?.shrink().map_err(refused)?;
+    let mut store = verify::open(&directory)?;
+    finish_leaving(&mut store).map_err(refused)?;
+    store.shrink().map_err(refused)?;
     drop(working);
     let after = size()?;
     if out.is_json() {

@@ -16,6 +16,8 @@ pub(super) const SIGHTINGS_STORED_EVERY: Duration = Duration::from_secs(600);
 /// When upkeep is due next.
 pub(in crate::replica) struct Upkeep {
     pub(super) store_peers_at: Moment,
+    /// When the writes of peers so far would have been due at the sustained rate.
+    pub(super) peer_writes_paid_at: Moment,
     pub(super) store_sightings_at: Moment,
     /// Absent while no request is remembered.
     pub(super) forget_requests_at: Option<Moment>,
@@ -64,6 +66,7 @@ impl Upkeep {
     pub(in crate::replica) fn new(now: Moment) -> Self {
         Self {
             store_peers_at: now,
+            peer_writes_paid_at: now,
             store_sightings_at: now + SIGHTINGS_STORED_EVERY,
             forget_requests_at: Some(now),
             forget_after: Vec::new(),

@@ -145,6 +145,13 @@ impl Mesh {
         self.restart_with_quota(index, None);
     }
 
+    /// Restarts a node whose clock, while it starts, shows the time at which the mesh began.
+    pub fn restart_with_clock_reset(&mut self, index: usize) {
+        self.restart(index);
+        let old = &self.nodes[index];
+        self.nodes[index] = Node::open(old.seed, old.starts, Some((old.store.clone(), 1_000_000)), None);
+    }
+
     /// Restarts a node that keeps so many bytes of each space.
     pub fn restart_with_quota(&mut self, index: usize, space_bytes_max: Option<u64>) {
         for other in 0..self.nodes.len() {
