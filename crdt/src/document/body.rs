@@ -28,10 +28,10 @@ pub enum BodyError {
     #[error("a document is a JSON object at its root")]
     RootNotObject,
     /// A member that is needed is absent.
-    #[error("the member {0:?} is missing")]
+    #[error("the field {0:?} is missing")]
     Missing(&'static str),
     /// A member is something else than it must be.
-    #[error("the member {member:?} is {wrong}")]
+    #[error("the field {member:?} is {wrong}")]
     Member {
         /// Which.
         member: &'static str,
@@ -39,7 +39,7 @@ pub enum BodyError {
         wrong: &'static str,
     },
     /// A member that nothing here asks for.
-    #[error("the member {0:?} is not known here")]
+    #[error("the field {0:?} is unknown")]
     Unknown(String),
     /// There is no such operation in a batch.
     #[error("there is no operation {0:?}")]
@@ -48,7 +48,7 @@ pub enum BodyError {
     #[error("there is no operation {0:?}; there are {known}, revert", known = OPERATIONS.join(", "))]
     UnknownOperation(String),
     /// Heads that are no list of hashes, or too many.
-    #[error("the member {0:?} is not a list of up to {HEADS_NAMED_MAX} change hashes")]
+    #[error("the field {0:?} is not a list of up to {HEADS_NAMED_MAX} change hashes")]
     Heads(&'static str),
     /// The document's name is none.
     #[error(transparent)]
@@ -266,23 +266,23 @@ mod tests {
     fn a_mistake_is_named() {
         let many = format!(r#""op":"put","value":{{}},"base":[{}]"#, vec!["\"a\""; 1_025].join(","));
         for (members, words) in [
-            (r#""pointer":"/n""#, "the member \"op\" is missing"),
-            (r#""op":7"#, "the member \"op\" is not a string"),
+            (r#""pointer":"/n""#, "the field \"op\" is missing"),
+            (r#""op":7"#, "the field \"op\" is not a string"),
             (r#""op":"explode""#, "there is no operation \"explode\""),
             (r#""op":"revert","to":"x""#, "there is no operation \"revert\""),
             (r#""op":"increment","pointer":"/n","by":1.5"#, "\"by\" is not a whole number of 64 bits"),
             (r#""op":"increment","pointer":"n","by":1"#, "pointer"),
-            (r#""op":"delete","doc2":"x""#, "the member \"doc2\" is not known here"),
-            (r#""op":"splice","pointer":"/t""#, "the member \"at\" is missing"),
-            (r#""op":"splice","pointer":"/t","at":-1"#, "the member \"at\" is negative"),
+            (r#""op":"delete","doc2":"x""#, "the field \"doc2\" is unknown"),
+            (r#""op":"splice","pointer":"/t""#, "the field \"at\" is missing"),
+            (r#""op":"splice","pointer":"/t","at":-1"#, "the field \"at\" is negative"),
             (r#""op":"splice","pointer":"/t","at":0,"insert":1"#, "\"insert\" is not a string"),
-            (r#""op":"insert","pointer":"/l/0""#, "the member \"value\" is missing"),
+            (r#""op":"insert","pointer":"/l/0""#, "the field \"value\" is missing"),
             (r#""op":"patch","patch":{}"#, "array of operations"),
             (r#""op":"merge","patch":[]"#, "JSON object at its root"),
             (r#""op":"put","value":[]"#, "JSON object at its root"),
-            (r#""op":"put","value":{},"base":["zz"]"#, "the member \"base\" is not a list of up to"),
-            (r#""op":"put","value":{},"base":"zz""#, "the member \"base\" is not a list of up to"),
-            (many.as_str(), "the member \"base\" is not a list of up to"),
+            (r#""op":"put","value":{},"base":["zz"]"#, "the field \"base\" is not a list of up to"),
+            (r#""op":"put","value":{},"base":"zz""#, "the field \"base\" is not a list of up to"),
+            (many.as_str(), "the field \"base\" is not a list of up to"),
         ] {
             let said = line(members).expect_err(members).to_string();
             assert!(said.contains(words), "{members}: {said}");

@@ -71,7 +71,7 @@ pub enum PatchError {
     #[error("operation {0} is not an object")]
     NotAnObject(usize),
     /// A member that the operation needs is absent or no string.
-    #[error("operation {step} lacks the member {member:?}, or it is not a string")]
+    #[error("operation {step} lacks the field {member:?}, or it is not a string")]
     Missing {
         /// Place of the operation in the patch, from 0.
         step: usize,

@@ -201,7 +201,7 @@ fn numbers_keep_their_kind_and_their_digits() {
 #[test]
 fn refusals_name_the_place_and_the_reason() {
     for (text, message) in [
-        ("{\"a\": 1,\n \"é\": {\"b\": 1, \"b\": 2}}", "the member \"b\" is there twice at line 2, column 16"),
+        ("{\"a\": 1,\n \"é\": {\"b\": 1, \"b\": 2}}", "the field \"b\" appears twice at line 2, column 16"),
         (
             "18446744073709551616",
             "the whole number 18446744073709551616 does not fit 64 bits; write it as a string to keep its digits \

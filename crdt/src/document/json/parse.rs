@@ -44,7 +44,7 @@ pub enum JsonErrorKind {
     #[error("the number {0} does not fit a 64-bit float")]
     FloatTooLarge(NumberText),
     /// A member that is there twice.
-    #[error("the member {0:?} is there twice")]
+    #[error("the field {0:?} appears twice")]
     DuplicateMember(String),
     /// Nested deeper than a document may be.
     #[error("more than {DOCUMENT_DEPTH_MAX} levels below the root")]
@@ -170,7 +170,7 @@ impl Parser<'_> {
             self.skip_space();
             let key_at = self.at;
             if self.peek() != Some(b'"') {
-                return Err(self.expected("a member's name in double quotes"));
+                return Err(self.expected("a field name in double quotes"));
             }
             let key = self.string()?;
             if members.contains_key(&key) {
