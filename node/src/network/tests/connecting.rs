@@ -226,6 +226,24 @@ fn addresses_that_cannot_be_listened_on_are_refused() {
 
 #[test]
 fn a_node_with_mdns_starts_wherever_it_is() {
+    // mDNS sends multicast, so the test runs itself again in a network namespace that has only loopback.
+    const ISOLATED: &str = "STARLING_TEST_ISOLATED";
+    if std::env::var_os(ISOLATED).is_none() {
+        let isolated = || {
+            let mut command = std::process::Command::new("unshare");
+            command.args(["--map-root-user", "--net", "sh", "-c", "ip link set lo up && exec \"$@\"", "sh"]);
+            command
+        };
+        if !isolated().arg("true").status().is_ok_and(|status| status.success()) {
+            let skipped = b"skipped the mDNS test: cannot create a network namespace\n";
+            return std::io::Write::write_all(&mut std::io::stderr(), skipped).expect("stderr");
+        }
+        let mut test = isolated();
+        test.arg(std::env::current_exe().expect("a path")).arg("a_node_with_mdns_starts").env(ISOLATED, "1");
+        let output = test.output().expect("unshare runs");
+        assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"), "{output:?}");
+        return;
+    }
     let mut settings = config(88, &[TCP]);
     settings.mdns = true;
     let mut a = Node::with(&settings, 1_000).expect("starts without multicast too");
