@@ -16,9 +16,9 @@ use starling_node::node::STORE_FILE;
 use starling_store::{RedbStore, StoreOptions};
 use tokio::time::{sleep, timeout};
 
-use super::history::{History, authors, automerge_alone};
-use super::support::{self, Clock, median};
 use super::{Node, Outcome, PATIENCE, judged, percentile, shown, value};
+use starling_bench::history::{History, authors, automerge_alone};
+use starling_bench::support::{self, Clock, median};
 
 const AUTHORS: u8 = 10;
 const DOCUMENTS: u64 = 100;
