@@ -48,7 +48,9 @@ impl Session {
         match spaces.len() {
             1 => {
                 // An empty listing or export would otherwise look like an empty space.
-                if spaces[0].state == JoinState::Joining {
+                if spaces[0].is_revoked() {
+                    note("this node was revoked: its copy of the space is no longer updated");
+                } else if spaces[0].state == JoinState::Joining {
                     note("not joined yet: this node does not have the space's documents");
                 }
                 Ok(spaces.remove(0).id)

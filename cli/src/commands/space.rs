@@ -218,7 +218,7 @@ fn row(space: &Space, out: &Output) -> Vec<String> {
     vec![space.name.clone(), out.id(&space.id), role, space.documents.to_string(), space.members.to_string()]
 }
 
-fn state(space: &Space) -> &'static str {
+pub(super) fn state(space: &Space) -> &'static str {
     match space.state {
         JoinState::Joined => "joined",
         JoinState::Joining if space.is_revoked() => "revoked",

@@ -117,7 +117,7 @@ pub(crate) fn print_stopped(status: &StoppedStatus, out: &mut Output) -> io::Res
 
 fn print_spaces(spaces: &[Space], out: &mut Output) -> io::Result<()> {
     for space in spaces {
-        let role = space.role.map_or("joining", |role| role.name());
+        let role = space.role.map_or(super::space::state(space), |role| role.name());
         out.fields([(
             "space",
             Some(format!(
