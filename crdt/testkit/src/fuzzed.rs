@@ -28,6 +28,7 @@ use starling_crdt::id::{SpaceId, Topic};
 use starling_crdt::identity::Identity;
 use starling_crdt::incarnation::{Incarnation, VerifiedIncarnation};
 use starling_crdt::limits::TIPS_MAX;
+use starling_crdt::replica::Event;
 use starling_crdt::seal::{EpochKey, seal};
 use starling_crdt::time::WallTime;
 
@@ -206,7 +207,7 @@ pub fn message(bytes: &[u8]) {
         signed::answer(response);
     }
     let (screener, _) = &*SCREENER;
-    let _ = screener.screen_request(bytes);
+    Event::asked(screener, author().key(), 0, bytes);
     screener.screen_answer(bytes);
 }
 

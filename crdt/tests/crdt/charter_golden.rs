@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 
 use starling_crdt::address::Address;
 use starling_crdt::charter::{
-    Charter, CloseInvite, Genesis, Grant, Invite, JoinRequest, Label, Prefix, Role, Statement, StatementBody,
-    Ticket,
+    Accepted, Amendment, Charter, CloseInvite, Drafts, Genesis, Grant, Invite, JoinRequest, Label, Prefix,
+    Revoke, Role, Statement, StatementBody, Succession, Ticket, VerifiedStatement,
 };
 use starling_crdt::codec::{decode, encode};
 use starling_crdt::connect::PeerRecord;
-use starling_crdt::id::{SpaceId, StatementId};
+use starling_crdt::id::{Actor, ChangeHash, SpaceId, StatementId};
 use starling_crdt::identity::{Identity, Signature};
 use starling_crdt::presence::{Beacon, Facts, Lost, VerifiedBeacon};
 use starling_crdt::seal::{EpochKey, open, seal, topic};
@@ -181,4 +181,26 @@ fn the_known_bytes_read_back() {
     assert_eq!(request.member, who(3).key());
     let record: PeerRecord = decode(&bytes("peer_record cbor"), "peer record").unwrap();
     assert!(record.blocked);
+}
+
+#[test]
+fn removals_have_their_known_bytes() {
+    let (charter, _) = charter();
+    let mut drafts = Drafts::new(charter.space(), who(1).key(), charter.tips(), TIME);
+    let frontier =
+        drafts.frontier(vec![Accepted::new(&"a/b".parse().unwrap(), Actor([1; 16]), 7, ChangeHash([2; 32]))]);
+    drafts.amend(Amendment::Revoke(Revoke {
+        member: who(2).key(),
+        scope: Some(Prefix::new("a/").unwrap()),
+        frontier,
+    }));
+    drafts.amend(Amendment::Succession(Succession { successor: who(4).key(), frontier }));
+    let mut found = Vec::new();
+    for (kind, draft) in ["frontier", "revoke", "succession"].into_iter().zip(drafts.finish()) {
+        let statement = draft.sign(&who(1)).unwrap();
+        found.push(format!("{kind} cbor = {}", hex(&statement.to_bytes())));
+        found.push(format!("{kind} id = {}", statement.id()));
+        assert_eq!(VerifiedStatement::from_bytes(&statement.to_bytes()), Ok(statement));
+    }
+    assert_eq!(found, Vec::from_iter(include_str!("../removals_golden.txt").lines()));
 }

@@ -1,6 +1,7 @@
 //! Good inputs to begin with, by target: one of each message, changes of every kind of edit, and random
 //! decisions where bytes decide.
 
+use minicbor::bytes::ByteArray;
 use starling_crdt::charter::{Amendment, Drafts, Genesis, Label, Revoke, Succession, Ticket};
 use starling_crdt::codec::encode;
 use starling_crdt::document::{Commit, Document, Edit, Json, Patch, Pointer};
@@ -9,6 +10,8 @@ use starling_crdt::gossip::Frame;
 use starling_crdt::id::StatementId;
 use starling_crdt::identity::Signature;
 use starling_crdt::presence::{Beacon, Facts, Lost};
+use starling_crdt::proof::ForkProof;
+use starling_crdt::replica::Event;
 use starling_crdt::seal::EpochKey;
 use starling_crdt::store::{Table, tables::walk_prefix};
 use starling_crdt::time::WallTime;
@@ -169,7 +172,17 @@ fn exchanged() -> Vec<Vec<u8>> {
     let incarnations = vec![CERTIFICATE.certificate().clone()];
     let deltas = vec![pieces(&contents()[..2]).into()];
     let signed = Response::Deltas { incarnations, deltas, more: true };
-    requests.chain(responses).chain([encode_message(&signed)]).collect()
+    requests.chain(responses).chain([encode_message(&signed)]).chain(notices()).collect()
+}
+
+/// A gossip key and a fork proof, spelled out as in `docs/protocol.md`.
+fn notices() -> [Vec<u8>; 2] {
+    let (delta, bytes) = (encode(messages::delta().delta()), ByteArray::from([9; 32]));
+    let proof = ForkProof::new(messages::incarnation().certificate().clone(), delta.clone(), delta);
+    let key = encode_message(&(32, (super::SPACE, bytes, bytes)));
+    let read = Event::asked(&super::SCREENER.0, super::author().key(), 0, &key);
+    assert!(matches!(read, Event::Notice { .. }), "the layout of notices changed");
+    [key, encode_message(&(33, (super::SPACE, proof)))]
 }
 
 /// Contents of consecutive changes by one actor in one document, one for each kind of edit.
