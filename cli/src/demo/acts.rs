@@ -7,6 +7,7 @@ mod heal;
 mod load;
 mod registry;
 mod sides;
+mod theft;
 
 use std::time::Duration;
 
@@ -144,6 +145,14 @@ pub(super) const ALL: &[Act] = &[
                 30,
                 crash::all_equal,
             ),
+        ],
+    },
+    Act {
+        title: "A stolen node is revoked",
+        sentence: "The admin revokes it while cut off, so the thief still gets one write to the other nodes.",
+        claims: &[
+            claim("revoked", "the admin revokes the node, which then makes a late write", 20, theft::revoked),
+            claim("late-write-undone", "the remaining nodes quarantine that write", 30, theft::undone),
         ],
     },
 ];
