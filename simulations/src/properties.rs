@@ -1,9 +1,10 @@
 //! The properties: what must hold, one file each, by its number in the design.
 //!
 //! They share no code with the core: each is a plain function over what the oracle and the world saw,
-//! and has a test in which it fails. Number 6 and 15 come with full authority and are not here.
+//! and has a test in which it fails. 6 and 15 are tested with injected defects.
 
 pub mod authenticity;
+pub(crate) mod authority;
 pub mod availability;
 pub mod bounds;
 pub mod closure;
@@ -46,6 +47,8 @@ pub const ALL: [(u32, &str); 16] = [
 
 /// Later properties. The length of [`ALL`] is part of its type, so it cannot grow.
 const ADDED: &[(u32, &str)] = &[
+    (authority::FORKS, "forks-do-not-split"),
+    (authority::REVOCATION, "revocation-holds"),
     (confirmation::NUMBER, "confirmations-succeed"),
     (membership::NUMBER, "accurate-membership"),
     (merging::NUMBER, "merges-keep-intent"),

@@ -7,6 +7,7 @@
 //!
 //! Left out: threads, sockets and the HTTP surface; those are tested on real processes.
 
+mod authority;
 pub mod chance;
 pub mod clock;
 mod connections;
@@ -89,6 +90,8 @@ pub struct World {
     chance: Chance,
     space: SpaceId,
     fleet_screener: Screener,
+    /// Set by the first revocation. From then on each node decrypts gossip with its own key.
+    keys_differ: bool,
     topic: Topic,
     epoch_key: EpochKey,
     messages: Messages,
@@ -125,6 +128,7 @@ impl World {
             chance,
             space: setup.space,
             fleet_screener,
+            keys_differ: false,
             topic,
             epoch_key: setup.epoch_key,
             messages: Messages::default(),

@@ -68,6 +68,8 @@ pub struct Ledger {
     numbers: u64,
     /// Changes every node started with: nobody asked for them.
     pub(super) founding: BTreeSet<RunKey>,
+    /// Runs with several branches. Like the founding ones, their changes are not tracked.
+    pub(crate) forked: BTreeSet<RunKey>,
 }
 
 fn mixed(document: &str, heads: &[Hash]) -> u64 {
@@ -154,9 +156,9 @@ impl Ledger {
         self.runs.get(key)
     }
 
-    /// Whether a run is one that every node started with.
+    /// Whether a run is untracked: every node started with it, or its author forked it.
     pub fn is_founding(&self, key: &RunKey) -> bool {
-        self.founding.contains(key)
+        self.founding.contains(key) || self.forked.contains(key)
     }
 
     /// Acknowledged changes.
@@ -245,7 +247,7 @@ impl Ledger {
                 let author = known.author;
                 return Err(Wrong::Forked { author, actor: Some(key.1), document: key.0.clone(), seq });
             }
-        } else if !self.founding.contains(key) {
+        } else if !self.is_founding(key) {
             return Err(Wrong::Foreign { document: key.0.clone() });
         }
         let run: &[Entry] = run.map_or(&[], Vec::as_slice);

@@ -97,6 +97,8 @@ impl Run<'_> {
             Agenda::Release { fault, time, node } => self.let_out(fault, time, node),
             Agenda::Silence { fault, time, node } => self.silence_node(fault, time, node),
             Agenda::Hear { fault, time, node } => self.hear_node(fault, time, node),
+            Agenda::Revoke(event) => self.revoke(event),
+            Agenda::Equivocate(event) => self.equivocate(event),
             Agenda::Start(node) => self.start(node),
             Agenda::ChurnDown { fault, time, node, round } => self.churn_down(fault, time, node, round),
             Agenda::ChurnUp { fault, time, node, round } => self.churn_up(fault, time, node, round),

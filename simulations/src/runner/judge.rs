@@ -102,6 +102,8 @@ impl Run<'_> {
         for finding in properties::liveness::check(&settled) {
             self.find(finding);
         }
+        self.judge_revocations();
+        self.judge_forks();
         self.isolated(all);
         self.fates(&sound);
         self.answers();

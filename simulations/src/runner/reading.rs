@@ -107,8 +107,10 @@ impl Run<'_> {
         let mut all: BTreeMap<u32, Vec<(Place, String)>> = BTreeMap::new();
         for asked in self.clients.asked.values() {
             let write = &self.writes[asked.planned];
-            if let Some(place) = place_of(write).filter(|_| !self.clients.replies.contains_key(&write.number))
-            {
+            if let Some(place) = place_of(write).filter(|_| {
+                !self.clients.replies.contains_key(&write.number)
+                    || self.forks.cut.contains_key(&write.number)
+            }) {
                 let value = write.value(self.scenario.workload.value.0);
                 all.entry(write.document).or_default().push((place, value));
             }
@@ -155,6 +157,12 @@ impl Run<'_> {
                 self.shows(*node, subject, &here, occasion);
             }
             shown.push(here);
+        }
+        // Until revocations and proofs have spread, equal changes need not give equal documents.
+        if occasion == Occasion::Heal
+            && !(self.extensions.revoke.is_empty() && self.extensions.equivocate.is_empty())
+        {
+            return;
         }
         self.count_check(1);
         if convergence::check(&shown).is_empty() {

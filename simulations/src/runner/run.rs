@@ -6,11 +6,13 @@ use std::time::Instant;
 use super::act::StagedFault;
 use super::faults::PlannedFault;
 use super::findings::Findings;
+use super::forks::Forks;
 use super::harm::Harm;
 use super::presence::Presences;
 use super::probes::Probes;
 use super::races::{RaceWrite, Races};
 use super::receipts::Receipts;
+use super::revocations::Revocation;
 use super::sample::Samples;
 use super::sides::Standing;
 use super::workload::{self, PlannedWrite};
@@ -44,6 +46,9 @@ pub(super) const IDLE_SPAN: Time = 30 * SECOND;
 pub(super) enum Agenda {
     /// Ask for a write.
     Write(usize),
+    /// A `[[revoke]]` or `[[equivocate]]` event, by its index.
+    Revoke(usize),
+    Equivocate(usize),
     Race(RaceWrite),
     /// A fault begins, or is over.
     Begin {
@@ -167,6 +172,8 @@ pub(super) struct Run<'a> {
     pub(super) offences: BTreeMap<(usize, usize), u64>,
     pub(super) presences: Presences,
     pub(super) probes: Probes,
+    pub(super) revocations: Vec<Revocation>,
+    pub(super) forks: Forks,
     /// Emptied observations, to be filled again.
     pub(super) seen: Vec<Seen>,
     pub(super) began: Instant,
@@ -226,6 +233,8 @@ impl<'a> Run<'a> {
             offences: BTreeMap::new(),
             presences: Presences::default(),
             probes: Probes::default(),
+            revocations: Vec::new(),
+            forks: Forks::default(),
             seen: Vec::new(),
             began,
             world,
@@ -247,6 +256,8 @@ impl<'a> Run<'a> {
             self.put(at, Agenda::Write(write));
         }
         self.plan_faults();
+        self.plan_revocations();
+        self.plan_forks();
         let end = self.scenario.end().0;
         let pace = (end / SAMPLES_MAX as u64 + 1).max(SAMPLE_MIN);
         let mut at = 0;

@@ -53,8 +53,9 @@ impl Run<'_> {
     pub(super) fn write(&mut self, planned: usize) {
         let write = self.writes[planned].clone();
         let node = write.node;
+        self.note_informed();
         if !self.is_honest(node) {
-            return;
+            return self.write_untrusted(&write);
         }
         self.clients.counts.asked += 1;
         let harmed = self.is_harmed(node);
@@ -95,6 +96,7 @@ impl Run<'_> {
                 self.clients.counts.acknowledged += 1;
                 self.clients.fair.1 += u64::from(fair);
                 let heads: Vec<[u8; 32]> = written.heads.iter().map(|head| head.0).collect();
+                self.check_write_base(node, asked_at, document_name(write.document).as_str(), &heads);
                 self.acknowledged(at, node, &write, heads, written.changed);
                 None
             }
@@ -137,7 +139,7 @@ impl Run<'_> {
             sums.0 += by;
             sums.1 -= by;
         }
-        if !changed {
+        if !changed || self.note_if_cut(write, &heads) {
             return;
         }
         self.note_written(node, write, &heads);

@@ -12,7 +12,7 @@ use starling_api::member::Nodes;
 use toml::Value;
 
 use super::shape::{Field, Shape};
-use super::{Preset, Scenario, Span};
+use super::{Preset, Scenario, Selector, Span};
 
 /// The added keys of a scenario. It is read from the whole file and ignores all other keys.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -22,6 +22,26 @@ pub(crate) struct Extensions {
     #[serde(rename = "group")]
     groups: Vec<Group>,
     pub(crate) workload: Workload,
+    pub(crate) revoke: Vec<Revoke>,
+    pub(crate) equivocate: Vec<Equivocate>,
+}
+
+/// A `[[revoke]]`.
+#[derive(Clone, Debug, Deserialize)]
+pub(crate) struct Revoke {
+    pub(crate) at: Span,
+    pub(crate) by: Selector,
+    pub(crate) member: Selector,
+}
+
+/// An `[[equivocate]]`.
+#[derive(Clone, Debug, Deserialize)]
+pub(crate) struct Equivocate {
+    pub(crate) at: Span,
+    pub(crate) by: Selector,
+    pub(crate) sides: Vec<Selector>,
+    #[serde(default)]
+    pub(crate) document: u32,
 }
 
 /// Added keys of `[workload]`.

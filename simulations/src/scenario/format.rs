@@ -47,6 +47,8 @@ pub(crate) const SCENARIO: Shape = Shape::Table(&[
     may("topology", TOPOLOGY, "Which addresses each node knows at the start."),
     may("workload", WORKLOAD, "What is written."),
     may("fault", Shape::List(&FAULT), "What goes wrong, and when."),
+    added("revoke", Shape::List(&REVOKE), "Revocations of members."),
+    added("equivocate", Shape::List(&EQUIVOCATE), "Forks: an author signs rival changes."),
     may("random", RANDOM, "Random faults, chosen from the seed."),
     must("expect", EXPECT, "Limits to check in addition to the invariants."),
 ]);
@@ -64,6 +66,19 @@ const GROUP: Shape = Shape::Table(&[
     may("clock", CLOCK, "Clock offset and drift."),
     may("disk", DISK, "Their storage."),
     may("behaviour", Shape::Choice(BEHAVIOURS), "Honest, or a hostile behaviour. Default honest."),
+]);
+
+const REVOKE: Shape = Shape::Table(&[
+    must("at", Shape::Span, "When."),
+    must("by", Shape::Selector, "The admin: one node."),
+    must("member", Shape::Selector, "The node to revoke. It keeps writing for as long as it can."),
+]);
+
+const EQUIVOCATE: Shape = Shape::Table(&[
+    must("at", Shape::Span, "When."),
+    must("by", Shape::Selector, "The author: one node."),
+    must("sides", Shape::List(&Shape::Selector), "Who receives each branch."),
+    may("document", Shape::Whole(0, 1_000_000), "The document's number. Default 0."),
 ]);
 
 const CLOCK: Shape = Shape::Table(&[

@@ -38,6 +38,7 @@ pub(crate) fn lint(scenario: &Scenario, extensions: &Extensions, tree: &Node) ->
     for (index, fault) in scenario.faults.iter().enumerate() {
         lint.fault(index, fault);
     }
+    lint.authority();
     lint.random();
     lint.expect();
     lint.found
@@ -55,6 +56,39 @@ impl Lint<'_> {
     fn complain(&mut self, path: &[&str], words: impl Into<String>) {
         let complaint = self.tree.at(path).place.complain(words);
         self.found.push(complaint);
+    }
+
+    fn authority(&mut self) {
+        let Extensions { revoke, equivocate, .. } = self.extensions;
+        for (index, event) in revoke.iter().enumerate() {
+            self.event(
+                ["revoke", &index.to_string()],
+                event.at,
+                &[("by", &event.by), ("member", &event.member)],
+            );
+        }
+        for (index, event) in equivocate.iter().enumerate() {
+            let path = ["equivocate", &index.to_string()];
+            self.event(path, event.at, &[("by", &event.by)]);
+            event.sides.iter().for_each(|side| self.selector(side, &path));
+            if event.sides.len() < 2 || event.document >= self.scenario.workload.documents {
+                self.complain(&path, "a fork needs two or more sides and one of the workload's documents");
+            }
+            if !revoke.is_empty() {
+                self.complain(&path, "one scenario cannot have both \"revoke\" and \"equivocate\"");
+            }
+        }
+    }
+
+    fn event(&mut self, [kind, index]: [&str; 2], at: Span, nodes: &[(&str, &Selector)]) {
+        if at.0 >= self.scenario.duration.0 {
+            self.complain(&[kind, index, "at"], "this must happen before the end of the duration");
+        }
+        for (key, node) in nodes {
+            if node.candidates(self.scenario).len() != 1 {
+                self.complain(&[kind, index, key], "name exactly one node, such as \"shop-0\"");
+            }
+        }
     }
 
     fn fleet(&mut self) {

@@ -38,6 +38,9 @@ embed![
     "clock-skew",
     "slow-satellite",
     "one-liar",
+    "stolen-host",
+    "admins-revoke-each-other",
+    "equivocating-author",
     "churning-laptops",
     "everything-at-once",
 ];

@@ -66,7 +66,9 @@ impl Neighbourhood {
 impl World {
     /// A node publishes.
     pub(super) fn publish(&mut self, node: usize, topic: Topic, payload: Vec<u8>) {
-        let number = self.messages.number(self.now, topic, payload, &self.fleet_screener);
+        let own =
+            self.nodes[node].process.as_ref().filter(|_| self.keys_differ).map(|process| &process.screener);
+        let number = self.messages.number(self.now, topic, payload, own.unwrap_or(&self.fleet_screener));
         let now = self.now;
         let Some(process) = self.nodes[node].process.as_mut() else { return };
         if self.messages.is_seen(number, node) {
@@ -130,7 +132,11 @@ impl World {
         if (seen && !again) || process.inbox.len() >= INBOX_INPUTS_MAX {
             return;
         }
-        let screened = message.screened_by(&process.screener);
+        let screened = if self.keys_differ {
+            process.screener.screen_message(topic, &message.payload)
+        } else {
+            message.screened_by(&process.screener)
+        };
         self.messages.see(number, node);
         process.gossip.tokens += 1;
         let token = process.gossip.tokens;

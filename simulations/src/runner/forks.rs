@@ -1,0 +1,104 @@
+//! Runs a scenario's `[[equivocate]]` events and checks property 6.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use starling_crdt::id::ChangeHash;
+use starling_crdt::store::Table;
+use starling_crdt::store::tables::{NOT_REISSUED, QuarantineRecord, REISSUED, record};
+
+use super::run::{Agenda, Run};
+use super::workload::{PlannedEdit, PlannedWrite};
+use crate::oracle::chunk::Hash;
+use crate::properties::authority::{Breach, FORKS};
+use crate::world::founding::document_name;
+
+#[derive(Default)]
+pub(super) struct Forks {
+    /// The changes of all branches, by document, each with its author.
+    branches: BTreeMap<(u32, Hash), usize>,
+    /// The acknowledged writes that depend on a branch, by number, each with its change and the branch's author.
+    pub(super) cut: BTreeMap<u64, (PlannedWrite, Hash, usize)>,
+}
+
+impl Run<'_> {
+    pub(super) fn plan_forks(&mut self) {
+        for (event, fork) in self.extensions.equivocate.iter().enumerate() {
+            self.oracle.hostile.extend(fork.by.candidates(self.scenario));
+            self.put(fork.at.0, Agenda::Equivocate(event));
+        }
+    }
+
+    pub(super) fn equivocate(&mut self, event: usize) {
+        let fork = &self.extensions.equivocate[event];
+        let (author, name) = (fork.by.candidates(self.scenario)[0], document_name(fork.document));
+        for (branch, side) in fork.sides.iter().enumerate() {
+            let Some(delta) =
+                self.world.send_branch(author, &name, (event, branch), &side.candidates(self.scenario))
+            else {
+                self.findings.undecided.push(format!("equivocate {event} did not reach side {branch}"));
+                continue;
+            };
+            self.oracle.ledger.forked.insert((name.to_string(), delta.delta().actor.0));
+            self.forks
+                .branches
+                .extend(delta.chunks().iter().map(|chunk| ((fork.document, chunk.hash.0), author)));
+        }
+    }
+
+    /// Notes an acknowledged write if it depends on a branch. Other nodes then owe its re-issue, not the change itself.
+    pub(super) fn note_if_cut(&mut self, write: &PlannedWrite, heads: &[Hash]) -> bool {
+        let author = self.branch_below(write.document, heads);
+        self.forks.cut.extend(author.map(|author| (write.number, (write.clone(), heads[0], author))));
+        author.is_some()
+    }
+
+    /// The author of a branch among these changes or their ancestors.
+    fn branch_below(&self, document: u32, heads: &[Hash]) -> Option<usize> {
+        self.forks.branches.first_key_value()?;
+        let (name, mut open, mut seen) = (document_name(document), heads.to_vec(), BTreeSet::new());
+        while let Some(hash) = open.pop() {
+            if let Some(author) = self.forks.branches.get(&(document, hash)) {
+                return Some(*author);
+            }
+            let change = self.oracle.ledger.change(name.as_str(), &hash).filter(|_| seen.insert(hash));
+            open.extend(change.iter().flat_map(|(_, _, entry)| &entry.dependencies));
+        }
+        None
+    }
+
+    /// Liveness checks that the nodes agree, and idempotence that re-issued increments count once.
+    pub(super) fn judge_forks(&mut self) {
+        for fork in &self.extensions.equivocate {
+            let name = document_name(fork.document);
+            for node in self.sound() {
+                let heads =
+                    self.oracle.ledger.holding(node).heads.get(name.as_str()).cloned().unwrap_or_default();
+                self.count_check(FORKS);
+                if let Some(author) = self.branch_below(fork.document, &heads) {
+                    self.find(Breach::ShowsBranch.at(node, author).in_document(name.as_str()));
+                }
+            }
+        }
+        for (write, hash, author) in self.forks.cut.clone().into_values() {
+            self.count_check(FORKS);
+            if !self.loses_disk(write.node) && self.is_recovered(&write, hash) != Some(true) {
+                self.find(
+                    Breach::LostEdit
+                        .at(write.node, author)
+                        .in_document(document_name(write.document).as_str()),
+                );
+            }
+        }
+    }
+
+    fn is_recovered(&self, write: &PlannedWrite, hash: Hash) -> Option<bool> {
+        let key = self.oracle.space_index().quarantined(&document_name(write.document), ChangeHash(hash));
+        let row = self.world.node(write.node).reader()?.store().value(Table::Quarantine, &key).ok()??;
+        let row: QuarantineRecord = record(&row, "quarantine record").ok()?;
+        Some(match write.what {
+            PlannedEdit::Map(_) | PlannedEdit::Counter(_) => row.code? == REISSUED,
+            PlannedEdit::List => row.reason.contains(&write.value(self.scenario.workload.value.0)),
+            PlannedEdit::Text => [REISSUED, NOT_REISSUED].contains(&row.code?.as_str()),
+        })
+    }
+}

@@ -1,0 +1,76 @@
+//! Admins who revoke, and authors who sign two versions of one change.
+
+use starling_crdt::admin::{Planner, Removal};
+use starling_crdt::charter::Charter;
+use starling_crdt::delta::VerifiedDelta;
+use starling_crdt::document::{Commit, Document, Edit, Json};
+use starling_crdt::gossip::{ScreenedDelta, ScreenedFrame};
+use starling_crdt::history::{changes_up_to, frontier};
+use starling_crdt::id::{DocumentName, StatementId};
+use starling_crdt::incarnation::VerifiedIncarnation;
+use starling_crdt::replica::{self, Command, Input, MessageToken, RequestTicket};
+
+use super::World;
+
+impl World {
+    pub(crate) fn charter(&self, node: usize) -> Option<Charter> {
+        let reader = self.nodes[node].reader()?;
+        Charter::load(reader.store(), &reader.space(self.space).ok()?).ok()
+    }
+
+    /// Does what `starling revoke --keep-invite` does. Returns the revocation, unless the node is down or refuses.
+    pub(crate) fn revoke(&mut self, admin: usize, member: usize) -> Option<StatementId> {
+        let (node, mut removal) = (&self.nodes[admin], Removal::default());
+        removal.members.insert(self.nodes[member].key);
+        removal.keep_invites = true;
+        let (reader, time) = (node.reader()?, node.clock.now(self.now).wall);
+        let planner = Planner::new(reader.store(), &reader.space(self.space).ok()?, node.key, time).ok()?;
+        let drafts = planner.remove(&removal).ok()?.drafts;
+        let revocation = drafts.last()?.id();
+        self.keys_differ = true;
+        self.tickets += 1;
+        let (ticket, command) = (RequestTicket(self.tickets), Command::Issue(drafts));
+        self.deliver(admin, replica::Event::Command { ticket, space: self.space, command }, 1);
+        Some(revocation)
+    }
+
+    /// Hands `receivers` one branch of a fork by `author`, across any partition. Branches with the same `fork` share an
+    /// actor. Each builds on the document's first change only, and branch `n` has `n + 1` changes.
+    pub(crate) fn send_branch(
+        &mut self,
+        author: usize,
+        name: &DocumentName,
+        (fork, branch): (usize, usize),
+        receivers: &[usize],
+    ) -> Option<VerifiedDelta> {
+        let (reader, identity) = (self.nodes[author].reader()?, &self.nodes[author].identity);
+        let (store, index) = (reader.store(), reader.space(self.space).ok()?.index);
+        let tips = frontier(store, index, name).ok()?;
+        let held = changes_up_to(store, index, name, &tips, &Default::default(), &|_| false).ok()?;
+        let mut document = Document::new();
+        document.apply(&[&held.first()?.bytes]);
+        let incarnation = VerifiedIncarnation::sign(
+            identity,
+            self.space,
+            (fork as u128).to_be_bytes(),
+            self.charter(author)?.tips(),
+        );
+        let commit = Commit { actor: incarnation.actor(), time_seconds: 0, message: None };
+        let mut changes = Vec::new();
+        for seq in 0..=branch {
+            let edit = Edit::Set {
+                pointer: "/map/fork".parse().ok()?,
+                value: Json::String(format!("{branch}.{seq}")),
+            };
+            changes.push(document.edit(commit, &edit).ok()?.changes.pop()?.bytes);
+        }
+        let delta = VerifiedDelta::sign(identity, self.space, name.clone(), commit.actor, changes).ok()?;
+        let (from, token, space) = (identity.key(), MessageToken(u64::MAX), Some(self.space));
+        for &node in receivers {
+            let frame =
+                ScreenedFrame::Delta(ScreenedDelta::Verified(delta.clone(), Some(incarnation.clone())));
+            self.deliver(node, Input::Gossip { from, token, space, frame }, 1);
+        }
+        receivers.iter().any(|node| self.nodes[*node].runs()).then_some(delta)
+    }
+}
