@@ -1,8 +1,8 @@
 //! Starling's pure core: signed CRDT history, authority, repair. No async, no sockets, no files, no
 //! clock and no randomness of the operating system: inputs go in, effects come out.
 //!
-//! Modules import downward only, in this order: [`replica`], [`backup`]; [`verify`], [`admin`]; [`gossip`], [`exchange`];
-//! [`presence`], [`connect`], [`budget`]; [`admission`]; [`view`]; [`charter`]; [`document`]; [`history`];
+//! Modules import downward only, in this order: [`replica`], [`backup`]; [`verify`], [`admin`]; [`gossip`],
+//! [`entry`], [`exchange`]; [`presence`], [`connect`], [`budget`]; [`admission`]; [`view`]; [`charter`]; [`document`]; [`history`];
 //! [`proof`]; [`delta`], [`incarnation`], [`chunk`]; [`store`]; and the basic types.
 
 pub mod address;
@@ -18,6 +18,7 @@ pub mod codec;
 pub mod connect;
 pub mod delta;
 pub mod document;
+pub mod entry;
 pub mod exchange;
 pub mod feature;
 pub mod gossip;

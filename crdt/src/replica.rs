@@ -21,6 +21,7 @@ mod dispatch;
 mod documents;
 mod doubt;
 mod effect;
+mod entries;
 mod event;
 mod fetches;
 mod forks;
@@ -144,6 +145,7 @@ impl<S: Store> Replica<S> {
     /// such error: its effects are the refusals of what could not be made durable.
     pub fn advance(&mut self, now: Now, events: Vec<Event>) -> Result<Vec<Action>, StoreError> {
         let effects = self.handle_all(now, events)?;
+        self.core.report_entries(&mut self.actions);
         Ok(self.actions.drain(..).chain(effects.into_iter().map(Action::Effect)).collect())
     }
 

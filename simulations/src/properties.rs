@@ -12,6 +12,7 @@ pub(crate) mod confirmation;
 pub mod convergence;
 pub mod determinism;
 pub mod durability;
+pub(crate) mod entries;
 pub mod firing;
 pub(crate) mod health;
 pub mod idempotence;
@@ -52,6 +53,7 @@ const ADDED: &[(u32, &str)] = &[
     (confirmation::NUMBER, "confirmations-succeed"),
     (membership::NUMBER, "accurate-membership"),
     (merging::NUMBER, "merges-keep-intent"),
+    (entries::NUMBER, "entries-expire"),
 ];
 
 /// Number and name of every property.

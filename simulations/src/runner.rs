@@ -6,6 +6,7 @@
 mod act;
 mod blame;
 mod compat;
+mod entries;
 pub(crate) mod expected;
 pub mod faults;
 pub(crate) mod findings;

@@ -13,6 +13,7 @@ pub mod clock;
 mod connections;
 pub mod cut;
 pub mod disk;
+mod entries;
 pub mod event;
 pub mod founding;
 pub mod gossip;

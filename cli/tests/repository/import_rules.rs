@@ -284,10 +284,11 @@ fn http_depends_on_the_service_and_never_the_reverse() {
 // The core's layers
 
 /// The core's modules from the top down. A module may import what stands in a later row.
-const LAYERS: [&[&str]; 20] = [
+const LAYERS: [&[&str]; 21] = [
     &["replica", "backup"],
     &["verify", "admin"],
     &["gossip"],
+    &["entry"],
     &["exchange"],
     &["presence", "connect", "budget"],
     &["admission"],

@@ -118,6 +118,10 @@ impl<T: Body> Signed<T> {
         self.digest
     }
 
+    pub(crate) fn envelope(&self) -> &Envelope {
+        &self.envelope
+    }
+
     pub(crate) fn into_envelope(self) -> Envelope {
         self.envelope
     }

@@ -44,6 +44,24 @@ pub(crate) enum Notice {
     /// The sender has fetched changes by anti-entropy, which gossip will not bring, and now holds this much.
     #[n(20)]
     Fetched(#[n(0)] SpaceId, #[n(1)] Progress),
+    /// A digest of the sender's expiring entries. A receiver that differs replies with its own.
+    #[n(24)]
+    EntryDigest {
+        #[n(0)]
+        space: SpaceId,
+        #[n(1)]
+        digest: Box<[u64; 32]>,
+        #[n(2)]
+        is_reply: bool,
+    },
+    /// Expiring entries, each with its remaining milliseconds.
+    #[n(25)]
+    Entries {
+        #[n(0)]
+        space: SpaceId,
+        #[cbor(n(1), decode_with = "decode_items")]
+        entries: Vec<(Envelope, u32)>,
+    },
     /// Whether the sender could do without this connection.
     #[n(19)]
     WellConnected(#[n(0)] bool),

@@ -6,6 +6,7 @@ use minicbor::{Decode, Encode};
 
 use super::{Refused, ScreenedFrame};
 use crate::codec;
+use crate::entry::{Digest, Version};
 use crate::exchange::confirm::{ACK_BYTES_MAX, Ack, ConfirmRequest, Envelope, Signed};
 use crate::exchange::notice::Notice;
 use crate::id::SpaceId;
@@ -18,6 +19,8 @@ use crate::seal::{self, EpochKey};
 pub(crate) enum ExtendedFrame {
     #[n(16)]
     ConfirmRequest(#[n(0)] Envelope),
+    #[n(24)]
+    Entry(#[n(0)] Envelope),
 }
 
 impl ExtendedFrame {
@@ -27,6 +30,7 @@ impl ExtendedFrame {
 
     pub(super) fn screen(self, space: SpaceId) -> Result<ScreenedMessage, Refused> {
         match self {
+            Self::Entry(envelope) => Ok(ScreenedMessage::Entry(Signed::verify(space, envelope)?)),
             Self::ConfirmRequest(envelope) => {
                 Ok(ScreenedMessage::ConfirmRequest(Signed::verify(space, envelope)?))
             }
@@ -43,6 +47,8 @@ pub enum ScreenedMessage {
     Frame(ScreenedFrame),
     /// A request for confirmation.
     ConfirmRequest(Signed<ConfirmRequest>),
+    /// A put of an expiring entry.
+    Entry(Signed<Version>),
 }
 
 /// A neighbour's one-way request, after every check that needs no history.
@@ -57,6 +63,10 @@ pub enum ScreenedNotice {
     Heartbeats(SpaceId, Vec<Hearsay>),
     /// The neighbour has fetched changes, and now holds this much.
     Fetched(SpaceId, Progress),
+    /// A digest of its expiring entries, and whether that replies to ours.
+    EntryDigest(SpaceId, Box<Digest>, bool),
+    /// Expiring entries, each with its remaining milliseconds.
+    Entries(SpaceId, Vec<(Signed<Version>, u32)>),
     /// Whether the neighbour could do without this connection.
     WellConnected(bool),
     /// The neighbour's gossip key, after the hash of the removals that it covers.
@@ -97,6 +107,12 @@ impl ScreenedNotice {
                 Self::Fork(Box::new(proof.into_verified().map_err(malformed)?))
             }
             Notice::Fetched(space, progress) => Self::Fetched(space, progress),
+            Notice::EntryDigest { space, digest, is_reply } => Self::EntryDigest(space, digest, is_reply),
+            Notice::Entries { space, entries } => {
+                let entries = entries.into_iter().filter(|_| holds(space));
+                let entries = entries.map(|(entry, left)| Ok((Signed::verify(space, entry)?, left)));
+                Self::Entries(space, entries.collect::<Result<_, BeaconError>>()?)
+            }
             Notice::View { space, view } => Self::View(space, view),
             Notice::WellConnected(well_connected) => Self::WellConnected(well_connected),
         })
@@ -111,6 +127,7 @@ impl ScreenedNotice {
             | Self::View(space, _)
             | Self::Heartbeats(space, _) => Some(*space),
             Self::Fork(verified) => Some(verified.fork.space),
+            Self::EntryDigest(space, ..) | Self::Entries(space, _) => Some(*space),
             Self::WellConnected(_) | Self::Refused(_) => None,
         }
     }

@@ -218,6 +218,7 @@ impl Core {
             self.greeted(step, *space, key);
             if let Some(held) = self.spaces.get_mut(space) {
                 held.views.on_greeting(step.now.monotonic, key);
+                self.entries.entry(*space).or_default().on_greeting(step.now.monotonic, key);
                 if greeting.statements == held.charter.fingerprint() {
                     held.note_fingerprint(step.now.monotonic, key, greeting.items);
                 }

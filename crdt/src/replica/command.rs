@@ -1,4 +1,4 @@
-//! Local requests that administer a space.
+//! Local requests about one space, added since 0.1.
 
 use std::num::NonZeroU64;
 
@@ -10,6 +10,7 @@ use super::step::Step;
 use crate::charter::{Draft, Inserted, IssueError, VerifiedStatement, VoidReason};
 use crate::chunk::DELETION_MESSAGE;
 use crate::delta::VerifiedDelta;
+use crate::entry::Put;
 use crate::gossip::{Frame, ScreenedDelta};
 use crate::id::{ChangeHash, DocumentName, SpaceId};
 use crate::incarnation::VerifiedIncarnation;
@@ -33,6 +34,8 @@ pub enum Command {
     },
     /// Lists the removed keys, as [`Reply::Members`].
     FormerMembers,
+    /// Creates, refreshes or removes this node's expiring entry.
+    PutEntry(Put),
 }
 
 impl Core {
@@ -50,6 +53,7 @@ impl Core {
                 self.submit(step, space, signed.map_err(IssueError::from)?)?;
             }
             Command::Readmit { document, change } => self.readmit(step, space, document, change)?,
+            Command::PutEntry(put) => self.put_entry(step, space, put)?,
             Command::FormerMembers => return self.former_members(space).map(Reply::Members),
         }
         Ok(Reply::Done)

@@ -9,6 +9,7 @@ use super::compact::state::Compaction;
 use super::compare::state::Comparing;
 use super::documents::Documents;
 use super::effect::{Effect, Note, Refusal};
+use super::entries::state::Entries;
 use super::fetches::state::Fetches;
 use super::notices::outbox::Outbox;
 use super::options::Options;
@@ -49,6 +50,7 @@ pub(super) struct Core {
     pub(super) screener: Screener,
     pub(super) spaces: BTreeMap<SpaceId, Space>,
     pub(super) documents: Documents,
+    pub(super) entries: BTreeMap<SpaceId, Entries>,
     pub(super) repair: Repair,
     /// Peers' questions for deltas that wait for their turn.
     pub(super) fetches: Fetches,
@@ -95,6 +97,7 @@ impl Core {
             screener: Screener::default(),
             spaces: BTreeMap::new(),
             documents: Documents::new(),
+            entries: BTreeMap::new(),
             repair: Repair::default(),
             fetches: Fetches::default(),
             doubted: false,

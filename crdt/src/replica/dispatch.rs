@@ -21,6 +21,7 @@ impl Core {
                     ScreenedMessage::Frame(frame) => {
                         return self.handle_input(step, Input::Gossip { from, token, space, frame });
                     }
+                    ScreenedMessage::Entry(version) => self.take_entry(step.now, space, version),
                     ScreenedMessage::ConfirmRequest(request) => {
                         self.take_confirm_request(step.now.monotonic, from, space, request)
                     }

@@ -5,9 +5,10 @@ use super::effect::Effect;
 use super::input::{Input, MessageToken, RequestTicket};
 use crate::address::Address;
 use crate::codec::CodecError;
+use crate::entry::Entry;
 use crate::exchange::MessageError;
 use crate::gossip::{ScreenedMessage, ScreenedNotice, Screener};
-use crate::id::{AuthorKey, SpaceId};
+use crate::id::{AuthorKey, DocumentName, SpaceId};
 
 /// One thing that happened.
 #[derive(Debug)]
@@ -98,6 +99,15 @@ pub enum Action {
     Effect(Effect),
     /// These are now the other members of this node's spaces. Forward all gossip to them, and relay for them.
     Members(Vec<AuthorKey>),
+    /// An expiring entry was put, refreshed or removed, or has expired.
+    Entry {
+        /// Its space.
+        space: SpaceId,
+        /// Its name.
+        name: DocumentName,
+        /// What the name shows now.
+        entry: Option<Entry>,
+    },
     /// Connect to a member, through a relay if necessary. No result is expected but [`Input::PeerUp`].
     Reach {
         /// The member.

@@ -37,6 +37,10 @@ impl Core {
             match notice {
                 ScreenedNotice::Acks(space, acks) => self.take_acks(now, space, acks),
                 ScreenedNotice::Fetched(space, progress) => self.take_fetched(now, space, peer, progress),
+                ScreenedNotice::EntryDigest(space, digest, is_reply) => {
+                    self.take_entry_digest(space, peer, &digest, is_reply)
+                }
+                ScreenedNotice::Entries(space, page) => self.take_entries(step.now, space, page),
                 ScreenedNotice::View(space, view) => self.take_view(step, space, peer, &view),
                 ScreenedNotice::Heartbeats(space, heard) => self.take_hearsay(step, space, peer, heard),
                 ScreenedNotice::WellConnected(is) => self.connect.on_connectivity(now, peer, is),

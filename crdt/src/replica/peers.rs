@@ -91,6 +91,7 @@ impl Core {
         let now = step.now.monotonic;
         self.connect.on_peer_down(now, &mut self.rng, peer);
         self.fetches.forget(peer);
+        self.entries.values_mut().for_each(|entries| entries.on_peer_down(peer));
         self.notices.close(peer);
         for asked in self.repair.disconnect(peer) {
             // Should it come back at once, it is asked again.

@@ -72,6 +72,7 @@ impl Core {
         self.part(step, |core, step| core.sessions().repair_tick(step));
         self.wait_tick(step);
         self.compare_tick(step);
+        self.entries_tick(step.now);
         self.send_views(step);
         self.send_notices(step);
         self.part(step, Self::leave_tick);
@@ -272,6 +273,7 @@ impl Core {
             .chain(self.spaces.values().filter_map(|space| space.views.next_wakeup()))
             .chain(self.spaces.values().any(|space| space.routes.has_unanswered()).then_some(self.now))
             .chain(self.compare_wakeup())
+            .chain(self.entries.values().filter_map(|entries| entries.next_wakeup()))
             .chain(self.compact_wakeup())
             .chain(self.documents.wakeup())
             .chain(self.leave_wakeup())

@@ -190,6 +190,15 @@ impl Mesh {
         let inputs = std::mem::take(&mut self.nodes[index].inbox);
         let at = self.clock();
         let actions = self.nodes[index].replica.advance(at, inputs).expect("memory stores do not fail");
+        for action in &actions {
+            match action {
+                Action::Entry { name, entry: Some(_), .. } => {
+                    _ = self.nodes[index].entries.insert(name.to_string())
+                }
+                Action::Entry { name, .. } => _ = self.nodes[index].entries.remove(name.as_str()),
+                _ => {}
+            }
+        }
         let effects: Vec<Effect> = actions.into_iter().filter_map(Action::into_effect).collect();
         let answered = effects.iter().map(|effect| match effect {
             Effect::Answer { body, .. } => body.len(),

@@ -15,6 +15,7 @@ mod document_hostile;
 mod document_json;
 mod document_past;
 mod document_patch;
+mod entries;
 mod fleets;
 mod fork_recovery;
 mod fuzz;

@@ -106,6 +106,7 @@ impl Run<'_> {
             Agenda::Hostile { fault, time, node, round } => self.hostile_act(fault, time, node, round),
             Agenda::Write(_)
             | Agenda::Race(_)
+            | Agenda::Entries
             | Agenda::Sample
             | Agenda::Healed
             | Agenda::Idle

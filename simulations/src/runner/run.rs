@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use super::act::StagedFault;
+use super::entries::Entries;
 use super::faults::PlannedFault;
 use super::findings::Findings;
 use super::forks::Forks;
@@ -49,6 +50,8 @@ pub(super) enum Agenda {
     /// A `[[revoke]]` or `[[equivocate]]` event, by its index.
     Revoke(usize),
     Equivocate(usize),
+    /// Put and check expiring entries.
+    Entries,
     Race(RaceWrite),
     /// A fault begins, or is over.
     Begin {
@@ -174,6 +177,7 @@ pub(super) struct Run<'a> {
     pub(super) probes: Probes,
     pub(super) revocations: Vec<Revocation>,
     pub(super) forks: Forks,
+    pub(super) entries: Entries,
     /// Emptied observations, to be filled again.
     pub(super) seen: Vec<Seen>,
     pub(super) began: Instant,
@@ -235,6 +239,7 @@ impl<'a> Run<'a> {
             probes: Probes::default(),
             revocations: Vec::new(),
             forks: Forks::default(),
+            entries: Entries::default(),
             seen: Vec::new(),
             began,
             world,
@@ -258,6 +263,9 @@ impl<'a> Run<'a> {
         self.plan_faults();
         self.plan_revocations();
         self.plan_forks();
+        if self.extensions.workload.entries > 0 {
+            self.put(self.scenario.workload.from.0, Agenda::Entries);
+        }
         let end = self.scenario.end().0;
         let pace = (end / SAMPLES_MAX as u64 + 1).max(SAMPLE_MIN);
         let mut at = 0;
@@ -330,6 +338,7 @@ impl<'a> Run<'a> {
         match due {
             Agenda::Write(write) => self.write(write),
             Agenda::Race(write) => self.write_race(write),
+            Agenda::Entries => self.entries_due(),
             Agenda::Sample => self.sample(),
             Agenda::Healed => self.heal(),
             Agenda::Idle => self.idle_from = Some((self.world.now(), self.world.traffic().total())),

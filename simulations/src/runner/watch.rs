@@ -159,6 +159,7 @@ impl Run<'_> {
         let at = seen.at;
         match seen.what {
             Observation::Replied { node, ticket, reply } => {
+                self.entry_replied(node, ticket, &reply);
                 self.probe_replied(node, ticket, &reply);
                 self.replied(at, node, ticket, reply);
             }

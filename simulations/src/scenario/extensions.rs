@@ -48,6 +48,7 @@ pub(crate) struct Equivocate {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Workload {
+    pub(crate) entries: usize,
     pub(super) confirm: Option<Nodes>,
     pub(super) confirm_timeout: Option<Span>,
     pub(super) confirm_share: Option<f64>,

@@ -114,6 +114,11 @@ const WORKLOAD: Shape = Shape::Table(&[
         "Extra documents that three nodes create, then replace, edit or delete concurrently. Default 0.",
     ),
     added(
+        "entries",
+        Shape::Whole(0, 2_000),
+        "Expiring entries that nodes refresh, abandon and put again. Default 0.",
+    ),
+    added(
         "confirm",
         Shape::CountOrAll,
         "Wait for this many other nodes to confirm each write, like --confirm.",

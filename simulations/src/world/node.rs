@@ -103,6 +103,7 @@ pub(super) struct Process {
     pub(super) replica: Replica<SimStore>,
     pub(super) reader: Reader,
     pub(super) screener: Screener,
+    pub(super) entries: super::entries::ShownEntries,
     pub(super) commits: Arc<AtomicU64>,
     /// When it will be woken for what is due.
     pub(super) wake_at: Time,

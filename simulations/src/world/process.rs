@@ -109,6 +109,7 @@ impl World {
             most: Most::default(),
             unchecked: 0,
             idle_steps: 0,
+            entries: Default::default(),
             links: BTreeMap::new(),
             asked: BTreeMap::new(),
             gossip: Neighbourhood::new(phase),

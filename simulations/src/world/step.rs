@@ -12,6 +12,7 @@ use starling_crdt::store::{Store, StoreError};
 use starling_crdt::time::Now;
 
 use super::World;
+use super::entries::ShownEntries;
 use super::event::{Event, Observation};
 use super::process::{Death, words};
 use super::queue::{MILLISECOND, Time};
@@ -30,10 +31,12 @@ fn handle<S: Store>(
     replica: &mut Replica<S>,
     at: Now,
     inbox: &mut VecDeque<replica::Event>,
+    entries: &mut ShownEntries,
 ) -> Result<Vec<Effect>, StoreError> {
     replica.ready(at)?;
     let count = inbox.len().min(STEP_INPUTS_MAX);
     let actions = replica.advance(at, inbox.drain(..count).collect())?;
+    actions.iter().for_each(|action| entries.note(action));
     // Every simulated peer is a member, and relays are not modelled.
     Ok(actions.into_iter().filter_map(Action::into_effect).collect())
 }
@@ -94,7 +97,7 @@ impl World {
         let signatures = std::mem::take(&mut process.unchecked);
         let before = process.commits.load(Ordering::Relaxed);
         let (replica, inbox) = (&mut process.replica, &mut process.inbox);
-        let done = catch_unwind(AssertUnwindSafe(|| handle(replica, at, inbox)));
+        let done = catch_unwind(AssertUnwindSafe(|| handle(replica, at, inbox, &mut process.entries)));
         let count = waiting - process.inbox.len();
         process.most.note(0, process.replica.memory().orphans);
         let committed = process.commits.load(Ordering::Relaxed) > before;
@@ -257,13 +260,15 @@ mod tests {
         let epoch_key = EpochKey::from_bytes([9; 32]);
         let create = LocalRequest::CreateSpace { name, nonce: [1; 16], epoch_key };
         let mut inbox = VecDeque::from([Input::Local { ticket: RequestTicket(1), request: create }.into()]);
-        handle(&mut replica, now, &mut inbox).expect("it is refused");
+        handle(&mut replica, now, &mut inbox, &mut ShownEntries::default()).expect("it is refused");
         inbox.push_back(Input::Local { ticket: RequestTicket(2), request: LocalRequest::Status }.into());
-        handle(&mut replica, now, &mut inbox).expect_err("memory cannot be read again");
+        handle(&mut replica, now, &mut inbox, &mut ShownEntries::default())
+            .expect_err("memory cannot be read again");
         assert_eq!(inbox.len(), 1);
 
         store.now(How::Works);
-        let effects = handle(&mut replica, now, &mut inbox).expect("it is there again");
+        let effects =
+            handle(&mut replica, now, &mut inbox, &mut ShownEntries::default()).expect("it is there again");
         let is_answer = |effect: &Effect| matches!(effect, Effect::Reply { ticket, .. } if ticket.0 == 2);
         assert!(inbox.is_empty() && effects.iter().any(is_answer), "{effects:?}");
     }

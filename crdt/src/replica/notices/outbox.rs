@@ -62,6 +62,11 @@ impl Outbox {
         }
     }
 
+    /// Whether a notice pushed now would be the next to be sent.
+    pub(in crate::replica) fn is_idle(&self, peer: AuthorKey) -> bool {
+        self.0.get(&peer).is_some_and(|queue| queue.notices.is_empty())
+    }
+
     /// The notice in flight was answered or lost.
     pub(in crate::replica) fn settle(&mut self, peer: AuthorKey) {
         if let Some(queue) = self.0.get_mut(&peer) {

@@ -22,6 +22,8 @@ pub struct Node {
     pub replies: BTreeMap<u64, Result<Reply, Refusal>>,
     pub effects: Vec<String>,
     pub exchanged: Exchanged,
+    /// The expiring entries it shows.
+    pub entries: BTreeSet<String>,
     pub key: AuthorKey,
     pub(super) store: Failing,
     pub(super) seed: u8,
@@ -100,6 +102,7 @@ impl Node {
             replies: BTreeMap::new(),
             effects: Vec::new(),
             exchanged: Exchanged::default(),
+            entries: BTreeSet::new(),
             key,
             store,
             seed,

@@ -1,0 +1,136 @@
+//! Expiring entries: signed values that live in memory, have no history, and disappear unless they are put again.
+//!
+//! A TTL counts down on each node's monotonic clock. The signed time only limits how long a replay can live, so
+//! clocks may differ by [`CLOCK_SKEW_MAX`] without any effect. This module knows nothing of stored documents.
+
+mod table;
+
+use std::time::Duration;
+
+use minicbor::{Decode, Encode};
+
+pub(crate) use table::{Digest, Rejection, SlotKey, Source, Table};
+
+use crate::bucket::Rate;
+use crate::document::Json;
+use crate::exchange::confirm::Body;
+use crate::id::{AuthorKey, DocumentName};
+use crate::time::{Moment, WallTime};
+
+/// The clock difference between two nodes that entries tolerate.
+pub const CLOCK_SKEW_MAX: Duration = Duration::from_secs(30);
+/// Shortest TTL. A shorter one could end before the entry has spread.
+pub const TTL_MIN: Duration = Duration::from_secs(1);
+/// Longest TTL.
+pub const TTL_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+/// Largest value, as compact JSON. Every refresh sends it to every member.
+pub const VALUE_BYTES_MAX: usize = 4_096;
+/// Names that one author may use in a space. A name counts until [`CLOCK_SKEW_MAX`] after its TTL ends.
+pub const NAMES_PER_AUTHOR_MAX: usize = 2_000;
+/// Puts that one author may make in a space.
+pub const PUTS_PER_AUTHOR: Rate = Rate { per_second: 500, burst: 4_000 };
+/// The `what` of the refusal at [`NAMES_PER_AUTHOR_MAX`].
+pub const TOO_MANY_NAMES: &str = "expiring entries";
+/// The `what` of the refusal at [`PUTS_PER_AUTHOR`].
+pub const TOO_MANY_PUTS: &str = "puts of expiring entries";
+
+/// A live entry, as one node shows it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Entry {
+    /// Who put it.
+    pub author: AuthorKey,
+    /// A JSON object.
+    pub value: String,
+    /// When the value last changed, by the author's clock.
+    pub modified: WallTime,
+    /// The TTL of the latest put.
+    pub ttl: Duration,
+    /// When it expires on this node.
+    pub deadline: Moment,
+}
+
+/// Why an entry is invalid.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum EntryError {
+    /// The TTL is out of range.
+    #[error("the TTL must be between 1s and 24h, or 0s to remove the entry")]
+    Ttl,
+    /// The value has this many bytes.
+    #[error("an expiring entry can hold {VALUE_BYTES_MAX} bytes of JSON, and this value has {0}")]
+    TooLarge(usize),
+    /// The value is not an object.
+    #[error("an expiring entry must be a JSON object")]
+    NotAnObject,
+}
+
+/// A valid request to create, refresh or remove this node's entry.
+#[derive(Clone, Debug)]
+pub struct Put {
+    pub(crate) name: DocumentName,
+    value: String,
+    ttl_ms: u32,
+}
+
+impl Put {
+    /// A TTL of zero removes the entry.
+    pub fn new(name: DocumentName, value: &Json, ttl: Duration) -> Result<Self, EntryError> {
+        let value = value.to_text();
+        check(&value, ttl)?;
+        Ok(Self { name, value, ttl_ms: u32::try_from(ttl.as_millis()).map_err(|_| EntryError::Ttl)? })
+    }
+}
+
+fn check(value: &str, ttl: Duration) -> Result<(), EntryError> {
+    if !ttl.is_zero() && !(TTL_MIN..=TTL_MAX).contains(&ttl) {
+        return Err(EntryError::Ttl);
+    }
+    if value.len() > VALUE_BYTES_MAX {
+        return Err(EntryError::TooLarge(value.len()));
+    }
+    matches!(Json::parse(value), Ok(Json::Map(_))).then_some(()).ok_or(EntryError::NotAnObject)
+}
+
+/// What an author signs with each put.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[cbor(map)]
+pub struct Version {
+    #[n(0)]
+    pub(crate) name: DocumentName,
+    #[n(1)]
+    value: String,
+    /// Orders the author's versions of the name.
+    #[n(2)]
+    time: WallTime,
+    #[n(3)]
+    ttl_ms: u32,
+    /// Decides between authors. A refresh keeps it, so that two authors do not take turns.
+    #[n(4)]
+    modified: WallTime,
+    /// How long after `time` this or an earlier version may still be live somewhere. The version is kept that long,
+    /// so that a removal or a shorter TTL is not undone by a node that missed it.
+    #[n(5)]
+    retain_ms: u32,
+}
+
+impl Body for Version {
+    const DOMAIN: &'static str = "starling/entry";
+}
+
+impl Version {
+    fn ttl(&self) -> Duration {
+        Duration::from_millis(self.ttl_ms.into())
+    }
+
+    fn is_valid(&self) -> bool {
+        self.modified <= self.time
+            && (self.ttl()..=TTL_MAX).contains(&Duration::from_millis(self.retain_ms.into()))
+            && check(&self.value, self.ttl()).is_ok()
+    }
+
+    /// Milliseconds from `now` to the signed time; negative if that is past.
+    fn lead_ms(&self, now: WallTime) -> i64 {
+        self.time.0.saturating_sub(now.0)
+    }
+}

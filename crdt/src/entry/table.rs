@@ -1,0 +1,259 @@
+//! The entries of one space: the latest version of each name by each author.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+use std::time::Duration;
+
+use sha2::{Digest as _, Sha256};
+
+use super::{CLOCK_SKEW_MAX, Entry, NAMES_PER_AUTHOR_MAX, PUTS_PER_AUTHOR, Put, VALUE_BYTES_MAX, Version};
+use crate::bucket::{Bucket, Rate};
+use crate::exchange::confirm::{Envelope, Signed};
+use crate::id::{AuthorKey, DocumentName};
+use crate::time::{Moment, Now, WallTime};
+
+const SKEW_MS: i64 = CLOCK_SKEW_MAX.as_millis() as i64;
+/// Longest signed body: a value, a name, and room for the fields of newer versions.
+const BODY_BYTES_MAX: usize = VALUE_BYTES_MAX + 1_024;
+/// A forward step of the wall clock above this moves the deadlines. The monotonic clock stops during a suspend.
+const CLOCK_STEP_MS: i64 = 1_000;
+/// Receivers allow this multiple of an author's limits, because delay bunches puts and skew shifts expiry.
+const RECEIVER_SLACK: u64 = 2;
+const BUCKETS: usize = 32;
+
+/// For each bucket of names, the XOR of its versions' hashes.
+pub(crate) type Digest = [u64; BUCKETS];
+
+pub(crate) type SlotKey = (DocumentName, AuthorKey);
+
+/// How a version reached this node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Source {
+    Local,
+    Gossip,
+    /// From a neighbour, where it had this long to live.
+    Sync {
+        remaining_ms: u32,
+    },
+}
+
+/// Why a version was not taken.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Rejection {
+    Invalid,
+    /// From the future, or expired, by more than the tolerated skew.
+    Untimely,
+    /// This or a later version is held.
+    Stale,
+    TooManyNames,
+    TooManyPuts,
+}
+
+struct Slot {
+    version: Signed<Version>,
+    /// None once it has expired.
+    deadline: Option<Moment>,
+    forget_at: Moment,
+    /// Whether gossip has carried it through this node.
+    gossiped: bool,
+}
+
+impl Slot {
+    fn timer(&self) -> Moment {
+        self.deadline.unwrap_or(self.forget_at)
+    }
+
+    fn hash(&self) -> u64 {
+        let digest = self.version.digest();
+        u64::from_be_bytes(std::array::from_fn(|at| digest[at]))
+    }
+}
+
+struct Usage {
+    names: usize,
+    puts: Bucket,
+}
+
+/// The caller checks write rights, which also bounds the number of authors.
+#[derive(Default)]
+pub(crate) struct Table {
+    slots: BTreeMap<SlotKey, Slot>,
+    timers: BTreeSet<(Moment, SlotKey)>,
+    usage: BTreeMap<AuthorKey, Usage>,
+    digest: Digest,
+    touched: BTreeSet<DocumentName>,
+    /// Wall clock minus monotonic clock at the last tick.
+    clock_offset_ms: i64,
+}
+
+impl Table {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.slots.is_empty()
+    }
+
+    pub(crate) fn digest(&self) -> Digest {
+        self.digest
+    }
+
+    /// Among the live versions of a name, the one whose value changed last.
+    pub(crate) fn shown(&self, name: &DocumentName) -> Option<Entry> {
+        let all = (name.clone(), AuthorKey([0; 32]))..=(name.clone(), AuthorKey([u8::MAX; 32]));
+        let live = self.slots.range(all).filter_map(|(_, slot)| Some((&slot.version, slot.deadline?)));
+        let (version, deadline) = live.max_by_key(|(version, _)| (version.modified, version.author()))?;
+        let (author, value) = (version.author(), version.value.clone());
+        Some(Entry { author, value, modified: version.modified, ttl: version.ttl(), deadline })
+    }
+
+    /// The version that follows the author's previous one.
+    pub(crate) fn next_version(&self, now: WallTime, author: AuthorKey, put: Put) -> Version {
+        let Put { name, value, ttl_ms } = put;
+        let previous = self.slots.get(&(name.clone(), author));
+        let mut next = Version { name, value, time: now, ttl_ms, modified: now, retain_ms: ttl_ms };
+        if let Some(Slot { version, deadline, .. }) = previous.filter(|slot| !is_future(&slot.version, now)) {
+            next.time = now.max(WallTime(version.time.0.saturating_add(1)));
+            let is_refresh = deadline.is_some() && version.value == next.value;
+            next.modified = if is_refresh { version.modified } else { next.time };
+            let left = version.lead_ms(next.time).saturating_add(version.retain_ms.into());
+            next.retain_ms = ttl_ms.max(u32::try_from(left).unwrap_or(0));
+        }
+        next
+    }
+
+    /// Takes a version in. One that came by sync is accepted once more from gossip, so that it is forwarded.
+    pub(crate) fn insert(
+        &mut self,
+        now: Now,
+        version: Signed<Version>,
+        source: Source,
+    ) -> Result<(), Rejection> {
+        if version.envelope().body.len() > BODY_BYTES_MAX || !version.is_valid() {
+            return Err(Rejection::Invalid);
+        }
+        let forget_at = latest_end(now, &version, version.retain_ms);
+        if forget_at <= now.monotonic || (source != Source::Local && is_future(&version, now.wall)) {
+            return Err(Rejection::Untimely);
+        }
+        let key = (version.name.clone(), version.author());
+        // After the clock was set back, a version from the future must not block its successors.
+        if let Some(held) = self.slots.get_mut(&key).filter(|held| !is_future(&held.version, now.wall))
+            && (version.time, version.digest()) <= (held.version.time, held.version.digest())
+        {
+            let forward =
+                source == Source::Gossip && !held.gossiped && version.digest() == held.version.digest();
+            held.gossiped |= forward;
+            return if forward { Ok(()) } else { Err(Rejection::Stale) };
+        }
+        self.charge(now.monotonic, &key, source)?;
+        let deadline = Some(deadline(now, &version, source)).filter(|at| *at > now.monotonic);
+        let gossiped = !matches!(source, Source::Sync { .. });
+        self.remove(&key);
+        self.add(key, Slot { version, deadline, forget_at, gossiped });
+        Ok(())
+    }
+
+    fn charge(&mut self, now: Moment, key: &SlotKey, source: Source) -> Result<(), Rejection> {
+        let slack = if source == Source::Local { 1 } else { RECEIVER_SLACK };
+        let rate =
+            Rate { per_second: PUTS_PER_AUTHOR.per_second * slack, burst: PUTS_PER_AUTHOR.burst * slack };
+        let usage =
+            self.usage.entry(key.1).or_insert_with(|| Usage { names: 0, puts: Bucket::full(now, rate) });
+        if usage.names >= NAMES_PER_AUTHOR_MAX * slack as usize && !self.slots.contains_key(key) {
+            return Err(Rejection::TooManyNames);
+        }
+        usage.puts.take(now, rate, 1).map_err(|_| Rejection::TooManyPuts)
+    }
+
+    /// Expires and forgets what is due.
+    pub(crate) fn tick(&mut self, now: Now) {
+        let offset = now.wall.0.saturating_sub_unsigned(now.monotonic.0 / 1_000);
+        if offset.saturating_sub(std::mem::replace(&mut self.clock_offset_ms, offset)) > CLOCK_STEP_MS {
+            for key in self.slots.keys().cloned().collect::<Vec<_>>() {
+                let Some(slot) = self.remove(&key) else { continue };
+                let end = latest_end(now, &slot.version, slot.version.ttl_ms);
+                self.add(key, Slot { deadline: slot.deadline.map(|at| at.min(end)), ..slot });
+            }
+        }
+        while let Some((_, key)) = self.timers.first().filter(|(at, _)| *at <= now.monotonic).cloned() {
+            if let Some(slot) = self.remove(&key).filter(|slot| slot.forget_at > now.monotonic) {
+                self.add(key, Slot { deadline: None, ..slot });
+            }
+        }
+    }
+
+    pub(crate) fn next_wakeup(&self) -> Option<Moment> {
+        self.timers.first().map(|(at, _)| *at)
+    }
+
+    pub(crate) fn retain(&mut self, keep: impl Fn(&SlotKey) -> bool) {
+        for key in self.slots.keys().filter(|key| !keep(key)).cloned().collect::<Vec<_>>() {
+            self.remove(&key);
+        }
+    }
+
+    /// The names that may show something else than at the last call.
+    pub(crate) fn take_touched(&mut self) -> BTreeSet<DocumentName> {
+        std::mem::take(&mut self.touched)
+    }
+
+    /// The versions after a key in the buckets where a neighbour differs, each with its remaining milliseconds.
+    pub(crate) fn differing<'a>(
+        &'a self,
+        now: Moment,
+        difference: &'a Digest,
+        after: Option<SlotKey>,
+    ) -> impl Iterator<Item = (&'a SlotKey, &'a Envelope, u32)> {
+        let rest = self.slots.range((after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
+        rest.filter(|(key, _)| difference[bucket(key)] != 0).map(move |(key, slot)| {
+            let remaining = slot.deadline.map_or(0, |at| at.since(now).as_millis());
+            (key, slot.version.envelope(), u32::try_from(remaining).unwrap_or(u32::MAX))
+        })
+    }
+
+    fn add(&mut self, key: SlotKey, slot: Slot) {
+        self.digest[bucket(&key)] ^= slot.hash();
+        self.usage.entry(key.1).and_modify(|usage| usage.names += 1);
+        self.timers.insert((slot.timer(), key.clone()));
+        self.touched.insert(key.0.clone());
+        self.slots.insert(key, slot);
+    }
+
+    fn remove(&mut self, key: &SlotKey) -> Option<Slot> {
+        let slot = self.slots.remove(key)?;
+        self.digest[bucket(key)] ^= slot.hash();
+        self.usage.entry(key.1).and_modify(|usage| usage.names -= 1);
+        self.timers.remove(&(slot.timer(), key.clone()));
+        self.touched.insert(key.0.clone());
+        Some(slot)
+    }
+}
+
+fn bucket((name, _): &SlotKey) -> usize {
+    usize::from(Sha256::digest(name.as_str())[0]) % BUCKETS
+}
+
+fn is_future(version: &Version, now: WallTime) -> bool {
+    version.lead_ms(now) > SKEW_MS
+}
+
+fn after_ms(now: Now, ms: i64) -> Moment {
+    now.monotonic + Duration::from_millis(u64::try_from(ms).unwrap_or(0))
+}
+
+/// When `span_ms` after the signed time has passed on every tolerated clock.
+fn latest_end(now: Now, version: &Version, span_ms: u32) -> Moment {
+    after_ms(now, version.lead_ms(now.wall).saturating_add(i64::from(span_ms) + SKEW_MS))
+}
+
+/// A neighbour's claim about the remaining time counts only within the skew around the signed expiry.
+fn deadline(now: Now, version: &Version, source: Source) -> Moment {
+    let ttl = i64::from(version.ttl_ms);
+    let claimed = match source {
+        Source::Sync { remaining_ms } => remaining_ms.into(),
+        _ => ttl,
+    };
+    let signed = version.lead_ms(now.wall).saturating_add(ttl);
+    after_ms(now, claimed.clamp(signed.saturating_sub(SKEW_MS), signed.saturating_add(SKEW_MS)).min(ttl))
+}
+
+#[cfg(test)]
+mod tests;

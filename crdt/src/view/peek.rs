@@ -1,0 +1,40 @@
+//! Reads small documents without caching them, so that a scan does not evict the documents that are in use.
+
+use std::collections::BTreeMap;
+
+use super::BuiltView;
+use crate::document::{Json, first_value};
+use crate::history::{changes_up_to, frontier};
+use crate::id::DocumentName;
+use crate::store::StoreRead;
+use crate::store::tables::{DocumentRecord, SpaceIndex};
+
+/// A document with more history is worth caching.
+const HISTORY_BYTES_MAX: u64 = 16 * 1024;
+
+/// The value at the record's heads. None if the document is large, has changed since, or has any fault: an ordinary
+/// read then handles and reports that.
+pub fn peek(
+    store: &dyn StoreRead,
+    space: SpaceIndex,
+    name: &DocumentName,
+    record: &DocumentRecord,
+) -> Option<Json> {
+    record.bytes.filter(|bytes| *bytes <= HISTORY_BYTES_MAX)?;
+    if record.changes == 1 {
+        let tips = frontier(store, space, name).ok()?;
+        if let [only] =
+            changes_up_to(store, space, name, &tips, &BTreeMap::new(), &|_| false).ok()?.as_slice()
+            && record.heads == [only.chunk.hash]
+            && let Some(value) = first_value(&only.chunk, &only.bytes)
+        {
+            return Some(value);
+        }
+    }
+    let mut view = BuiltView::empty();
+    let poison = view.refresh(store, space, name).ok()?;
+    view.document()
+        .read(None, None)
+        .ok()
+        .filter(|_| poison.is_empty() && view.document().heads() == record.heads)
+}

@@ -1,0 +1,46 @@
+//! Expiring entries, as a client on a node's host puts and sees them.
+
+use std::collections::BTreeMap;
+
+use starling_crdt::entry::Put;
+use starling_crdt::replica::{Action, Command, Event, RequestTicket};
+use starling_crdt::time::Moment;
+
+use super::World;
+
+/// The names that a process shows, with their deadlines.
+#[derive(Default)]
+pub(super) struct ShownEntries(BTreeMap<String, Moment>);
+
+impl ShownEntries {
+    pub(super) fn note(&mut self, action: &Action) {
+        match action {
+            Action::Entry { name, entry: Some(entry), .. } => {
+                _ = self.0.insert(name.to_string(), entry.deadline)
+            }
+            Action::Entry { name, .. } => _ = self.0.remove(name.as_str()),
+            _ => {}
+        }
+    }
+}
+
+impl World {
+    /// Returns the request's ticket, or nothing if the node is not running.
+    pub(crate) fn put_entry(&mut self, node: usize, put: Put) -> Option<u64> {
+        self.nodes[node].process.as_ref()?;
+        self.tickets += 1;
+        let (ticket, space) = (RequestTicket(self.tickets), self.space());
+        self.deliver(node, Event::Command { ticket, space, command: Command::PutEntry(put) }, 1);
+        Some(ticket.0)
+    }
+
+    /// Checks the deadline, as a real node's readers do. Returns nothing if the node is not running.
+    pub(crate) fn shows_entry(&self, node: usize, name: &str) -> Option<bool> {
+        let now = self.nodes[node].clock.now(self.now).monotonic;
+        Some(self.nodes[node].process.as_ref()?.entries.0.get(name).is_some_and(|deadline| *deadline > now))
+    }
+
+    pub(crate) fn wall_ms(&self, node: usize) -> i64 {
+        self.nodes[node].clock.now(self.now).wall.0
+    }
+}
