@@ -6,6 +6,8 @@
 use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 use std::time::Duration;
 
+use starling_api::{ClientError, ExitCode as Exit};
+
 /// How pauses grow.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Growth {
@@ -29,6 +31,15 @@ impl Growth {
 /// A number that nobody can foresee; good enough to spread tries, and nothing else.
 pub(crate) fn random() -> u64 {
     RandomState::new().build_hasher().finish()
+}
+
+/// A node that restarts or is busy comes back; one that refuses does not change its mind.
+pub(crate) fn comes_back(error: &ClientError) -> bool {
+    match error {
+        ClientError::Unreachable(_) | ClientError::Lost { .. } | ClientError::TimedOut { .. } => true,
+        ClientError::Refused(problem) => problem.exit_code() == Exit::TryLater,
+        ClientError::NotUnderstood { .. } | ClientError::BadRequest(_) => false,
+    }
 }
 
 #[cfg(test)]

@@ -13,19 +13,27 @@ mod world;
 use starling_api::ExitCode as Exit;
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::console::Console;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Output, note};
 use cluster::Cluster;
 use report::Report;
 use world::World;
 
+/// The flags of `starling demo`.
+#[derive(Clone, Copy)]
+pub(crate) struct Options {
+    pub(crate) keep: bool,
+    pub(crate) ui: bool,
+}
+
 /// Plays every act, or stops at the first claim that does not hold.
-pub(crate) async fn play(keep: bool, out: &mut Output) -> Outcome {
+pub(crate) async fn play(options: Options, out: &mut Output) -> Outcome {
     let mut terminated = signal(SignalKind::terminate())?;
     let cluster = Cluster::new()?;
     let mut world = World::new(cluster);
     let ended = tokio::select! {
-        outcome = perform(&mut world, out) => outcome,
+        outcome = perform(&mut world, options, out) => outcome,
         _ = tokio::signal::ctrl_c() => Ok(Exit::Interrupted),
         _ = terminated.recv() => Ok(Exit::Interrupted),
     };
@@ -34,7 +42,7 @@ pub(crate) async fn play(keep: bool, out: &mut Output) -> Outcome {
     if ended.as_ref().is_err_and(|failure| failure.exit() == Exit::CheckFailed) {
         world.cluster.show_log_ends();
     }
-    match world.cluster.end(keep).await {
+    match world.cluster.end(options.keep).await {
         Ok(Some(directory)) => note(&format!("kept: {}", directory.display())),
         Ok(None) => {}
         Err(error) => {
@@ -55,7 +63,13 @@ fn unfinished(failure: Failure) -> Failure {
     }
 }
 
-async fn perform(world: &mut World, out: &mut Output) -> Outcome {
+async fn perform(world: &mut World, options: Options, out: &mut Output) -> Outcome {
+    let mut url = None;
+    if options.ui {
+        let console = Console::bind(world.node(0).client.clone(), None, 0).await?;
+        url = Some(console.url().to_owned());
+        tokio::spawn(console.serve());
+    }
     let mut report = Report::new(out);
     for act in acts::ALL {
         report.act(act)?;
@@ -74,7 +88,19 @@ async fn perform(world: &mut World, out: &mut Output) -> Outcome {
                 .next("run it again with --keep and read the nodes' logs"));
             }
         }
+        if let Some(url) = &url {
+            note(&format!("look at {url}"));
+            note("press Enter to continue");
+            enter().await;
+        }
     }
     report.end()?;
     Ok(Exit::Done)
+}
+
+/// Waits for a line or the end of input. The runtime would wait for a read of its own even after Ctrl-C.
+async fn enter() {
+    let (pressed, wait) = tokio::sync::oneshot::channel();
+    std::thread::spawn(move || pressed.send(std::io::stdin().read_line(&mut String::new())));
+    wait.await.ok();
 }

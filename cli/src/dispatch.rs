@@ -43,6 +43,7 @@ pub(crate) enum Command {
     Insert(commands::insert::InsertArgs),
     Rm(commands::rm::RmArgs),
     Watch(commands::watch::WatchArgs),
+    Register(commands::register::RegisterArgs),
     Import(commands::import::ImportArgs),
     Export(commands::export::ExportArgs),
     Batch(commands::batch::BatchArgs),
@@ -52,6 +53,7 @@ pub(crate) enum Command {
     Peers(commands::peers::PeersArgs),
     Doctor(commands::doctor::DoctorArgs),
     Top(commands::top::TopArgs),
+    Ui(commands::ui::UiArgs),
     #[command(visible_alias = "log")]
     History(commands::history::HistoryArgs),
     Blame(commands::blame::BlameArgs),
@@ -114,6 +116,8 @@ fn dispatch(global: &Global, command: Command, definition: Definition, out: &mut
             runtime()?.block_on(commands::watch::run(global, args, out))
         }
         Command::Watch(args) => interruptible(commands::watch::run(global, args, out)),
+        // It removes its entry when it is interrupted.
+        Command::Register(args) => commands::register::run(global, args, &runtime()?),
         Command::Import(args) => interruptible(commands::import::run(global, args, out)),
         Command::Export(args) => interruptible(commands::export::run(global, args, out)),
         Command::Batch(args) => interruptible(commands::batch::run(global, args, out)),
@@ -122,6 +126,7 @@ fn dispatch(global: &Global, command: Command, definition: Definition, out: &mut
         Command::Members(args) => interruptible(commands::members::run(global, args, out)),
         // It gives the terminal back itself when it is interrupted.
         Command::Top(args) => runtime()?.block_on(commands::top::run(global, args, out)),
+        Command::Ui(args) => interruptible(commands::ui::run(global, args, out)),
         Command::Doctor(args) => interruptible(commands::doctor::run(global, args, out)),
         Command::Peers(args) => interruptible(commands::peers::run(global, args, out)),
         Command::History(args) => interruptible(commands::history::run(global, args, out)),

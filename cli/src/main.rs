@@ -9,6 +9,7 @@ mod backoff;
 mod command_line;
 mod commands;
 mod connect;
+mod console;
 mod demo;
 mod dispatch;
 mod escape;
@@ -16,6 +17,7 @@ mod failure;
 mod help;
 mod import;
 mod output;
+mod signals;
 mod wrap;
 
 use std::io;

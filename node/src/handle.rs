@@ -9,6 +9,7 @@ use tokio::sync::{broadcast, oneshot};
 
 use crate::clock::Clock;
 use crate::driver::{Inbox, Shared};
+use crate::entries::LiveEntries;
 use crate::metrics::Metrics;
 use crate::network::{PeerBytes, TrafficByPeer};
 
@@ -50,6 +51,7 @@ pub struct NodeHandle {
     shared: Shared,
     reader: Reader,
     changes: broadcast::Sender<Arc<Vec<DocumentChange>>>,
+    entries: Arc<LiveEntries>,
     clock: Clock,
     metrics: Metrics,
     traffic: TrafficByPeer,
@@ -65,7 +67,18 @@ impl NodeHandle {
         clock: Clock,
     ) -> Self {
         let (changes, _) = broadcast::channel(CHANGES_BUFFERED);
-        Self { key, inbox, shared, reader, changes, clock, metrics, traffic: TrafficByPeer::default() }
+        let entries = Arc::new(LiveEntries::new(clock));
+        Self {
+            key,
+            inbox,
+            entries,
+            shared,
+            reader,
+            changes,
+            clock,
+            metrics,
+            traffic: TrafficByPeer::default(),
+        }
     }
 
     /// This node's key.
@@ -140,6 +153,10 @@ impl NodeHandle {
     /// from the store, and so does each that hears of none: a commit that failed may have happened.
     pub fn changes(&self) -> broadcast::Receiver<Arc<Vec<DocumentChange>>> {
         self.changes.subscribe()
+    }
+
+    pub(crate) fn entries(&self) -> &LiveEntries {
+        &self.entries
     }
 
     /// The node's figures.

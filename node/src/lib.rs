@@ -5,6 +5,7 @@ pub mod clock;
 pub mod config;
 mod data_dir;
 mod driver;
+mod entries;
 mod faults;
 pub mod handle;
 pub mod http;

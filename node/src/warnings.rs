@@ -41,7 +41,7 @@ pub(crate) const TOLD_FOR: Duration = Duration::from_secs(10 * 60);
 const BEHIND_AFTER: Duration = Duration::from_secs(10);
 
 /// How far clocks may be apart. A beacon that repair brought is some seconds old and looks like that much.
-const CLOCK_OFFSET_MAX_MS: u64 = 30_000;
+const CLOCK_OFFSET_MAX_MS: u64 = starling_crdt::entry::CLOCK_SKEW_MAX.as_millis() as u64;
 
 /// 1 January 2020. A host without a clock battery starts earlier than this, usually in 1970.
 const PLAUSIBLE_TIME_MIN: WallTime = WallTime(1_577_836_800_000);

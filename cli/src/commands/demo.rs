@@ -15,8 +15,11 @@ pub(crate) struct DemoArgs {
     /// Keep the nodes' data directories and logs, and print their location.
     #[arg(long)]
     keep: bool,
+    /// Show the first node in the web console, and wait for Enter after each step.
+    #[arg(long)]
+    ui: bool,
 }
 
 pub(crate) async fn run(args: DemoArgs, out: &mut Output) -> Outcome {
-    demo::play(args.keep, out).await
+    demo::play(demo::Options { keep: args.keep, ui: args.ui }, out).await
 }

@@ -43,6 +43,9 @@ pub(crate) async fn run(global: &Global, args: EditArgs, out: &mut Output) -> Ou
     let before = pretty(found.as_ref())?;
     // Of very many heads the node tells none: then the document must still be what was opened.
     let (base, if_etag) = match found {
+        Some(found) if found.etag.is_none() => {
+            return Err(Failure::usage("an expiring entry cannot be edited").next("use `starling put --ttl`"));
+        }
         Some(found) if found.heads.is_empty() => (None, found.etag),
         Some(found) => (Some(found.heads), None),
         None => (None, None),

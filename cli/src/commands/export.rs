@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use starling_api::ExitCode as Exit;
 use starling_api::client::ClientError;
 use starling_api::document::BatchLine;
+use starling_api::listing::{Item, ListingQuery};
 use starling_api::{Client, Code};
 
 use crate::args::Global;
@@ -33,7 +34,10 @@ const CONCURRENT_READS: usize = 4;
 #[derive(Debug, Args)]
 pub(crate) struct ExportArgs {
     /// Only documents whose name starts with this.
-    pub(crate) prefix: Option<String>,
+    prefix: Option<String>,
+    /// Only documents that match this RFC 9535 filter, such as '@.port == 80'.
+    #[arg(long = "where", value_name = "FILTER")]
+    filter: Option<String>,
     /// The output format.
     #[arg(long, value_enum, default_value_t, value_name = "FORMAT")]
     format: ExportFormat,
@@ -64,18 +68,29 @@ pub(crate) async fn run(global: &Global, args: ExportArgs, out: &mut Output) -> 
         },
     };
     let space = session.space().await?;
-    let mut pages = Pages::new(&session.client, &space, args.prefix.as_deref(), false, None);
     let mut sink = Sink::open(&args, out)?;
     let wanted = sink.wanted();
+    let mut query = args.query();
+    query.values = wanted == Wanted::Value;
+    let mut pages = Pages::of(&session.client, &space, query, None);
     let bar = progress(None, "exported");
-    while let Some(items) = pages.next().await? {
+    loop {
+        let items = match pages.next_items().await {
+            // A 0.1 node is asked for each value separately.
+            Err(error) if error.is_unknown_parameter("values") => {
+                pages = Pages::of(&session.client, &space, args.query(), None);
+                pages.next_items().await?
+            }
+            page => page?,
+        };
+        let Some(items) = items else { break };
         for group in items.chunks(CONCURRENT_READS) {
             // A group ends before it is printed, so a slow reader of the output cannot make a request time out.
             let contents =
-                join_all(group.iter().map(|item| read(&session.client, &space, &item.name, wanted))).await;
+                join_all(group.iter().map(|item| read(&session.client, &space, item, wanted))).await;
             for (item, content) in group.iter().zip(contents) {
                 match content {
-                    Ok(content) => sink.document(&item.name, content)?,
+                    Ok(content) => sink.document(&item.document.name, content)?,
                     // It was deleted since it was listed.
                     Err(error) if is_gone(&error) => {}
                     Err(error) => return Err(error.into()),
@@ -88,10 +103,12 @@ pub(crate) async fn run(global: &Global, args: ExportArgs, out: &mut Output) -> 
     sink.end()
 }
 
-async fn read(client: &Client, space: &str, name: &str, wanted: Wanted) -> Result<Content, ClientError> {
-    Ok(match wanted {
-        Wanted::Value => Content::Value(client.document(space, name).await?.value),
-        Wanted::Automerge => Content::Automerge(client.automerge_file(space, name).await?.into()),
+async fn read(client: &Client, space: &str, item: &Item, wanted: Wanted) -> Result<Content, ClientError> {
+    let name = &item.document.name;
+    Ok(match (wanted, &item.value) {
+        (Wanted::Value, Some(value)) => Content::Value(value.clone()),
+        (Wanted::Value, None) => Content::Value(client.document(space, name).await?.value),
+        (Wanted::Automerge, _) => Content::Automerge(client.automerge_file(space, name).await?.into()),
     })
 }
 
@@ -100,6 +117,13 @@ fn is_gone(error: &ClientError) -> bool {
 }
 
 impl ExportArgs {
+    /// Selects the documents. Expiring entries are never exported.
+    pub(crate) fn query(&self) -> ListingQuery {
+        let mut query = ListingQuery::default();
+        (query.prefix, query.filter) = (self.prefix.clone(), self.filter.clone());
+        query
+    }
+
     fn check(&self) -> Result<(), Failure> {
         match (self.format, &self.dir) {
             (ExportFormat::Ndjson, Some(_)) => {

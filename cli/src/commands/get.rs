@@ -50,6 +50,9 @@ pub(crate) async fn run(global: &Global, args: GetArgs, out: &mut Output) -> Out
     let space = session.space().await?;
     let options = ReadOptions { at: args.at.clone(), pointer: args.pointer.clone(), unless_etag: None };
     match session.client.read(&space, &args.doc, &options).await? {
+        Read::Found(document) if args.heads && document.etag.is_none() => {
+            return Err(Failure::failed("an expiring entry has no heads"));
+        }
         Read::Found(document) if args.heads && document.heads.is_empty() => {
             return Err(Failure::failed("the document has too many heads to return in a read")
                 .next("`starling ls --output json` lists them all"));

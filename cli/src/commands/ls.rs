@@ -2,8 +2,8 @@
 
 use clap::Args;
 use serde_json::json;
-use starling_api::ExitCode as Exit;
-use starling_api::document::DocumentItem;
+use starling_api::listing::{Item, ListingQuery};
+use starling_api::{ExitCode as Exit, Position};
 
 use crate::args::Global;
 use crate::commands::offline;
@@ -12,24 +12,39 @@ use crate::connect::Session;
 use crate::failure::Outcome;
 use crate::output::Output;
 
-/// List documents by name.
+/// List documents and expiring entries by name.
 #[derive(Debug, Args)]
 pub(crate) struct LsArgs {
     /// Only names that start with this.
-    pub(crate) prefix: Option<String>,
+    prefix: Option<String>,
     /// Also show each document's change count, time, author and heads. Piped output has them in this order,
     /// after the name and state.
     #[arg(long, short = 'l', conflicts_with = "count")]
     long: bool,
     /// Include deleted documents.
     #[arg(long)]
-    pub(crate) deleted: bool,
+    deleted: bool,
     /// Maximum number of documents.
     #[arg(long, value_name = "N")]
     pub(crate) limit: Option<u64>,
     /// Print only the number of documents.
     #[arg(long)]
     count: bool,
+    /// Also show each value, as JSON in the last column. JSON output gains the position for `watch --since`.
+    #[arg(long, conflicts_with = "count")]
+    values: bool,
+    /// Only values that match this RFC 9535 filter, such as '@.port == 80'.
+    #[arg(long = "where", value_name = "FILTER")]
+    filter: Option<String>,
+}
+
+impl LsArgs {
+    pub(crate) fn query(&self) -> ListingQuery {
+        let mut query = ListingQuery::default();
+        (query.prefix, query.filter) = (self.prefix.clone(), self.filter.clone());
+        (query.deleted, query.values, query.entries) = (self.deleted, self.values, true);
+        query
+    }
 }
 
 pub(crate) async fn run(global: &Global, args: LsArgs, out: &mut Output) -> Outcome {
@@ -41,12 +56,12 @@ pub(crate) async fn run(global: &Global, args: LsArgs, out: &mut Output) -> Outc
         },
     };
     let space = session.space().await?;
-    let mut pages = Pages::new(&session.client, &space, args.prefix.as_deref(), args.deleted, args.limit);
+    let mut pages = Pages::of(&session.client, &space, args.query(), args.limit);
     let mut printer = Printer::new(&args);
-    while let Some(items) = pages.next().await? {
+    while let Some(items) = pages.next_items().await? {
         printer.page(items, out)?;
     }
-    printer.end(out)?;
+    printer.end(pages.position(), out)?;
     Ok(Exit::Done)
 }
 
@@ -54,55 +69,78 @@ pub(crate) async fn run(global: &Global, args: LsArgs, out: &mut Output) -> Outc
 pub(crate) struct Printer {
     long: bool,
     count: bool,
+    values: bool,
     seen: u64,
     rows: Vec<Vec<String>>,
 }
 
 impl Printer {
     pub(crate) fn new(args: &LsArgs) -> Self {
-        Self { long: args.long, count: args.count, seen: 0, rows: Vec::new() }
+        Self { long: args.long, count: args.count, values: args.values, seen: 0, rows: Vec::new() }
     }
 
     /// One page. A table on a terminal is held until the end, because its columns need every row.
-    pub(crate) fn page(&mut self, items: Vec<DocumentItem>, out: &mut Output) -> std::io::Result<()> {
+    pub(crate) fn page(&mut self, items: Vec<Item>, out: &mut Output) -> std::io::Result<()> {
         for item in items {
             self.seen += 1;
-            match (self.count, out.is_json(), self.long) {
+            match (self.count, out.is_json(), self.long || self.values) {
                 (true, ..) => {}
                 (_, true, _) => {
                     out.raw(if self.seen == 1 { "{\"items\":[" } else { "," })?;
                     out.raw(&serde_json::to_string(&item)?)?;
                 }
-                (_, _, true) if out.is_terminal() => self.rows.push(long_row(item, out)),
+                (_, _, true) if out.is_terminal() => self.rows.push(self.row(item, out)),
                 (_, _, true) => {
-                    let row = long_row(item, out);
+                    let row = self.row(item, out);
                     out.rows(&[], [row])?;
                 }
-                _ => out.line(&item.name)?,
+                _ => out.line(&item.document.name)?,
             }
         }
         Ok(())
     }
 
-    pub(crate) fn end(self, out: &mut Output) -> std::io::Result<()> {
+    pub(crate) fn end(self, position: Option<&Position>, out: &mut Output) -> std::io::Result<()> {
         match (self.count, out.is_json()) {
             (true, true) => out.json(&json!({ "count": self.seen })),
             (true, false) => out.line(&self.seen.to_string()),
-            (_, true) => out.raw(if self.seen == 0 { "{\"items\":[]}\n" } else { "]}\n" }),
+            (_, true) => {
+                out.raw(if self.seen == 0 { "{\"items\":[]" } else { "]" })?;
+                if let Some(position) = position.filter(|_| self.values) {
+                    out.raw(&format!(",\"position\":{}", json!(position)))?;
+                }
+                out.raw("}\n")
+            }
             _ if self.rows.is_empty() => Ok(()),
-            _ => out.rows(&["name", "state", "changes", "modified", "author", "heads"], self.rows),
+            _ => {
+                let mut header = vec!["name"];
+                if self.long {
+                    header.extend(["state", "changes", "modified", "author", "heads"]);
+                }
+                header.extend(self.values.then_some("value"));
+                out.rows(&header, self.rows)
+            }
         }
     }
-}
 
-fn long_row(item: DocumentItem, out: &Output) -> Vec<String> {
-    let state = if item.deleted { "deleted" } else { "present" };
-    vec![
-        item.name,
-        state.to_owned(),
-        item.changes.to_string(),
-        item.modified.unwrap_or_default(),
-        out.id(&item.author.unwrap_or_default()),
-        item.heads.hashes().iter().map(|head| out.id(head)).collect::<Vec<_>>().join(","),
-    ]
+    fn row(&self, item: Item, out: &Output) -> Vec<String> {
+        let document = item.document;
+        let mut row = vec![document.name];
+        if self.long {
+            let state = match item.expires_in_ms {
+                Some(ms) => out.wording(&format!("expires in {}", super::age(ms)), "expiring").to_owned(),
+                None if document.deleted => "deleted".to_owned(),
+                None => "present".to_owned(),
+            };
+            row.extend([
+                state,
+                document.changes.to_string(),
+                document.modified.unwrap_or_default(),
+                out.id(&document.author.unwrap_or_default()),
+                document.heads.hashes().iter().map(|head| out.id(head)).collect::<Vec<_>>().join(","),
+            ]);
+        }
+        row.extend(self.values.then(|| item.value.map(|value| value.to_string()).unwrap_or_default()));
+        row
+    }
 }

@@ -3,9 +3,10 @@
 //! Promises: at most one page in memory. Leaves out: a snapshot; documents written meanwhile may or
 //! may not be among them.
 
-use starling_api::Client;
 use starling_api::client::ClientError;
 use starling_api::document::{DocumentItem, ListQuery};
+use starling_api::listing::{Item, ListingQuery};
+use starling_api::{Client, Position};
 
 /// Documents asked for at once.
 const PAGE_ITEMS: u32 = 1_000;
@@ -14,9 +15,10 @@ const PAGE_ITEMS: u32 = 1_000;
 pub(crate) struct Pages<'a> {
     client: &'a Client,
     space: &'a str,
-    query: ListQuery,
+    query: ListingQuery,
     left: Option<u64>,
     ended: bool,
+    position: Option<Position>,
 }
 
 impl<'a> Pages<'a> {
@@ -29,24 +31,40 @@ impl<'a> Pages<'a> {
         limit: Option<u64>,
     ) -> Self {
         let query = ListQuery { prefix: prefix.map(str::to_owned), after: None, limit: None, deleted };
-        Self { client, space, query, left: limit, ended: limit == Some(0) }
+        Self::of(client, space, query.into(), limit)
+    }
+
+    /// The first `limit` items that a query selects.
+    pub(crate) fn of(client: &'a Client, space: &'a str, query: ListingQuery, limit: Option<u64>) -> Self {
+        Self { client, space, query, left: limit, ended: limit == Some(0), position: None }
     }
 
     /// The next page; nothing after the last.
     pub(crate) async fn next(&mut self) -> Result<Option<Vec<DocumentItem>>, ClientError> {
+        Ok(self.next_items().await?.map(|items| items.into_iter().map(|item| item.document).collect()))
+    }
+
+    /// The position of the first page. A watch from there misses no change.
+    pub(crate) fn position(&self) -> Option<&Position> {
+        self.position.as_ref()
+    }
+
+    /// The next page with values and TTLs.
+    pub(crate) async fn next_items(&mut self) -> Result<Option<Vec<Item>>, ClientError> {
         if self.ended {
             return Ok(None);
         }
         let wanted =
             self.left.map_or(PAGE_ITEMS, |left| u32::try_from(left).unwrap_or(PAGE_ITEMS).min(PAGE_ITEMS));
         self.query.limit = Some(wanted);
-        let mut page = self.client.documents(self.space, &self.query).await?;
+        let mut page = self.client.list(self.space, &self.query).await?;
         page.items.truncate(wanted as usize);
         if let Some(left) = &mut self.left {
             *left = left.saturating_sub(page.items.len() as u64);
         }
         self.ended = page.next.is_none() || self.left == Some(0);
         self.query.after = page.next;
+        self.position = self.position.take().or(page.position);
         Ok(Some(page.items))
     }
 }

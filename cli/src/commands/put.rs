@@ -1,10 +1,12 @@
 //! `starling put`
 
+use std::time::Duration;
+
 use clap::Args;
 use starling_api::Heads;
 use starling_api::client::WriteOptions;
 
-use crate::args::{Global, WriteArgs};
+use crate::args::{Global, WriteArgs, duration};
 use crate::commands::{input, write};
 use crate::connect::Session;
 use crate::failure::Outcome;
@@ -27,6 +29,11 @@ pub(crate) struct PutArgs {
     /// The version you edited, from `get --heads`. Defaults to the current version on this node.
     #[arg(long, value_name = "HEADS")]
     base: Option<Heads>,
+    /// Write an expiring entry, which has no history and disappears after this time (1s to 24h) unless it is put
+    /// again.
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    #[arg(conflicts_with_all = ["base", "if_heads", "if_absent", "request_id", "confirm"])]
+    ttl: Option<Duration>,
     #[command(flatten)]
     write: WriteArgs,
 }
@@ -36,6 +43,9 @@ pub(crate) async fn run(global: &Global, args: PutArgs, out: &mut Output) -> Out
     let session = Session::open(global)?;
     let space = session.space().await?;
     let options = WriteOptions { base: args.base, ..args.write.into() };
-    let written = session.client.put(&space, &args.doc, json, &options).await?;
+    let written = match args.ttl {
+        Some(ttl) => session.client.put_entry(&space, &args.doc, json, ttl).await?,
+        None => session.client.put(&space, &args.doc, json, &options).await?,
+    };
     write::end(out, &args.doc, &written)
 }

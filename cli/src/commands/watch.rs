@@ -15,7 +15,8 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use starling_api::document::{WatchEvent, WatchQuery};
+use starling_api::Position;
+use starling_api::feed::{Change, FeedQuery};
 use tokio::sync::mpsc;
 
 use crate::args::{Global, duration};
@@ -37,8 +38,8 @@ const TOLD_MAX: usize = 64;
 
 /// Print changes as they happen, or run a command for each.
 ///
-/// Each line has the position, `changed` or `deleted`, the document and the author (a name on a terminal, a
-/// key in a pipe). If the node restarts, the watch resumes from its last position.
+/// Each line has the position, `changed`, `deleted` or `expired`, the document and the author (a name on a
+/// terminal, a key in a pipe). If the node restarts, the watch resumes from its last position.
 ///
 /// --exec runs `sh -c CMD` with the change as JSON on standard input, and sets STARLING_DOCUMENT,
 /// STARLING_SPACE, STARLING_POSITION, STARLING_HEADS, STARLING_AUTHOR, STARLING_TRY, STARLING_DELETED (1 or
@@ -46,11 +47,18 @@ const TOLD_MAX: usize = 64;
 /// more run. A failed command is retried with backoff, so it must be idempotent.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  starling watch config/ --exec '[ -n \"$STARLING_DELETED\" ] || {\n      starling get \"$STARLING_DOCUMENT\" > /etc/app.json.new && mv /etc/app.json.new /etc/app.json &&\n      systemctl reload app; }'\n  starling watch --resume mirror --exec ./mirror.sh    # continues where it stopped\n  starling --output json watch | jq .name"
+    after_help = "Examples:\n  starling watch config/ --initial --exec '[ -n \"$STARLING_DELETED\" ] || {\n      starling get \"$STARLING_DOCUMENT\" > /etc/app.json.new && mv /etc/app.json.new /etc/app.json &&\n      systemctl reload app; }'\n  starling watch --resume mirror --exec ./mirror.sh    # continues where it stopped\n  starling --output json watch | jq .name"
 )]
 pub(crate) struct WatchArgs {
     /// Only documents whose name starts with this.
     prefix: Option<String>,
+    /// Start with the current documents and entries, then print `synced`. Implies --values. With --resume, only
+    /// the first run does this.
+    #[arg(long, conflicts_with = "since")]
+    initial: bool,
+    /// Include each value: in the last column, or as `value` in JSON.
+    #[arg(long)]
+    values: bool,
     /// Start after this position (the first column) instead of now.
     #[arg(long, value_name = "POSITION", conflicts_with = "resume")]
     since: Option<String>,
@@ -86,13 +94,16 @@ impl WatchArgs {
 pub(crate) async fn run(global: &Global, args: WatchArgs, out: &mut Output) -> Outcome {
     let session = Session::open(global)?;
     let mut space = session.space().await?;
-    let mut query = WatchQuery { prefix: args.prefix, since: args.since };
+    let mut query = FeedQuery::default();
+    (query.prefix, query.since) = (args.prefix, args.since);
+    (query.initial, query.values, query.entries) = (args.initial, args.values, true);
     let mut place = None;
     if let Some(name) = &args.resume {
         space = session.client.space(&space).await?.id;
         let directory = place::directory(args.state_dir)?;
         let opened = Place::open(&directory, name, &space, query.prefix.as_deref())?;
-        let from = opened.position().map_or_else(|| "now".to_owned(), |position| format!("after {position}"));
+        let start = if args.initial { "the current state" } else { "now" };
+        let from = opened.position().map_or_else(|| start.to_owned(), |position| format!("after {position}"));
         note(&format!("watch: from {from}; the position is saved in {}", opened.path().display()));
         query.since = opened.position().map(ToString::to_string);
         place = Some(opened);
@@ -139,6 +150,7 @@ async fn print_all(
                     print(&event, names, out)?;
                     out.flush()?;
                 }
+                Some(Told::Synced(position)) => print_marker(&position, out)?,
                 Some(Told::Reached(position)) => if let Some(place) = &mut place { place.keep(position) },
                 None => {}
             },
@@ -154,15 +166,33 @@ async fn until(moment: Option<Instant>) {
     }
 }
 
-fn print(event: &WatchEvent, names: &BTreeMap<String, String>, out: &mut Output) -> io::Result<()> {
+fn print_marker(position: &Position, out: &mut Output) -> io::Result<()> {
+    if out.is_json() {
+        out.json_line(&serde_json::json!({ "synced": true, "position": position }))?;
+    } else if out.is_terminal() {
+        out.line(&format!("{position}  synced"))?;
+    } else {
+        out.rows(&[], [vec![position.to_string(), "synced".to_owned()]])?;
+    }
+    out.flush()
+}
+
+fn print(event: &Change, names: &BTreeMap<String, String>, out: &mut Output) -> io::Result<()> {
     if out.is_json() {
         return out.json_line(event);
     }
-    let what = if event.deleted { "deleted" } else { "changed" };
+    let what = match (event.deleted, event.ttl_ms) {
+        (false, _) => "changed",
+        (true, None) => "deleted",
+        (true, Some(_)) => "expired",
+    };
+    let value = event.value.as_ref().map(ToString::to_string);
     let author = event.author.as_deref().unwrap_or("-");
     if out.is_terminal() {
         let author = names.get(author).cloned().unwrap_or_else(|| out.id(author));
-        return out.line(&format!("{}  {what}  {}  by {author}", event.position, event.name));
+        let value = value.map(|value| format!("  {value}")).unwrap_or_default();
+        return out.line(&format!("{}  {what}  {}  by {author}{value}", event.position, event.name));
     }
-    out.rows(&[], [vec![event.position.to_string(), what.to_owned(), event.name.clone(), author.to_owned()]])
+    let row = [event.position.to_string(), what.to_owned(), event.name.clone(), author.to_owned()];
+    out.rows(&[], [row.into_iter().chain(value).collect()])
 }

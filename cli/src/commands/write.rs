@@ -72,6 +72,9 @@ fn print(out: &mut Output, document: &str, written: &Written) -> std::io::Result
         (_, true) => "written",
         (_, false) => "unchanged",
     };
+    if written.heads.is_empty() {
+        return out.line(&format!("{document}: {what}"));
+    }
     out.line(&format!("{document}: {what}, heads {}", written.heads))?;
     if let Some(confirmed) = written.confirmed.as_ref().filter(|confirmed| confirmed.satisfied) {
         match confirmed.holders.as_slice() {

@@ -26,15 +26,15 @@ mod service_registry;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-fn runtime() -> Runtime {
+pub fn runtime() -> Runtime {
     Builder::new_current_thread().enable_all().build().expect("a runtime")
 }
 
-fn client(node: &Node) -> Client {
+pub fn client(node: &Node) -> Client {
     Client::new(NodeAddress::Unix(node.directory.join(SOCKET_FILE)))
 }
 
-fn two_members() -> (tempfile::TempDir, Node, Node) {
+pub fn two_members() -> (tempfile::TempDir, Node, Node) {
     let directory = tempfile::tempdir().expect("a directory");
     let shore = Node::start(&directory.path().join("shore"), &["--name", "shore"]);
     shore.run(&["space", "create", "shop"]).expect(0);

@@ -10,6 +10,7 @@ mod connection;
 mod documents;
 mod error;
 mod exchange;
+mod listing;
 mod past;
 #[cfg(feature = "tls")]
 mod tls;
@@ -31,6 +32,7 @@ use crate::{
     NodeAddress,
     compare::{Compare, ComparedList},
     document::{BatchLine, BatchResult, IDEMPOTENCY_HEADER, NDJSON_MEDIA_TYPE, WatchQuery},
+    feed::FeedQuery,
     keep::{Compacted, Verification, Verify},
     member::{MemberList, Wait, Waited},
     peer::{AddPeer, BlockPeer, PeerAdded, PeerList},
@@ -328,7 +330,24 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub async fn watch(&self, space: &str, query: WatchQuery) -> Result<Watch<'_>, ClientError> {
+        self.follow(space, query.into()).await
+    }
+
+    /// Starts a watch that can include the current state, values and expiring entries. Read it with
+    /// [`Watch::next_update`].
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn follow(&self, space: &str, query: FeedQuery) -> Result<Watch<'_>, ClientError> {
         Watch::start(self, space, query).await
+    }
+
+    /// The body of a `GET` request, for a program that passes it on. `path` is percent-encoded and may have a query.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn get_bytes(&self, path: &str) -> Result<hyper::body::Bytes, ClientError> {
+        self.exchange(self.request(Method::GET, path)?).await.map(|(_, _, body)| body)
     }
 
     /// Starts a batch: lines go in as they come, results come out in the same order.

@@ -159,7 +159,8 @@ warnings! {
         "starling members --state away";
     CLOCK "clock"
         "A member's clock differs significantly from this node's.",
-        "Data is safe, but timestamps are misleading and invites expire early or late.",
+        "Documents are safe, but expiring entries may be missing, timestamps are misleading and \
+         invites expire early or late.",
         "starling members";
     OLD_VERSION "old-version"
         "Some members run a version that is too old for this release's features.",

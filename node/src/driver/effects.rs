@@ -68,6 +68,7 @@ impl Outlet {
         for action in actions {
             match action {
                 Action::Members(members) => self.network.set_members(&members),
+                Action::Entry { space, name, entry } => self.handle.entries().set(space, &name, entry),
                 Action::Reach { peer, addresses } => {
                     // The core asks again if the queue is full.
                     self.network.reach(peer, addresses.iter().map(ToString::to_string).collect()).ok();

@@ -6,7 +6,8 @@ use axum::{
 };
 use starling_api::{
     Code,
-    document::{AUTOMERGE_MEDIA_TYPE, DocumentList, HEADS_HEADER, ListQuery, ReadFormat, ReadQuery},
+    document::{AUTOMERGE_MEDIA_TYPE, HEADS_HEADER, ReadFormat, ReadQuery},
+    listing::{Listing, ListingQuery},
 };
 use starling_crdt::{id::ChangeHash, replica::EntityTag};
 
@@ -20,8 +21,8 @@ use crate::service::{Service, ServiceError, read::Selection, refused, report};
 pub(super) async fn list(
     service: Service,
     Names(space): Names<String>,
-    Asked(query): Asked<ListQuery>,
-) -> Answered<DocumentList> {
+    Asked(query): Asked<ListingQuery>,
+) -> Answered<Listing> {
     service.list(&space, query).await.map(ok)
 }
 
@@ -32,6 +33,12 @@ pub(super) async fn read(
     parts: Parts,
 ) -> Result<Response, ServiceError> {
     let selection = Selection::parse(query.at.as_deref(), query.pointer.as_deref())?;
+    if query.at.is_none()
+        && query.format != Some(ReadFormat::Automerge)
+        && let Some(value) = service.entry(&space, &name, selection.pointer.as_ref())?
+    {
+        return Ok(json(StatusCode::OK, value.to_text()));
+    }
     let is_whole = query.at.is_none() && query.pointer.is_none();
     if is_whole {
         // Its heads are known without building it, and there is nothing else that might not be found.

@@ -9,7 +9,7 @@ mod operations;
 use std::collections::BTreeMap;
 
 use axum::http::StatusCode;
-use schemars::{JsonSchema, Schema, SchemaGenerator, generate::SchemaSettings};
+use schemars::{JsonSchema, SchemaGenerator, generate::SchemaSettings};
 use serde_json::{Map, Value, json};
 use starling_api::{Code, Problem, problem::PROBLEM_MEDIA_TYPE};
 
@@ -277,9 +277,25 @@ fn without_null(value: &mut Value) {
     }
 }
 
-/// The schema of any JSON value.
+/// The schema of any JSON value. Some generators reject the equivalent `true`.
 fn any() -> Value {
-    Schema::from(true).to_value()
+    json!({})
+}
+
+/// The schema of any object. Generators take one without `additionalProperties` to be empty.
+fn object() -> Value {
+    json!({ "type": "object", "additionalProperties": true })
+}
+
+fn json_patch() -> Value {
+    let properties = json!({
+        "op": { "type": "string", "enum": ["add", "remove", "replace", "move", "copy", "test"] },
+        "path": { "type": "string" },
+        "from": { "type": "string" },
+        "value": any(),
+    });
+    let step = json!({ "type": "object", "required": ["op", "path"], "properties": properties });
+    json!({ "type": "array", "items": step })
 }
 
 #[cfg(test)]

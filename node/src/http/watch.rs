@@ -7,10 +7,11 @@ use axum::{
     http::{HeaderName, HeaderValue, header, request::Parts},
     response::{IntoResponse as _, Response},
 };
-use futures::{Stream, StreamExt as _, stream};
+use futures::{Stream, StreamExt as _, future::ready, stream};
 use starling_api::{
     Code,
-    document::{POSITION_HEADER, WatchQuery},
+    document::POSITION_HEADER,
+    feed::{Change, FeedQuery, POSITION_EVENT, SYNCED_EVENT, Update},
 };
 use starling_crdt::id::Position;
 use tokio::time::timeout;
@@ -19,7 +20,7 @@ use super::{
     answer::{Asked, Names, header_text},
     limits::COMMENT_PERIOD,
 };
-use crate::service::{Event, Service, ServiceError, Watch, refused, report};
+use crate::service::{Service, ServiceError, refused};
 
 const COMMENT: Bytes = Bytes::from_static(b": still here\n\n");
 
@@ -28,24 +29,25 @@ const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 pub(super) async fn watch(
     service: Service,
     Names(space): Names<String>,
-    Asked(query): Asked<WatchQuery>,
+    Asked(mut query): Asked<FeedQuery>,
     parts: Parts,
 ) -> Result<Response, ServiceError> {
-    let since =
-        header_text(&parts, &LAST_EVENT_ID)?.or(query.since).map(|text| position(&text)).transpose()?;
-    let watcher = service.watch(&space, query.prefix.as_deref(), since)?;
-    let began = watcher.began();
+    query.since = header_text(&parts, &LAST_EVENT_ID)?.or(query.since);
+    let feed = service.follow(&space, &query)?;
+    let (began, markers) = (feed.began, query.markers || query.initial || query.entries);
     let headers = [
         (header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream")),
         (header::CACHE_CONTROL, HeaderValue::from_static("no-store")),
         (HeaderName::from_static(POSITION_HEADER), position_header(began)?),
     ];
-    let start: Result<Bytes, Infallible> = Ok(beginning(began));
-    Ok((headers, Body::from_stream(stream::iter([start]).chain(events(watcher)))).into_response())
-}
-
-fn position(text: &str) -> Result<Position, ServiceError> {
-    text.parse().map_err(|_| refused(Code::BadPosition, format!("invalid position {text:?}")))
+    let start = if markers { marker(POSITION_EVENT, began) } else { beginning(began) };
+    let events = feed.updates.filter_map(move |(update, id)| {
+        ready(match update {
+            Update::Change(change) => Some(event(&change, id)),
+            _ => id.filter(|_| markers).map(|id| marker(SYNCED_EVENT, id)),
+        })
+    });
+    Ok((headers, Body::from_stream(with_comments(stream::iter([start]).chain(events)))).into_response())
 }
 
 fn position_header(position: Position) -> Result<HeaderValue, ServiceError> {
@@ -58,25 +60,24 @@ fn beginning(began: Position) -> Bytes {
     format!("id: {began}\n\n").into()
 }
 
-/// Ends when the node stops or leaves the space, or the watcher is too slow; its client comes back where it was.
-fn events(watcher: Watch) -> impl Stream<Item = Result<Bytes, Infallible>> {
-    stream::unfold(watcher, |mut watcher| async move {
-        let bytes = match timeout(COMMENT_PERIOD, watcher.next()).await {
-            Ok(Some(change)) => event(&change),
-            Ok(None) => return None,
-            Err(_) => COMMENT,
-        };
-        Some((Ok(bytes), watcher))
+/// Keeps an idle connection open.
+fn with_comments(events: impl Stream<Item = Bytes> + Unpin) -> impl Stream<Item = Result<Bytes, Infallible>> {
+    stream::unfold(events, |mut events| async move {
+        let bytes = timeout(COMMENT_PERIOD, events.next()).await.unwrap_or(Some(COMMENT))?;
+        Some((Ok(bytes), events))
     })
 }
 
-/// The position goes with the last event of a commit: who resumes there has them all.
-fn event(event: &Event) -> Bytes {
-    // An event holds texts only, and such a thing always has a JSON form.
-    let data = serde_json::to_string(&report::watch_event(&event.change)).unwrap_or_default();
-    if event.completes {
-        format!("id: {}\ndata: {data}\n\n", event.change.position).into()
-    } else {
-        format!("data: {data}\n\n").into()
+/// It has data because some clients ignore the id of an event without any.
+fn marker(name: &str, position: Position) -> Bytes {
+    format!("event: {name}\nid: {position}\ndata: {{\"position\":\"{position}\"}}\n\n").into()
+}
+
+fn event(change: &Change, id: Option<Position>) -> Bytes {
+    // Strings and JSON values always serialize.
+    let data = serde_json::to_string(change).unwrap_or_default();
+    match id {
+        Some(id) => format!("id: {id}\ndata: {data}\n\n").into(),
+        None => format!("data: {data}\n\n").into(),
     }
 }

@@ -7,6 +7,7 @@ use axum::{
 use starling_api::{
     Code,
     document::{JSON_PATCH_MEDIA_TYPE, MERGE_PATCH_MEDIA_TYPE, WriteQuery, Written},
+    duration,
 };
 use starling_crdt::{
     document::{
@@ -23,14 +24,38 @@ use super::{
 };
 use crate::service::{Confirm, Service, ServiceError, WriteOptions, WriteOutcome, refused, report};
 
+/// The fields of [`WriteQuery`], and the TTL of an expiring entry.
+#[derive(serde::Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct PutQuery {
+    base: Option<String>,
+    if_heads: Option<String>,
+    confirm: Option<String>,
+    timeout: Option<String>,
+    ttl: Option<String>,
+}
+
 pub(super) async fn put(
     service: Service,
     Names(place): Names<(String, String)>,
-    Asked(query): Asked<WriteQuery>,
+    Asked(PutQuery { base, if_heads, confirm, timeout, ttl }): Asked<PutQuery>,
     parts: Parts,
     Whole(sent): Whole,
 ) -> Result<Response, ServiceError> {
     let value = body::whole_document(&sent).map_err(input::wrong_body)?;
+    let query = WriteQuery { base, if_heads, confirm, timeout };
+    if let Some(ttl) = ttl {
+        if !is_plain(&query, &parts)? {
+            return Err(refused(
+                Code::BadRequest,
+                "ttl cannot be combined with base, confirm or a precondition",
+            ));
+        }
+        let ttl = duration::parse(&ttl).map_err(|error| refused(Code::BadRequest, error.to_string()))?;
+        let written = service.put_entry(&place.0, &place.1, &value, ttl).await?;
+        let status = if written.created { StatusCode::CREATED } else { StatusCode::OK };
+        return Ok(Answer(status, written).into_response());
+    }
     let base = input::heads(query.base.as_deref())?;
     write(&service, place, &query, &parts, Edit::Put { value, base }).await
 }
@@ -58,6 +83,11 @@ pub(super) async fn delete(
     parts: Parts,
 ) -> Result<Response, ServiceError> {
     input::without_base(&query)?;
+    if is_plain(&query, &parts)?
+        && let Some(written) = service.remove_entry(&place.0, &place.1).await?
+    {
+        return Ok(Answer(StatusCode::OK, written).into_response());
+    }
     write(&service, place, &query, &parts, Edit::Remove).await
 }
 
@@ -101,6 +131,11 @@ async fn write(
         headers.remove(header::ETAG);
     }
     Ok((headers, Answer(status, answer)).into_response())
+}
+
+/// Whether the request can apply to an expiring entry, which has no heads to compare or confirm.
+fn is_plain(query: &WriteQuery, parts: &Parts) -> Result<bool, ServiceError> {
+    Ok(*query == WriteQuery::default() && input::condition(parts, query)? == Condition::default())
 }
 
 /// Whether the document may hold more after the write than its client knows: what others wrote since the base. A tag

@@ -39,7 +39,7 @@ use super::{
     error::{ServiceError, refused},
     host::Host,
     limits::{BATCHES_MAX, INSPECTIONS_MAX, SUBMIT_PAUSE, SUBMIT_TIME_MAX, WATCHERS_MAX},
-    read::SpaceNames,
+    read::{SpaceNames, ValueCache},
 };
 use crate::{
     handle::{AskError, NodeHandle},
@@ -63,6 +63,7 @@ impl Deref for Backend {
 pub(super) struct Shared {
     pub(super) handle: NodeHandle,
     pub(super) host: Host,
+    pub(super) values: ValueCache,
     pub(super) watches: Slots,
     pub(super) batches: Slots,
     pub(super) inspections: Slots,
@@ -122,6 +123,7 @@ impl Backend {
         Self(Arc::new(Shared {
             handle,
             host,
+            values: ValueCache::default(),
             watches: Slots::new(WATCHERS_MAX, Code::TooManyWatchers, "watches"),
             batches: Slots::new(BATCHES_MAX, Code::Busy, "batches"),
             inspections: Slots::new(INSPECTIONS_MAX, Code::Busy, "verifications or backups"),

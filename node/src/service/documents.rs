@@ -3,22 +3,34 @@
 use std::collections::BTreeMap;
 
 use starling_api::{
-    document::{DocumentList, ListQuery},
+    listing::{Listing, ListingQuery},
     space::Role,
 };
 use starling_crdt::id::ChangeHash;
 
 use super::{
     Service, ServiceError,
-    read::{self, AutomergeFile, Found, Selection},
+    read::{self, AutomergeFile, Found, Scan, Selection},
 };
+use crate::inspect::Inspector;
 
 impl Service {
     /// One page of the documents that the caller may read, ordered by name.
-    pub async fn list(&self, space: &str, query: ListQuery) -> Result<DocumentList, ServiceError> {
+    pub async fn list(&self, space: &str, mut query: ListingQuery) -> Result<Listing, ServiceError> {
         let (node, space, prefix) = self.authorize_listing(space, query.prefix.as_deref())?;
-        let query = ListQuery { prefix: Some(prefix), ..query };
-        node.aside(move |reader| read::list(reader, space, &query)).await?
+        query.prefix = Some(prefix);
+        let (builds, backend) = (query.values || query.filter.is_some(), node.clone());
+        let page = move |inspector: &mut Inspector<'_>| {
+            let entries =
+                query.entries.then(|| (backend.handle.entries(), backend.handle.clock().now().monotonic));
+            let cache = query.filter.is_some().then_some(&backend.values);
+            Scan { reader: backend.reader(), space, entries, cache }.page(inspector, &query)
+        };
+        if builds {
+            node.inspect((space, None), BTreeMap::new(), move |inspector| Ok(page(inspector))).await?
+        } else {
+            node.aside(move |reader| page(&mut Inspector::new(reader, space, BTreeMap::new()))).await?
+        }
     }
 
     /// Reads a document, or a part or earlier version of it.

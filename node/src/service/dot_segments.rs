@@ -18,6 +18,12 @@ use super::ServiceError;
 /// Documents examined per scan, so that `status` stays fast. The next scan continues from there.
 const SCAN_DOCUMENTS_MAX: usize = 8_192;
 
+pub(super) fn refusal(name: &DocumentName) -> ServiceError {
+    Problem::new(Code::BadDocumentName, format!("document name {name:?} has a `.` or `..` segment"))
+        .with_hint("choose another name; HTTP clients would resolve this one to a different path")
+        .into()
+}
+
 /// Refuses a write to such a name unless the document exists, or the write deletes it.
 pub(super) fn check(reader: &Reader, write: &Write) -> Result<(), ServiceError> {
     if !write.document.has_dot_segment() || matches!(write.edit, Edit::Remove) {
@@ -25,11 +31,7 @@ pub(super) fn check(reader: &Reader, write: &Write) -> Result<(), ServiceError> 
     }
     match reader.document(write.space, &write.document) {
         Ok(known) if !known.deleted => Ok(()),
-        Ok(_) | Err(ReadFault::UnknownDocument(_)) => {
-            let detail = format!("document name {:?} has a `.` or `..` segment", write.document);
-            let hint = "choose another name; HTTP clients would resolve this one to a different path";
-            Err(Problem::new(Code::BadDocumentName, detail).with_hint(hint).into())
-        }
+        Ok(_) | Err(ReadFault::UnknownDocument(_)) => Err(refusal(&write.document)),
         Err(fault) => Err(fault.into()),
     }
 }

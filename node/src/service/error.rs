@@ -2,7 +2,7 @@
 
 use starling_api::{Code, Problem};
 use starling_crdt::{
-    address::Address, document::EditError, limits::SPACES_MAX, replica::Refusal, store::StoreError,
+    address::Address, document::EditError, entry, limits::SPACES_MAX, replica::Refusal, store::StoreError,
     view::ReadFault,
 };
 
@@ -104,6 +104,24 @@ impl From<Refusal> for ServiceError {
                 format!("this node has reached its limit of {SPACES_MAX} spaces"),
             )
             .with_hint("leave a space (`starling space leave`), or use another node"),
+            Refusal::TooMany { what: entry::TOO_MANY_NAMES } => Problem::new(
+                Code::LimitReached,
+                format!(
+                    "this node has reached its limit of {} expiring entries in the space",
+                    entry::NAMES_PER_AUTHOR_MAX
+                ),
+            )
+            .with_hint(
+                "reuse names or put entries on other nodes; a name counts until 30 s after its TTL ends",
+            ),
+            Refusal::TooMany { what: entry::TOO_MANY_PUTS } => Problem::new(
+                Code::Busy,
+                format!(
+                    "this node may put {} expiring entries per second in the space",
+                    entry::PUTS_PER_AUTHOR.per_second
+                ),
+            )
+            .with_hint("refresh less often, with a longer TTL"),
             Refusal::TooMany { .. } => new(Code::Busy),
             Refusal::Store(error) => store(&error),
             Refusal::Internal => new(Code::Internal),

@@ -2,12 +2,16 @@
 //!
 //! They block, and check no access. History, blame and conflicts are in [`crate::inspect`].
 
+mod filter;
 mod names;
+mod scan;
 mod spaces;
+mod values;
 
 use starling_api::{
     Code, Problem,
-    document::{Document, DocumentList, ListQuery},
+    document::Document,
+    listing::{Listing, ListingQuery},
 };
 use starling_crdt::{
     document::{Json, Pointer, Poison},
@@ -22,11 +26,12 @@ use starling_crdt::{
 pub use super::charter::late::late_changes;
 pub(super) use names::SpaceNames;
 pub use names::{find_space, space_names};
+pub(super) use scan::{Scan, parse_value};
 pub use spaces::space_summary;
+pub(super) use values::ValueCache;
 
 use super::{
     error::{ServiceError, refused},
-    limits::PAGE_ITEMS_MAX,
     report,
 };
 use crate::inspect::{self, Inspector};
@@ -92,13 +97,9 @@ pub fn position(reader: &Reader) -> Result<Position, ServiceError> {
 }
 
 /// One page of documents, ordered by name.
-pub fn list(reader: &Reader, space: SpaceId, query: &ListQuery) -> Result<DocumentList, ServiceError> {
-    let asked = query.limit.map_or(PAGE_ITEMS_MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
-    let prefix = query.prefix.as_deref().unwrap_or_default();
-    let page =
-        reader.list(space, prefix, query.after.as_deref(), asked.clamp(1, PAGE_ITEMS_MAX), query.deleted)?;
-    let items = page.documents.iter().map(|(name, known)| report::document_item(name, known)).collect();
-    Ok(DocumentList { items, next: page.next })
+pub fn list(reader: &Reader, space: SpaceId, query: &ListingQuery) -> Result<Listing, ServiceError> {
+    let mut inspector = Inspector::new(reader, space, Default::default());
+    Scan { reader, space, entries: None, cache: None }.page(&mut inspector, query)
 }
 
 /// Reads a document.

@@ -42,7 +42,7 @@ pub(super) fn short_key(key: AuthorKey) -> String {
     key.to_string().chars().take(KEY_DIGITS_SHOWN).collect()
 }
 
-fn millis(duration: Duration) -> u64 {
+pub(super) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 

@@ -4,6 +4,9 @@
 //! last event of a commit carries its position; what resumes from there misses nothing and repeats
 //! nothing. Of a document that changed several times before the watcher came, the last state counts.
 
+mod entries;
+mod feed;
+
 use std::{collections::VecDeque, sync::Arc};
 
 use starling_api::{Code, Problem};
@@ -11,6 +14,7 @@ use starling_crdt::{
     id::{Position, SpaceId},
     replica::DocumentChange,
     store::Timeline,
+    view::Reader,
 };
 use tokio::sync::{
     OwnedSemaphorePermit,
@@ -19,6 +23,7 @@ use tokio::sync::{
 
 use super::{Service, ServiceError, backend::Backend, read};
 use crate::metrics::WatcherGuard;
+pub use feed::Feed;
 
 /// Past changes that are read at a time.
 const PAGE_CHANGES: usize = 1_024;
@@ -117,13 +122,7 @@ impl Watch {
                 return Some(event);
             }
             if self.behind {
-                if let Err(refused) = self.read_past().await {
-                    // That the node left the space is no fault.
-                    if refused.0.code != Code::UnknownSpace {
-                        tracing::warn!(event = "watch_ended", code = %refused.0.code, detail = refused.0.detail, "a watch ended with an error");
-                    }
-                    return None;
-                }
+                self.read_past().await.inspect_err(log_end).ok()?;
                 continue;
             }
             match self.live.recv().await {
@@ -145,7 +144,11 @@ impl Watch {
         // What is announced until then is in the store already.
         self.live = self.live.resubscribe();
         let (space, since) = (self.space, self.reached);
-        let page = self.node.aside(move |reader| reader.changed_since(space, since, PAGE_CHANGES)).await??;
+        // From one commit, so that the last page leaves out no document that is being changed.
+        let read = move |reader: &Reader| {
+            Reader::new(reader.store().snapshot()?, 0).changed_since(space, since, PAGE_CHANGES)
+        };
+        let page = self.node.aside(read).await??;
         let timeline = Timeline::load(self.node.store())?;
         self.take(page.documents.into_iter().map(|(document, known)| DocumentChange {
             space,
@@ -173,6 +176,13 @@ impl Watch {
             }
             self.ready.push_back(Event { change, completes: true });
         }
+    }
+}
+
+fn log_end(error: &ServiceError) {
+    // That the node left the space is no fault.
+    if error.0.code != Code::UnknownSpace {
+        tracing::warn!(event = "watch_ended", code = %error.0.code, detail = error.0.detail, "a watch ended with an error");
     }
 }
 

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use starling_crdt::document::ReadError;
+use starling_node::service::read;
 
 use super::read::{fault, open};
 use crate::args::Global;
@@ -10,19 +11,16 @@ use crate::commands::export::{Content, ExportArgs, Sink, Wanted};
 use crate::failure::{Failure, Outcome};
 use crate::output::{Output, hint};
 
-/// Documents read at once in a listing.
-const PAGE_ITEMS: usize = 1_000;
-
 /// `starling export` on a stopped node.
 pub(crate) fn run(global: &Global, directory: &Path, args: &ExportArgs, out: &mut Output) -> Outcome {
     let node = open(directory)?;
     let space = node.space(global.space.as_deref())?;
     let mut sink = Sink::open(args, out)?;
-    let mut after = None::<String>;
+    let mut query = args.query();
     loop {
-        let prefix = args.prefix.as_deref().unwrap_or_default();
-        let page = node.reader.list(space, prefix, after.as_deref(), PAGE_ITEMS, false).map_err(fault)?;
-        for (name, _) in page.documents {
+        let page = read::list(&node.reader, space, &query)?;
+        for item in page.items {
+            let name = read::document_name(&item.document.name)?;
             let wanted = sink.wanted();
             let look = |view: &starling_crdt::view::BuiltView, _: &_| match wanted {
                 Wanted::Value => view.document().read(None, None).map(|value| Found::Text(value.to_text())),
@@ -37,8 +35,8 @@ pub(crate) fn run(global: &Global, directory: &Path, args: &ExportArgs, out: &mu
             }
             sink.document(name.as_str(), found.map_err(|error| unreadable(&error))?.content()?)?;
         }
-        after = page.next;
-        if after.is_none() {
+        query.after = page.next;
+        if query.after.is_none() {
             return sink.end();
         }
     }

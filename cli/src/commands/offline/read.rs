@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use serde::Serialize;
-use starling_api::document::ListQuery;
 use starling_api::space::Space;
 use starling_api::status::StoreStatus;
 use starling_api::{ExitCode as Exit, Position};
@@ -62,19 +61,18 @@ pub(crate) fn ls(global: &Global, directory: &Path, args: &LsArgs, out: &mut Out
     let node = open(directory)?;
     let space = node.space(global.space.as_deref())?;
     let mut printer = Printer::new(args);
-    let (mut after, mut left) = (None::<String>, args.limit.unwrap_or(u64::MAX));
+    let (mut query, mut left) = (args.query(), args.limit.unwrap_or(u64::MAX));
     while left > 0 {
-        let limit = u32::try_from(left).ok();
-        let query = ListQuery { prefix: args.prefix.clone(), after, limit, deleted: args.deleted };
+        query.limit = u32::try_from(left).ok();
         let page = read::list(&node.reader, space, &query)?;
         left = left.saturating_sub(page.items.len() as u64);
         printer.page(page.items, out)?;
-        after = page.next;
-        if after.is_none() {
+        query.after = page.next;
+        if query.after.is_none() {
             break;
         }
     }
-    printer.end(out)?;
+    printer.end(Some(&Position(node.position.clone())), out)?;
     Ok(Exit::Done)
 }
 

@@ -12,8 +12,7 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use serde::Serialize;
 use starling_api::ExitCode as Exit;
-use starling_api::document::WatchEvent;
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use starling_api::feed::Change;
 use tokio::sync::{mpsc, watch};
 
 use super::follow::{Follower, Told};
@@ -24,11 +23,12 @@ use super::{TOLD_MAX, until};
 use crate::backoff::random;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Output, note};
+use crate::signals::Signals;
 
 /// What became of a change, as `--output json` prints it.
 #[derive(Serialize)]
 struct Handled<'a> {
-    event: &'a WatchEvent,
+    event: &'a Change,
     /// `done`, or `given-up`.
     outcome: &'static str,
     tries: u32,
@@ -105,7 +105,7 @@ impl Work<'_> {
         match told {
             Some(Told::Change(event)) => self.queue.push(event),
             Some(Told::Reached(position)) => self.queue.reached(position),
-            None => {}
+            Some(Told::Synced(_)) | None => {}
         }
         self.keep();
     }
@@ -172,23 +172,4 @@ fn given_up(done: &Done, place: &Place) -> Failure {
         place.path().display()
     ))
     .next("fix the command and restart the watch; `--tries 0` retries forever")
-}
-
-/// The signals that end a watch.
-struct Signals {
-    interrupt: Signal,
-    terminate: Signal,
-}
-
-impl Signals {
-    fn listen() -> io::Result<Self> {
-        Ok(Self { interrupt: signal(SignalKind::interrupt())?, terminate: signal(SignalKind::terminate())? })
-    }
-
-    async fn heard(&mut self) {
-        tokio::select! {
-            _ = self.interrupt.recv() => {}
-            _ = self.terminate.recv() => {}
-        }
-    }
 }

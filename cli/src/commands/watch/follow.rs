@@ -7,11 +7,13 @@
 use std::time::Duration;
 
 use starling_api::client::{ClientError, Watch};
-use starling_api::document::{DocumentItem, ListQuery, WatchEvent, WatchQuery};
-use starling_api::{Client, Code, ExitCode as Exit, Position};
+use starling_api::document::WatchEvent;
+use starling_api::feed::{Change, FeedQuery, Update};
+use starling_api::listing::{Item, ListingQuery};
+use starling_api::{Client, Code, Position};
 use tokio::sync::mpsc::Sender;
 
-use crate::backoff::{Growth, random};
+use crate::backoff::{Growth, comes_back, random};
 use crate::connect::Session;
 use crate::failure::Failure;
 use crate::output::note;
@@ -23,7 +25,9 @@ const RETRY: Growth = Growth { first: Duration::from_millis(200), most: Duration
 #[derive(Debug)]
 pub(super) enum Told {
     /// A document changed, or is told anew.
-    Change(WatchEvent),
+    Change(Change),
+    /// The current state has been told. Comes once, and only if that was asked for.
+    Synced(Position),
     /// Everything up to this position was told.
     Reached(Position),
 }
@@ -41,7 +45,7 @@ pub(super) enum OtherStore {
 pub(super) struct Follower<'session> {
     session: &'session Session,
     space: String,
-    prefix: Option<String>,
+    query: FeedQuery,
     other_store: OtherStore,
     watch: Watch<'session>,
     /// Everything is to be told before the watch goes on.
@@ -53,23 +57,22 @@ impl<'session> Follower<'session> {
     pub(super) async fn open(
         session: &'session Session,
         space: String,
-        query: WatchQuery,
+        query: FeedQuery,
         other_store: OtherStore,
     ) -> Result<Self, Failure> {
-        let prefix = query.prefix.clone();
-        let (watch, tell_all) = match watch(&session.client, &space, query).await {
+        let (watch, tell_all) = match watch(&session.client, &space, query.clone()).await {
             Err(error) if other_store == OtherStore::TellAll && is_of_another_store(&error) => {
                 say_all_is_told(&error);
-                (watch(&session.client, &space, from_now(&prefix)).await?, true)
+                (watch(&session.client, &space, from_now(&query)).await?, true)
             }
             outcome => (outcome?, false),
         };
-        Ok(Self { session, space, prefix, other_store, watch, tell_all })
+        Ok(Self { session, space, query, other_store, watch, tell_all })
     }
 
     /// Tells until nobody listens or the node refuses for good.
     pub(super) async fn run(mut self, to: Sender<Told>) -> Result<(), Failure> {
-        let mut begins = true;
+        let (mut begins, mut marker_due) = (true, self.query.initial);
         loop {
             if std::mem::take(&mut self.tell_all) {
                 if !self.list(&to).await? {
@@ -83,8 +86,16 @@ impl<'session> Follower<'session> {
             {
                 return Ok(());
             }
-            match self.watch.next().await {
-                Ok(event) => {
+            match self.watch.next_update().await {
+                Ok(Update::Synced(position)) if marker_due => {
+                    marker_due = false;
+                    if to.send(Told::Synced(position.clone())).await.is_err()
+                        || to.send(Told::Reached(position)).await.is_err()
+                    {
+                        return Ok(());
+                    }
+                }
+                Ok(Update::Change(event)) => {
                     // Only the last event of a commit carries its position.
                     let reached =
                         self.watch.position().filter(|position| **position == event.position).cloned();
@@ -97,6 +108,7 @@ impl<'session> Follower<'session> {
                         return Ok(());
                     }
                 }
+                Ok(_) => {}
                 Err(error) => self.come_back(error).await?,
             }
         }
@@ -109,7 +121,7 @@ impl<'session> Follower<'session> {
             if self.other_store == OtherStore::TellAll && is_of_another_store(&error) {
                 say_all_is_told(&error);
                 self.tell_all = true;
-                match watch(&self.session.client, &self.space, from_now(&self.prefix)).await {
+                match watch(&self.session.client, &self.space, from_now(&self.query)).await {
                     Ok(watch) => self.watch = watch,
                     Err(refused) => {
                         error = refused;
@@ -141,10 +153,12 @@ impl<'session> Follower<'session> {
     async fn list(&mut self, to: &Sender<Told>) -> Result<bool, Failure> {
         let Some(position) = self.watch.position().cloned() else { return Ok(true) };
         let space = self.session.client.space(&self.space).await?.id;
-        let mut query = ListQuery { prefix: self.prefix.clone(), after: None, limit: None, deleted: true };
+        let mut query = ListingQuery::default();
+        (query.prefix, query.values) = (self.query.prefix.clone(), self.query.values || self.query.initial);
+        (query.deleted, query.entries) = (true, true);
         let mut failures = 0;
         loop {
-            let page = match self.session.client.documents(&self.space, &query).await {
+            let page = match self.session.client.list(&self.space, &query).await {
                 Err(error) if comes_back(&error) => {
                     failures += 1;
                     if failures == 1 {
@@ -172,27 +186,31 @@ impl<'session> Follower<'session> {
 async fn watch<'session>(
     client: &'session Client,
     space: &str,
-    query: WatchQuery,
+    query: FeedQuery,
 ) -> Result<Watch<'session>, ClientError> {
-    let mut watch = client.watch(space, query).await?;
+    let mut watch = client.follow(space, query).await?;
     // Whoever watches is told at once when the node goes away.
     watch.set_patience(Duration::ZERO);
     Ok(watch)
 }
 
-fn from_now(prefix: &Option<String>) -> WatchQuery {
-    WatchQuery { prefix: prefix.clone(), since: None }
+fn from_now(query: &FeedQuery) -> FeedQuery {
+    let mut now = query.clone();
+    (now.since, now.initial, now.values) = (None, false, query.values || query.initial);
+    now
 }
 
-fn event(space: &str, item: DocumentItem, position: &Position) -> WatchEvent {
-    WatchEvent {
+fn event(space: &str, item: Item, position: &Position) -> Change {
+    let mut change = Change::from(WatchEvent {
         space: space.to_owned(),
-        name: item.name,
-        heads: item.heads,
-        author: item.author,
+        name: item.document.name,
+        heads: item.document.heads,
+        author: item.document.author,
         position: position.clone(),
-        deleted: item.deleted,
-    }
+        deleted: item.document.deleted,
+    });
+    (change.value, change.ttl_ms) = (item.value, item.ttl_ms);
+    change
 }
 
 fn is_of_another_store(error: &ClientError) -> bool {
@@ -202,13 +220,4 @@ fn is_of_another_store(error: &ClientError) -> bool {
 fn say_all_is_told(error: &ClientError) {
     note(&format!("watch: {error}"));
     note("watch: cannot resume from that position; reporting every document again, including deleted ones");
-}
-
-/// A node that restarts or is busy comes back; one that refuses does not change its mind.
-fn comes_back(error: &ClientError) -> bool {
-    match error {
-        ClientError::Unreachable(_) | ClientError::Lost { .. } | ClientError::TimedOut { .. } => true,
-        ClientError::Refused(problem) => problem.exit_code() == Exit::TryLater,
-        ClientError::NotUnderstood { .. } | ClientError::BadRequest(_) => false,
-    }
 }

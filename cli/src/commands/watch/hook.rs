@@ -212,7 +212,7 @@ mod tests {
             deleted: false,
         };
         let node = "unix:/x/api.sock".parse().unwrap();
-        let run = Run { event, attempt: 2 };
+        let run = Run { event: event.into(), attempt: 2 };
         let variables = variables(&run, &node);
         let value = |name| variables.iter().find(|row| row.0 == name).and_then(|row| row.1.clone());
         assert_eq!(value("STARLING_DOCUMENT"), Some("a b".into()));

@@ -9,7 +9,7 @@ use std::num::NonZeroU32;
 use std::time::{Duration, Instant};
 
 use starling_api::Position;
-use starling_api::document::WatchEvent;
+use starling_api::feed::Change;
 
 use crate::backoff::Growth;
 
@@ -37,7 +37,7 @@ pub(super) struct Bounds {
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Run {
     /// The document's last change.
-    pub(super) event: WatchEvent,
+    pub(super) event: Change,
     /// Which try this is, from one.
     pub(super) attempt: u32,
 }
@@ -56,7 +56,7 @@ pub(super) enum Verdict {
 /// Changes, numbered as they came. `oldest` is the first that a run covers.
 #[derive(Debug)]
 struct Work {
-    event: WatchEvent,
+    event: Change,
     oldest: u64,
 }
 
@@ -101,7 +101,7 @@ impl Queue {
     }
 
     /// Takes in a change: it joins what already waits of its document.
-    pub(super) fn push(&mut self, event: WatchEvent) {
+    pub(super) fn push(&mut self, event: Change) {
         let number = self.told;
         self.told += 1;
         let entry = self.documents.entry(event.name.clone()).or_default();
@@ -187,8 +187,8 @@ impl Queue {
 mod tests {
     use super::*;
 
-    fn event(name: &str, commit: u64) -> WatchEvent {
-        WatchEvent {
+    fn event(name: &str, commit: u64) -> Change {
+        starling_api::document::WatchEvent {
             space: "s".to_owned(),
             name: name.to_owned(),
             heads: Default::default(),
@@ -196,6 +196,7 @@ mod tests {
             position: at(commit),
             deleted: false,
         }
+        .into()
     }
 
     fn at(commit: u64) -> Position {

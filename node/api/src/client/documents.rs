@@ -79,17 +79,11 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub async fn documents(&self, space: &str, query: &ListQuery) -> Result<DocumentList, ClientError> {
-        let limit = query.limit.map(|limit| limit.to_string());
-        let path = route::with_query(
-            &route::documents(space),
-            &[
-                ("prefix", query.prefix.as_deref()),
-                ("after", query.after.as_deref()),
-                ("limit", limit.as_deref()),
-                ("deleted", query.deleted.then_some("true")),
-            ],
-        );
-        self.read_json(&path).await
+        let page = self.list(space, &query.clone().into()).await?;
+        Ok(DocumentList {
+            items: page.items.into_iter().map(|item| item.document).collect(),
+            next: page.next,
+        })
     }
 
     /// The present value of a document.

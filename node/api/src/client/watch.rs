@@ -1,5 +1,7 @@
 //! A watch: Server-Sent Events read from a node, resumed at the last position after a break.
 
+mod entries;
+
 use std::{collections::VecDeque, time::Duration};
 
 use http_body_util::BodyExt as _;
@@ -9,9 +11,11 @@ use tokio::time::{Instant, timeout};
 use super::{Client, connection::Connection, error::ClientError};
 use crate::{
     Position,
-    document::{POSITION_HEADER, WatchEvent, WatchQuery},
+    document::{POSITION_HEADER, WatchEvent},
+    feed::{Change, FeedQuery, SYNCED_EVENT, Update},
     route,
 };
+use entries::SeenEntries;
 
 /// Silence after which a watch counts as broken: the node sends a comment every 15 s.
 const SILENCE_MAX: Duration = Duration::from_secs(45);
@@ -34,10 +38,13 @@ const EVENT_BYTES_MAX: usize = 8 * 1024 * 1024;
 pub struct Watch<'client> {
     client: &'client Client,
     space: String,
-    query: WatchQuery,
+    query: FeedQuery,
     position: Option<Position>,
     open: Option<Open>,
     patience: Duration,
+    entries: SeenEntries,
+    /// A marker that has arrived. The entries that were not resent are reported before it.
+    synced: Option<Position>,
 }
 
 /// One connection of a watch. Dropping it tells the node that nobody watches any more.
@@ -51,7 +58,7 @@ impl<'client> Watch<'client> {
     pub(super) async fn start(
         client: &'client Client,
         space: &str,
-        query: WatchQuery,
+        query: FeedQuery,
     ) -> Result<Self, ClientError> {
         let mut watch = Self {
             client,
@@ -60,6 +67,8 @@ impl<'client> Watch<'client> {
             position: None,
             open: None,
             patience: RESUME_TIME_MAX,
+            entries: SeenEntries::default(),
+            synced: None,
         };
         watch.open = Some(watch.connect().await?);
         Ok(watch)
@@ -94,6 +103,25 @@ impl<'client> Watch<'client> {
     /// The node's refusal, or that it could not be reached again in time. The next call tries anew.
     pub async fn next(&mut self) -> Result<WatchEvent, ClientError> {
         loop {
+            if let Update::Change(change) = self.next_update().await? {
+                return Ok(change.event);
+            }
+        }
+    }
+
+    /// Waits for the next change or marker. After a reconnect, live entries are reported again, and so is the expiry
+    /// of those that this watch had reported and that are gone.
+    ///
+    /// # Errors
+    /// As [`Watch::next`].
+    pub async fn next_update(&mut self) -> Result<Update, ClientError> {
+        loop {
+            if let Some(expired) = self.synced.as_ref().and_then(|at| self.entries.pop_expired(at)) {
+                return Ok(Update::Change(expired));
+            }
+            if let Some(position) = self.synced.take() {
+                return Ok(Update::Synced(position));
+            }
             let Some(open) = &mut self.open else {
                 self.open = Some(self.resume().await?);
                 continue;
@@ -102,11 +130,16 @@ impl<'client> Watch<'client> {
                 if let Some(id) = event.id {
                     self.position = Some(Position(id));
                 }
-                if event.data.is_empty() {
+                if event.name == SYNCED_EVENT {
+                    self.synced.clone_from(&self.position);
+                }
+                if event.data.is_empty() || !event.name.is_empty() {
                     continue;
                 }
-                return serde_json::from_str(&event.data)
-                    .map_err(|error| self.not_understood(&error.to_string()));
+                let change: Change = serde_json::from_str(&event.data)
+                    .map_err(|error| self.not_understood(&error.to_string()))?;
+                self.entries.note(&change);
+                return Ok(Update::Change(change));
             }
             match timeout(SILENCE_MAX, open.body.frame()).await {
                 Ok(Some(Ok(frame))) => {
@@ -136,12 +169,27 @@ impl<'client> Watch<'client> {
     }
 
     async fn connect(&mut self) -> Result<Open, ClientError> {
-        let path = route::with_query(
-            &route::watch(&self.space),
-            &[("prefix", self.query.prefix.as_deref()), ("since", self.query.since.as_deref())],
-        );
+        let query = &self.query;
+        let path = |entries: bool| {
+            let parameters = [
+                ("prefix", query.prefix.as_deref()),
+                ("since", query.since.as_deref()),
+                ("initial", query.initial.then_some("true")),
+                ("values", query.values.then_some("true")),
+                ("markers", query.markers.then_some("true")),
+                ("entries", entries.then_some("true")),
+            ];
+            route::with_query(&route::watch(&self.space), &parameters)
+        };
         let last = self.position.as_ref().map(|position| position.0.as_str());
-        let (response, connection) = self.client.open_watch(&path, last).await?;
+        let (response, connection) = match self.client.open_watch(&path(query.entries), last).await {
+            // A 0.1 node has no entries.
+            Err(error) if error.is_unknown_parameter("entries") => {
+                self.client.open_watch(&path(false), last).await?
+            }
+            opened => opened?,
+        };
+        self.entries.reconnected();
         if self.position.is_none() {
             let began = response.headers().get(POSITION_HEADER).and_then(|value| value.to_str().ok());
             self.position = began.map(|text| Position(text.to_owned()));
@@ -171,11 +219,12 @@ fn may_pass(error: &ClientError) -> bool {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Event {
     id: Option<String>,
+    name: String,
     data: String,
 }
 
-/// Reads `text/event-stream` (WHATWG HTML, section 9.2) from bytes in any division. Comments, event
-/// types and retry times are skipped, for this API uses none.
+/// Reads `text/event-stream` (WHATWG HTML, section 9.2) from bytes in any division. Comments and retry
+/// times are skipped.
 #[derive(Debug, Default)]
 struct EventParser {
     /// Bytes of the line that has not ended yet.
@@ -228,6 +277,7 @@ impl EventParser {
                 }
                 self.event.data.push_str(value);
             }
+            "event" => value.clone_into(&mut self.event.name),
             "id" if !value.contains('\0') => self.event.id = Some(value.to_owned()),
             _ => {}
         }
@@ -253,9 +303,9 @@ mod tests {
         assert_eq!(
             whole,
             [
-                Event { id: Some("s-7".into()), data: "{\"a\":\n1}".into() },
-                Event { id: None, data: "x".into() },
-                Event { id: Some("s-8".into()), data: String::new() },
+                Event { id: Some("s-7".into()), data: "{\"a\":\n1}".into(), ..Event::default() },
+                Event { id: None, data: "x".into(), ..Event::default() },
+                Event { id: Some("s-8".into()), ..Event::default() },
             ]
         );
         for cut in 0..text.len() {

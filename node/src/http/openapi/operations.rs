@@ -7,12 +7,13 @@ use starling_api::{
     Code,
     compare::{Compare, ComparedList},
     document::{
-        AUTOMERGE_MEDIA_TYPE, BatchLine, BatchQuery, BatchResult, ConflictList, DocumentList,
-        JSON_PATCH_MEDIA_TYPE, ListQuery, MERGE_PATCH_MEDIA_TYPE, Operation as DocumentOperation, ReadQuery,
-        WatchEvent, WatchQuery, WriteQuery, Written,
+        AUTOMERGE_MEDIA_TYPE, BatchLine, BatchQuery, BatchResult, ConflictList, JSON_PATCH_MEDIA_TYPE,
+        MERGE_PATCH_MEDIA_TYPE, Operation as DocumentOperation, ReadQuery, WriteQuery, Written,
     },
     evidence::{ForksPage, ForksQuery, QuarantinePage, QuarantineQuery},
+    feed::{Change, FeedQuery},
     keep::{BACKUP_MEDIA_TYPE, Compacted, Verification, Verify},
+    listing::{Listing, ListingQuery},
     member::{MemberList, Wait, Waited},
     past::{
         BlamePage, BlameQuery, ConflictsPage, ConflictsQuery, Diff, DiffQuery, HistoryPage, HistoryQuery,
@@ -24,7 +25,7 @@ use starling_api::{
     token::{CreateToken, Token, TokenList},
 };
 
-use super::{Media, Operation, Writer, any};
+use super::{Media, Operation, Writer, any, json_patch, object};
 
 /// A space must be found first.
 const SPACE: &[Code] = &[Code::BadRequest, Code::UnknownSpace, Code::AmbiguousSpace];
@@ -111,7 +112,7 @@ fn node(to: &mut Writer) {
     );
     to.operation(route::METRICS, "get", operation);
     let operation = Operation::new("openapi", "This document.")
-        .answers(200, "OpenAPI 3.1.", json!({ "type": "object" }))
+        .answers(200, "OpenAPI 3.1.", object())
         .refuses(&[&[Code::Busy]]);
     to.operation(route::OPENAPI, "get", operation);
 }
@@ -227,7 +228,7 @@ fn spaces(to: &mut Writer) {
 }
 
 fn documents(to: &mut Writer) {
-    let (query, list) = (to.query::<ListQuery>(), to.schema::<DocumentList>());
+    let (query, list) = (to.query::<ListingQuery>(), to.schema::<Listing>());
     let operation = Operation::new("list_documents", "List documents, sorted by name.")
         .parameters(query)
         .answers(200, "A page; pass `next` as `after`.", list)
@@ -320,18 +321,17 @@ fn write_of(to: &mut Writer, id: &'static str, summary: &'static str) -> Operati
 }
 
 fn writes(to: &mut Writer) {
+    let ttl = json!({
+        "name": "ttl", "in": "query", "required": false, "schema": { "type": "string" },
+        "description": "Write an expiring entry with this TTL, from `1s` to `24h`. `0s` removes the entry.",
+    });
     let put = write_of(to, PUT, "Write a document. Only the difference from the base is stored.")
-        .body(json!({ "type": "object" }))
+        .parameters(vec![ttl])
+        .body(object())
         .refuses(&[BODY, VALUE, &[Code::UnknownHeads]]);
     to.operation(route::DOCUMENT, "put", put);
     let patch = write_of(to, "patch_document", "Apply a patch atomically.")
-        .body_of(&[
-            (MERGE_PATCH_MEDIA_TYPE, json!({ "type": "object" })),
-            (
-                JSON_PATCH_MEDIA_TYPE,
-                json!({ "type": "array", "items": { "type": "object", "required": ["op", "path"] } }),
-            ),
-        ])
+        .body_of(&[(MERGE_PATCH_MEDIA_TYPE, object()), (JSON_PATCH_MEDIA_TYPE, json_patch())])
         .refuses(&[BODY, VALUE, &[Code::BadPatch, Code::PatchTestFailed, Code::UnsupportedMediaType]]);
     to.operation(route::DOCUMENT, "patch", patch);
     let delete = write_of(to, "delete_document", "Delete a document. Its history stays readable.")
@@ -360,7 +360,7 @@ fn streams(to: &mut Writer) {
         .answers_as(200, "One result per line, in order.", Media::Ndjson.name(), result)
         .refuses(&[SPACE, &[Code::BadRequest, Code::Busy]]);
     to.operation(route::BATCH, "post", operation);
-    let (query, event) = (to.query::<WatchQuery>(), to.schema::<WatchEvent>());
+    let (query, event) = (to.query::<FeedQuery>(), to.schema::<Change>());
     let operation =
         Operation::new("watch", "Watch changes as Server-Sent Events; `id` is a position to resume from.")
             .parameters(query)

@@ -1,0 +1,134 @@
+//! `starling register`
+
+use std::io;
+use std::process::Stdio;
+use std::time::Duration;
+
+use clap::Args;
+use rustix::process::{Pid, Signal, kill_process_group};
+use starling_api::{ClientError, ExitCode as Exit};
+use tokio::process::{Child, Command};
+use tokio::runtime::Runtime;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use crate::args::{Global, duration};
+use crate::backoff::comes_back;
+use crate::commands::input;
+use crate::connect::Session;
+use crate::failure::{Failure, Outcome};
+use crate::output::note;
+use crate::signals::Signals;
+
+/// Refreshes per TTL. The entry survives the loss of one.
+const REFRESHES: u32 = 3;
+/// Longest time between refreshes: a restarted node that has no peers lacks the entry until the next.
+const INTERVAL_MAX: Duration = Duration::from_secs(60);
+/// Longest time between attempts while the node is unreachable.
+const RETRY: Duration = Duration::from_secs(1);
+/// How long the removal may delay the exit.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Keep an expiring entry alive while a check passes.
+///
+/// Puts the entry three times per TTL, and at least once a minute. Removes it while the check fails, and on SIGINT or
+/// SIGTERM. If this process or its host dies, the entry expires. If the node restarts, the command waits for it.
+#[derive(Debug, Args)]
+pub(crate) struct RegisterArgs {
+    /// The entry's name, such as svc/web/host-1.
+    doc: String,
+    /// The JSON itself, `@FILE`, or `-` for standard input.
+    #[arg(value_name = "JSON|@FILE|-", allow_hyphen_values = true)]
+    json: String,
+    /// How long the entry outlives its last refresh (1s to 24h).
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    ttl: Duration,
+    /// Run this with `sh -c` before each refresh. It must exit with 0 before the next refresh is due.
+    #[arg(long, value_name = "CMD")]
+    check: Option<String>,
+}
+
+pub(crate) fn run(global: &Global, args: RegisterArgs, runtime: &Runtime) -> Outcome {
+    if args.ttl < Duration::from_secs(1) {
+        return Err(Failure::usage("--ttl must be at least 1s"));
+    }
+    let json = input::argument(Some(&args.json))?;
+    runtime.block_on(async {
+        let session = Session::open(global)?;
+        let registration = Registration { space: session.space().await?, session, json, args };
+        let mut signals = Signals::listen()?;
+        tokio::select! {
+            refused = registration.keep_alive() => return Err(refused.into()),
+            () = signals.heard() => {}
+        }
+        match timeout(REMOVAL_TIMEOUT, registration.put(Duration::ZERO)).await {
+            Ok(Ok(())) => registration.say("removed"),
+            _ => registration.say("cannot be removed now, and will expire"),
+        }
+        Ok(Exit::Done)
+    })
+}
+
+struct Registration {
+    session: Session,
+    space: String,
+    json: String,
+    args: RegisterArgs,
+}
+
+impl Registration {
+    /// Runs until the node refuses for good.
+    async fn keep_alive(&self) -> ClientError {
+        let interval = (self.args.ttl / REFRESHES).min(INTERVAL_MAX);
+        let mut said = String::new();
+        loop {
+            let began = Instant::now();
+            let checked = match &self.args.check {
+                Some(command) => check(command, interval).await,
+                None => Ok(()),
+            };
+            let ttl = if checked.is_ok() { self.args.ttl } else { Duration::ZERO };
+            let (state, pause) = match (self.put(ttl).await, checked) {
+                (Ok(()), Ok(())) => ("registered".to_owned(), interval),
+                (Ok(()), Err(why)) => (format!("not registered: the check {why}"), interval),
+                (Err(error), _) if comes_back(&error) => (format!("{error}; retrying"), interval.min(RETRY)),
+                (Err(error), _) => return error,
+            };
+            if state != said {
+                self.say(&state);
+                said = state;
+            }
+            sleep_until(began + pause).await;
+        }
+    }
+
+    async fn put(&self, ttl: Duration) -> Result<(), ClientError> {
+        self.session.client.put_entry(&self.space, &self.args.doc, self.json.clone(), ttl).await.map(drop)
+    }
+
+    fn say(&self, state: &str) {
+        note(&format!("register: {}: {state}", self.args.doc));
+    }
+}
+
+async fn check(command: &str, time_max: Duration) -> Result<(), String> {
+    let cannot_run = |error: io::Error| format!("cannot run: {error}");
+    let mut shell = Command::new("/bin/sh");
+    shell.args(["-c", command]).process_group(0).stdin(Stdio::null()).stdout(Stdio::null());
+    let mut running = Check(shell.spawn().map_err(cannot_run)?);
+    let ended =
+        timeout(time_max, running.0.wait()).await.map_err(|_| format!("timed out after {time_max:.1?}"))?;
+    let status = ended.map_err(cannot_run)?;
+    if status.success() { Ok(()) } else { Err(format!("failed ({status})")) }
+}
+
+/// Dropping an unfinished check kills it with everything it started.
+struct Check(Child);
+
+impl Drop for Check {
+    fn drop(&mut self) {
+        if let Some(group) = self.0.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
+            // It may have ended just now.
+            let _ = kill_process_group(group, Signal::KILL);
+        }
+    }
+}

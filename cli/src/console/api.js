@@ -1,0 +1,31 @@
+// Reads from the node, through the console's proxy.
+
+/** Query parameters without the empty ones. */
+export const parameters = (values) => new URLSearchParams(Object.entries(values).filter(([, value]) => value));
+
+/** Keeps a number that JavaScript would alter, such as a 64-bit integer or 1.0, as it was written. */
+const exact = (_, value, context) =>
+  typeof value === "number" && context && String(value) !== context.source ? JSON.rawJSON(context.source) : value;
+
+/** GETs /v1/SEGMENTS. An error has `status`, and `lost` if the node gave no answer. */
+export async function get(segments, query = {}, signal) {
+  const path = segments.map(encodeURIComponent).join("/");
+  const response = await fetch(`api?/v1/${path}?${parameters(query)}`, { signal }).catch((error) => {
+    const why = error.name === "TimeoutError" ? "it does not answer" : "`starling ui` has stopped";
+    throw Object.assign(new Error(why), { lost: true });
+  });
+  const body = JSON.parse(await response.text(), exact);
+  if (response.ok) return body;
+  throw Object.assign(new Error(body.detail), { status: response.status, lost: response.status === 502 });
+}
+
+/** Joins the pages of a scan, which can be empty, until there are enough items. */
+export async function collect(read, after, enough) {
+  const items = [];
+  do {
+    const page = await read(after, enough - items.length);
+    items.push(...page.items);
+    after = page.next;
+  } while (after && items.length < enough);
+  return { items, next: after };
+}

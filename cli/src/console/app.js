@@ -1,0 +1,111 @@
+// Routing and refreshing. The route is the URL's fragment, so every view can be linked and Back works.
+
+import { get, parameters } from "./api.js";
+import { conflicts } from "./conflicts.js";
+import { documents } from "./documents.js";
+import { card, h, link, muted, show } from "./dom.js";
+import { charter, members } from "./members.js";
+
+const VIEWS = { members, documents, conflicts, charter };
+const REFRESH_MS = 1000;
+const STATUS_TIMEOUT_MS = 8000;
+/** After a slow view, rest this many times as long, so that an open tab does not keep the node busy. */
+const REST_FACTOR = 9;
+
+const byId = (id) => document.getElementById(id);
+const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+const search = byId("search");
+let spaces = null;
+let viewing = new AbortController();
+
+function currentRoute() {
+  const route = Object.fromEntries(new URLSearchParams(location.hash.slice(1)));
+  const space = spaces?.find(({ id }) => id === route.space) ?? spaces?.[0];
+  return { ...route, space: space?.id, view: Object.hasOwn(VIEWS, route.view) ? route.view : "members" };
+}
+
+const warning = ({ code, message, why, command }) =>
+  h("details", { class: "card warning" },
+    h("summary", {}, h("strong", { class: "suspect" }, `${code}: `), message),
+    h("p", {}, why),
+    h("p", {}, "next: ", h("code", {}, command)));
+
+async function refreshStatus() {
+  const signal = AbortSignal.timeout(STATUS_TIMEOUT_MS);
+  const status = await get(["status"], {}, signal).catch(async (error) => {
+    // A token that is limited to one space cannot read the node's status.
+    if (error.status !== 403) throw error;
+    return { spaces: (await get(["spaces"], {}, signal)).items, warnings: [] };
+  });
+  document.title = status.name ? `${status.name} · Starling` : "Starling";
+  show(byId("node"), status.name && `${status.name} · ${status.version}`);
+  const warnings = status.warnings.map(warning);
+  warnings.forEach((item, index) => (item.open = byId("warnings").children[index]?.open));
+  show(byId("warnings"), warnings);
+  const changed = spaces?.map(({ id }) => id).join() !== status.spaces.map(({ id }) => id).join();
+  spaces = status.spaces;
+  if (changed) navigate();
+}
+
+async function refreshView(route, signal) {
+  const space = spaces?.find(({ id }) => id === route.space);
+  if (!space) return card(h("h1", {}, "No spaces yet"), muted("Run `starling space create` or `starling join`."));
+  const read = (segments, query) => get(["spaces", space.id, ...segments], query, signal);
+  try {
+    return await VIEWS[route.view]({ route, space, read });
+  } catch (error) {
+    return error.lost ? null : card(h("p", { class: "error", role: "alert" }, error.message));
+  }
+}
+
+async function navigate() {
+  viewing.abort();
+  const { signal } = (viewing = new AbortController());
+  const route = currentRoute();
+  const tab = (view) => link(view[0].toUpperCase() + view.slice(1), { space: route.space, view }, view === route.view);
+  show(byId("tabs"), Object.keys(VIEWS).map(tab));
+  show(byId("spaces"), spaces?.map(({ id, name }) => h("option", { value: id }, name)));
+  byId("spaces").value = route.space;
+  search.hidden = route.view !== "documents" || Boolean(route.doc);
+  for (const input of search.querySelectorAll("input")) input.value = route[input.name] ?? "";
+  show(byId("view"), muted("Loading…"));
+  while (!signal.aborted) {
+    const began = performance.now();
+    const content = !document.hidden && (await refreshView(route, signal));
+    if (content && !signal.aborted) show(byId("view"), content);
+    await sleep(Math.max(REFRESH_MS, content ? REST_FACTOR * (performance.now() - began) : 0));
+  }
+}
+
+addEventListener("hashchange", () => {
+  navigate();
+  if (document.activeElement === document.body) document.querySelector("main").focus();
+});
+addEventListener("keydown", (event) => {
+  if (event.key !== "/" || search.hidden || event.target.matches("input")) return;
+  event.preventDefault();
+  search.elements.prefix.focus();
+});
+addEventListener("click", async ({ target }) => {
+  if (!target.dataset?.copy) return;
+  await navigator.clipboard.writeText(target.dataset.copy);
+  target.textContent = "Copied";
+});
+search.addEventListener("submit", (event) => {
+  event.preventDefault();
+  location.hash = parameters({ ...currentRoute(), ...Object.fromEntries(new FormData(search)), after: "" });
+});
+byId("spaces").addEventListener("change", ({ target }) => {
+  location.hash = parameters({ space: target.value, view: currentRoute().view });
+});
+
+for (let stale = ""; ; await sleep(REFRESH_MS)) {
+  if (document.hidden) continue;
+  try {
+    await refreshStatus();
+    stale = ` Showing its state at ${new Date().toLocaleTimeString()}.`;
+    show(byId("alert"));
+  } catch (error) {
+    show(byId("alert"), `Lost the node: ${error.message}. Retrying.${stale}`);
+  }
+}

@@ -1,0 +1,95 @@
+// The document list, and one document's value, history, diff and blame.
+
+import { collect } from "./api.js";
+import { age, author, block, card, count, h, inline, link, muted, pager, table, time } from "./dom.js";
+
+const PAGE_ITEMS = 50;
+const EDITS_SHOWN = 5;
+const DIFFERENCES_SHOWN = 1000;
+
+async function list({ route, space, read }) {
+  const query = { prefix: route.prefix, where: route.where, values: true, entries: true };
+  const page = await collect((after, limit) => read(["docs"], { ...query, after, limit }), route.after, PAGE_ITEMS);
+  const rows = page.items.map((item) => [
+    link(item.name, { space: space.id, view: "documents", doc: item.name, entry: Boolean(item.ttl_ms) }),
+    inline(item.value, 80),
+    item.ttl_ms ? `expires in ${age(item.expires_in_ms)}` : count(item.changes, "change"),
+    time(item.modified),
+  ]);
+  const searching = route.prefix || route.where;
+  const empty = searching ? "Nothing matches." : "No documents yet. Write one with `starling put`.";
+  return [
+    h("h1", {}, searching && "Search in ", count(space.documents, "document")),
+    table(["Name", "Value", "History", "Modified"], rows, empty),
+    pager(route, page.next),
+  ];
+}
+
+async function value({ route, read }) {
+  const found = await read(["docs", route.doc], { at: route.at });
+  return card(route.at && muted(`As of change ${route.at.slice(0, 12)}`), block(found));
+}
+
+function edits({ deletes, did = [], more = 0 }) {
+  if (deletes) return "deleted the document";
+  const line = ({ op, pointer, value, by, text, characters }) =>
+    h("div", {}, `${op} `, h("code", {}, pointer), " ", inline(by ?? text ?? characters ?? value));
+  const hidden = more + Math.max(0, did.length - EDITS_SHOWN);
+  return [did.slice(0, EDITS_SHOWN).map(line), hidden > 0 && muted(`and ${hidden} more`)];
+}
+
+async function history({ route, read }, base) {
+  const page = await read(["history", route.doc], { after: route.after, limit: PAGE_ITEMS });
+  const rows = page.items.map(({ change, rests_on: parents = [], ...item }) => [
+    link(h("code", {}, change.slice(0, 12)), { ...base, at: change }),
+    time(item.claimed_time),
+    author(item),
+    edits(item),
+    parents.length > 0 && link("Diff", { ...base, tab: "diff", from: parents.join(), to: change }),
+    link("Diff to now", { ...base, tab: "diff", from: change }),
+  ]);
+  return [table(["Change", "Claimed time", "Author", "Edits", "", ""], rows, "No changes."), pager(route, page.next)];
+}
+
+async function diff({ route, read }) {
+  const { patch } = await read(["diff", route.doc], { from: route.from, to: route.to });
+  const rows = patch.slice(0, DIFFERENCES_SHOWN).map((step) => [
+    h("code", {}, step.path),
+    "before" in step && h("div", { class: "removed" }, block(step.before)),
+    "value" in step && h("div", { class: "added" }, block(step.value)),
+  ]);
+  return [
+    h("h2", {}, `From ${route.from.slice(0, 12)} to ${route.to?.slice(0, 12) ?? "now"}`),
+    table(["Pointer", "Before", "After"], rows, "No differences."),
+    patch.length > rows.length && muted(`\`starling diff\` shows ${patch.length - rows.length} more.`),
+  ];
+}
+
+async function blame({ route, read }, base) {
+  const page = await read(["blame", route.doc], { skip: route.after, limit: PAGE_ITEMS });
+  const rows = page.items.map((item) => [
+    h("code", {}, item.pointer),
+    [inline(item.value), item.hidden?.length > 0 && muted(`hides ${count(item.hidden.length, "concurrent value")}`)],
+    author(item),
+    time(item.claimed_time),
+    link(h("code", {}, item.change.slice(0, 12)), { ...base, at: item.change }),
+  ]);
+  return [table(["Pointer", "Value", "Author", "Claimed time", "Change"], rows, "No values."), pager(route, page.next)];
+}
+
+const TABS = { value, history, diff, blame };
+
+export async function documents(context) {
+  const { space, view, doc, entry, tab: asked } = context.route;
+  if (!doc) return list(context);
+  const base = { space, view, doc };
+  const tab = Object.hasOwn(TABS, asked) ? asked : "value";
+  const tabLink = (name) => link(name, { ...base, tab: name.toLowerCase() }, name.toLowerCase() === tab);
+  // A deleted document has no value, but its history must stay within reach.
+  const content = await TABS[tab](context, base).catch((error) => {
+    if (error.status !== 404) throw error;
+    return card(muted(error.message));
+  });
+  const tabs = h("nav", { "aria-label": "Document" }, ["Value", "History", "Blame"].map(tabLink));
+  return [h("h1", {}, doc), entry ? muted("An expiring entry has no history.") : tabs, content];
+}

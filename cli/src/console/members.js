@@ -1,0 +1,95 @@
+// The members as this node sees them, and the charter.
+
+import { age, card, clip, count, h, muted, pager, svg, table, time } from "./dom.js";
+
+const WIDTH = 1000;
+const HEIGHT = 290;
+const GAP = 60;
+/** A larger group is drawn without names; the table has them. */
+const NAMED_MAX = 14;
+/** Members that need attention come first. */
+const STATES = ["away", "suspect", "self", "alive", "unknown", "left"];
+const GOLDEN_ANGLE = Math.PI * (3 - Math.sqrt(5));
+
+/** Draws a group around this node, if that is given: a ring if it is small, and an even spiral otherwise. */
+function group({ title, kind, left, width, own, others }) {
+  const [cx, cy] = [left + width / 2, HEIGHT / 2 + 12];
+  const named = others.length <= NAMED_MAX;
+  const placed = others.map((member, index) => {
+    const angle = named ? (2 * Math.PI * (index + 0.25)) / others.length : index * GOLDEN_ANGLE;
+    const reach = named ? Number(Boolean(own) || others.length > 1) : Math.sqrt(0.12 + (0.95 * index) / others.length);
+    const [x, y] = [Math.cos(angle) * Math.min(width / 2 - 55, 300), Math.sin(angle) * (HEIGHT / 2 - 55)];
+    return { member, x: cx + reach * x, y: cy + reach * y, large: named };
+  });
+  const dot = ({ member, x, y, large }) =>
+    svg("g", { class: member.state },
+      svg("title", {}, `${member.name}: ${member.state}`),
+      svg("circle", { cx: x, cy: y, r: large ? 9 : 4 }),
+      large && svg("text", { x, y: y < cy ? y - 15 : y + 25 }, clip(member.name, 14)));
+  const links = own ? placed.filter(({ member }) => member.connected) : [];
+  return svg("g", { class: kind },
+    svg("rect", { x: left, width, height: HEIGHT, rx: 8 }),
+    svg("text", { x: cx, y: 20, "font-weight": "bold" }, title),
+    links.map(({ x, y }) => svg("line", { class: "link", x1: cx, y1: cy, x2: x, y2: y })),
+    placed.map(dot),
+    own && dot({ member: own, x: cx, y: cy, large: true }));
+}
+
+function picture(own, alive, lost, summary) {
+  const width = lost.length ? (WIDTH - GAP) / 2 : WIDTH;
+  const zigzag = Array.from({ length: 11 }, (_, step) => [WIDTH / 2 + (step % 2 ? 9 : -9), (step * HEIGHT) / 10]);
+  return svg("svg", { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, role: "img", "aria-label": summary },
+    group({ title: `Reachable: ${alive.length + Boolean(own)}`, kind: "alive", left: 0, width, own, others: alive }),
+    lost.length > 0 && [
+      svg("polyline", { class: "cut", points: zigzag.join(" ") }),
+      group({ title: `Cut off or down: ${lost.length}`, kind: "away", left: width + GAP, width, others: lost }),
+    ]);
+}
+
+function lag(member) {
+  if (member.state === "self") return "";
+  if (member.changes_behind) return `${count(member.changes_behind, "change")} behind`;
+  if (member.in_sync === undefined || member.state !== "alive") return "unknown";
+  return member.in_sync ? "in sync" : "differs";
+}
+
+export async function members({ space, read }) {
+  const { items } = await read(["members"]);
+  const having = (...states) => items.filter(({ state }) => states.includes(state));
+  const [alive, lost] = [having("alive"), having("away", "suspect")];
+  const summary = lost.length
+    ? `${lost.length} of ${count(items.length, "member")} unreachable`
+    : `${having("self", "alive").length} of ${count(items.length, "member")} reachable`;
+  const rows = STATES.flatMap((state) => having(state)).map((member) => [
+    member.name,
+    [h("strong", { class: member.state }, member.state), member.since_ms >= 0 && ` for ${age(member.since_ms)}`],
+    lag(member),
+    member.age_ms >= 0 && `${age(member.age_ms)} ago`,
+    member.connected ? "direct" : member.state === "alive" && "through others",
+    member.prefix ? `${member.role} of ${member.prefix}` : member.role,
+    member.version,
+    h("code", { title: member.key }, member.key.slice(0, 12)),
+  ]);
+  const totals = `${count(space.documents, "document")}, ${count(space.changes, "change")}`;
+  return [
+    h("h1", { class: lost.length > 0 && "away" }, summary),
+    card(picture(having("self")[0], alive, lost, summary), muted(`${totals}. Lines are this node's connections.`)),
+    table(["Name", "State", "Lag", "Heard", "Link", "Role", "Version", "Key"], rows, "No members are known yet."),
+  ];
+}
+
+export async function charter({ route, read }) {
+  const page = await read(["charter"], { after: route.after });
+  const rows = page.items.map((item) => [
+    time(item.claimed_time),
+    item.issuer_name,
+    item.kind,
+    item.stands ? item.summary : [h("s", {}, item.summary), " (not in effect)"],
+    h("code", { title: item.statement }, item.statement.slice(0, 12)),
+  ]);
+  return [
+    h("h1", {}, "Membership log"),
+    table(["Claimed time", "Signed by", "Kind", "Statement", "ID"], rows, "No statements yet."),
+    pager(route, page.next),
+  ];
+}

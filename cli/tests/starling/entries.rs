@@ -1,0 +1,121 @@
+//! Expiring entries and `register` on real nodes.
+
+use std::fs;
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::json;
+
+use crate::examples::{client, runtime, two_members};
+use crate::node_with_shop;
+use crate::running::{Running, TIMEOUT};
+use crate::schema::fits;
+use crate::support::{Node, until, wait_for};
+
+fn watch(node: &Node) -> Running {
+    Running::start(node.command(&["watch", "svc/", "--initial"]))
+}
+
+/// The next line without its position and author.
+#[track_caller]
+fn next(watch: &Running) -> String {
+    let line = watch.line();
+    [1, 2, 4].iter().filter_map(|column| line.split('\t').nth(*column)).collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn an_entry_replicates_refreshes_silently_and_expires() {
+    let (_home, one, two) = two_members();
+    let watch = watch(&two);
+    assert_eq!(next(&watch), "synced");
+    let put =
+        |ttl| one.run(&["put", "svc/a", r#"{"p":[80]}"#, "--ttl", ttl, "--output", "json"]).expect(0).json();
+    fits("written", &put("1h"));
+    assert_eq!(next(&watch), r#"changed svc/a {"p":[80]}"#);
+    assert_eq!(two.run(&["get", "svc/a", "/p/0"]).expect(0).line(), "80");
+    assert_eq!(two.run(&["ls", "--where", "@.p"]).expect(0).line(), "svc/a");
+    fits("documents", &two.run(&["ls", "--output", "json"]).expect(0).json());
+    assert_eq!(two.run(&["export", "svc/"]).expect(0).json(), json!({}));
+    assert!(two.run(&["rm", "svc/a"]).stderr.contains("expiring entry of node"));
+    assert_eq!(put("1h")["changed"], false);
+    put("1s");
+    assert_eq!(next(&watch), "expired svc/a");
+    two.run(&["get", "svc/a"]).expect(3);
+}
+
+#[test]
+fn a_document_hides_an_entry_and_is_never_lost_to_one() {
+    let (_home, node) = node_with_shop("one");
+    node.run(&["put", "svc/a", "{}", "--ttl", "1h"]).expect(0);
+    let watch = watch(&node);
+    assert_eq!([next(&watch), next(&watch)], ["changed svc/a {}", "synced"]);
+    node.run(&["put", "svc/a", r#"{"stored":1}"#]).expect(0);
+    assert_eq!(next(&watch), r#"changed svc/a {"stored":1}"#);
+    assert!(node.run(&["put", "svc/a", "{}", "--ttl", "1h"]).stderr.contains("is a stored document"));
+    assert_eq!(node.run(&["ls", "--values"]).expect(0).line(), "svc/a\t{\"stored\":1}");
+    node.run(&["rm", "svc/a"]).expect(0);
+    assert_eq!([next(&watch), next(&watch)], ["deleted svc/a", "changed svc/a {}"]);
+    node.run(&["rm", "svc/a"]).expect(0);
+    assert_eq!(next(&watch), "expired svc/a");
+    assert!(node.run(&["put", "b", "{}", "--ttl", "2d"]).expect(2).stderr.contains("24h"));
+    let large = json!({"a": "x".repeat(5_000)}).to_string();
+    assert!(node.run(&["put", "b", &large, "--ttl", "1h"]).stderr.contains("4096 bytes"));
+}
+
+#[test]
+fn entries_are_opt_in_and_paged_among_documents() {
+    let (_home, node) = node_with_shop("one");
+    let client = client(&node);
+    runtime().block_on(async {
+        let mut plain = client.watch("shop", Default::default()).await.expect("a watch");
+        for name in ["a", "b", "c", "e", "h"] {
+            client.put_entry("shop", name, "{}", 10 * TIMEOUT).await.expect("an entry");
+        }
+        for name in ["d", "e", "f", "g"] {
+            client.put("shop", name, "{}", &Default::default()).await.expect("a document");
+        }
+        assert_eq!(plain.next().await.expect("a change").name, "d");
+        assert_eq!(client.documents("shop", &Default::default()).await.expect("a page").items.len(), 4);
+        for limit in 1..=9 {
+            let (mut query, mut names) = (starling_api::listing::ListingQuery::default(), String::new());
+            (query.entries, query.limit, query.after) = (true, Some(limit), Some(String::new()));
+            while query.after.is_some() {
+                let page = client.list("shop", &query).await.expect("a page");
+                names.extend(page.items.into_iter().map(|item| item.document.name));
+                query.after = page.next;
+            }
+            assert_eq!(names, "abcdefgh", "limit {limit}");
+        }
+    });
+}
+
+#[test]
+fn a_watch_reports_an_entry_that_vanished_while_it_was_disconnected() {
+    let (home, node) = node_with_shop("one");
+    node.run(&["put", "svc/a", "{}", "--ttl", "1h"]).expect(0);
+    let watch = watch(&node);
+    assert_eq!([next(&watch), next(&watch)], ["changed svc/a {}", "synced"]);
+    node.kill();
+    let _node = Node::start(home.path(), &[]);
+    assert_eq!(next(&watch), "expired svc/a");
+}
+
+#[test]
+fn register_follows_its_check_survives_a_restart_and_cleans_up() {
+    let (home, node) = node_with_shop("one");
+    let mut command = node.command(&["register", "svc/a", "{}", "--ttl", "3s", "--check", "test ! -e down"]);
+    command.current_dir(home.path());
+    let mut register = Running::start(command);
+    let get_exits = |node: &Node, code| {
+        until("the entry follows", TIMEOUT, || node.run(&["get", "svc/a"]).code == Some(code))
+    };
+    get_exits(&node, 0);
+    fs::write(home.path().join("down"), "").expect("a file");
+    get_exits(&node, 3);
+    node.kill();
+    fs::remove_file(home.path().join("down")).expect("a file");
+    let node = Node::start(home.path(), &[]);
+    get_exits(&node, 0);
+    kill_process(Pid::from_child(&register.child), Signal::TERM).expect("it runs");
+    assert!(wait_for(&mut register.child, TIMEOUT).expect("it ends").success());
+    node.run(&["get", "svc/a"]).expect(3);
+}

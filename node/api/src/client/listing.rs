@@ -1,0 +1,66 @@
+//! Listings with values and filters, and expiring entries.
+
+use std::time::Duration;
+
+use hyper::{Method, body::Bytes};
+
+use super::{Client, ClientError, WriteOptions};
+use crate::{
+    Code,
+    document::Written,
+    listing::{Listing, ListingQuery},
+    route,
+};
+
+impl Client {
+    /// One page of a listing.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn list(&self, space: &str, query: &ListingQuery) -> Result<Listing, ClientError> {
+        let limit = query.limit.map(|limit| limit.to_string());
+        let path = |entries: bool| {
+            let parameters = [
+                ("prefix", query.prefix.as_deref()),
+                ("after", query.after.as_deref()),
+                ("limit", limit.as_deref()),
+                ("deleted", query.deleted.then_some("true")),
+                ("values", query.values.then_some("true")),
+                ("where", query.filter.as_deref()),
+                ("entries", entries.then_some("true")),
+            ];
+            route::with_query(&route::documents(space), &parameters)
+        };
+        match self.read_json(&path(query.entries)).await {
+            // A 0.1 node has no entries.
+            Err(error) if error.is_unknown_parameter("entries") => self.read_json(&path(false)).await,
+            page => page,
+        }
+    }
+
+    /// Creates or refreshes this node's expiring entry. A TTL of zero removes it.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn put_entry(
+        &self,
+        space: &str,
+        name: &str,
+        json: impl Into<Bytes>,
+        ttl: Duration,
+    ) -> Result<Written, ClientError> {
+        let path = format!("{}?ttl={}ms", route::document(space, name), ttl.as_millis());
+        self.answer(self.write_request(Method::PUT, &path, Some(json.into()), &WriteOptions::default())?)
+            .await
+    }
+}
+
+impl ClientError {
+    /// Whether the node is too old to know this query parameter.
+    #[must_use]
+    pub fn is_unknown_parameter(&self, name: &str) -> bool {
+        self.problem().is_some_and(|problem| {
+            problem.code == Code::BadRequest && problem.detail.contains(&format!("unknown field `{name}`"))
+        })
+    }
+}

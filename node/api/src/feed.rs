@@ -1,0 +1,87 @@
+//! Watches with the current state, values, markers and expiring entries.
+
+use std::ops::Deref;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::{
+    Position,
+    document::{WatchEvent, WatchQuery},
+};
+
+/// Name of the event that opens a stream with markers.
+pub const POSITION_EVENT: &str = "position";
+
+/// Name of the event that follows the current state, or the changes that a resumed watch had missed.
+pub const SYNCED_EVENT: &str = "synced";
+
+/// Query of `GET /v1/spaces/{space}/watch`. It extends [`WatchQuery`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct FeedQuery {
+    /// Only names that start with this.
+    pub prefix: Option<String>,
+    /// Start after this position instead of now. `Last-Event-ID` overrides it.
+    pub since: Option<String>,
+    /// Start with the current state, unless a position is given. Implies `values` and `markers`.
+    #[serde(default)]
+    pub initial: bool,
+    /// Include values of up to 4 MiB.
+    #[serde(default)]
+    pub values: bool,
+    /// Include expiring entries. Implies `markers`.
+    #[serde(default)]
+    pub entries: bool,
+    /// Send the named events `position` and `synced`.
+    #[serde(default)]
+    pub markers: bool,
+}
+
+impl From<WatchQuery> for FeedQuery {
+    fn from(WatchQuery { prefix, since }: WatchQuery) -> Self {
+        Self { prefix, since, ..Self::default() }
+    }
+}
+
+/// A document or an expiring entry has changed. An entry that has expired is `deleted`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "WatchEvent"))]
+#[non_exhaustive]
+pub struct Change {
+    /// Its name, version and author.
+    #[serde(flatten)]
+    pub event: WatchEvent,
+    /// Its value, if requested and not above 4 MiB.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub value: Option<Value>,
+    /// The TTL of an expiring entry, in milliseconds.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub ttl_ms: Option<u64>,
+}
+
+impl From<WatchEvent> for Change {
+    fn from(event: WatchEvent) -> Self {
+        Self { event, value: None, ttl_ms: None }
+    }
+}
+
+impl Deref for Change {
+    type Target = WatchEvent;
+
+    fn deref(&self) -> &WatchEvent {
+        &self.event
+    }
+}
+
+/// What a watch delivers.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub enum Update {
+    /// One change.
+    Change(Change),
+    /// The watch has caught up. It comes once for each connection.
+    Synced(Position),
+}

@@ -1,0 +1,113 @@
+//! Expiring entries. They share their names with documents, and a stored document hides an entry.
+
+use std::{sync::Arc, time::Duration};
+
+use starling_api::{Code, Heads, Problem, document::Written, space::Role};
+use starling_crdt::{
+    document::{Json, Pointer},
+    entry::{Entry, EntryError, Put},
+    id::{DocumentName, SpaceId},
+    replica::Command,
+    view::ReadFault,
+};
+
+use super::{Service, ServiceError, backend::Backend, dot_segments, read, refused, report};
+
+impl Service {
+    /// Creates or refreshes this node's entry. A TTL of zero removes it.
+    pub async fn put_entry(
+        &self,
+        space: &str,
+        name: &str,
+        value: &Json,
+        ttl: Duration,
+    ) -> Result<Written, ServiceError> {
+        let (node, space, name) = self.authorize_document(Role::Writer, space, name)?;
+        if name.has_dot_segment() {
+            return Err(dot_segments::refusal(&name));
+        }
+        let put = Put::new(name.clone(), value, ttl)?;
+        if !ttl.is_zero() && node.is_stored(space, &name)? {
+            let detail = format!("{name:?} is a stored document, and an expiring entry cannot replace it");
+            let hint = "choose another name, or delete the document first";
+            return Err(Problem::new(Code::PreconditionFailed, detail).with_hint(hint).into());
+        }
+        let shown = || node.handle.entries().get(space, name.as_str()).map(|entry| entry.value.clone());
+        let before = shown();
+        node.command(space, Command::PutEntry(put)).await?;
+        let after = shown();
+        Ok(Written {
+            heads: Heads::default(),
+            position: report::position(read::position(node.reader())?),
+            changed: before != after,
+            created: before.is_none() && after.is_some(),
+            confirmed: None,
+        })
+    }
+
+    /// Removes the entry that a name shows. Returns `None` if it shows a document or nothing.
+    pub async fn remove_entry(&self, space: &str, name: &str) -> Result<Option<Written>, ServiceError> {
+        let (node, id, document) = self.authorize_document(Role::Writer, space, name)?;
+        let Some(entry) = node.visible_entry(id, &document)? else { return Ok(None) };
+        if entry.author != node.key() {
+            let detail = format!("{name:?} is an expiring entry of node {}", report::short_key(entry.author));
+            let hint = "remove it on that node, or stop refreshing it there";
+            return Err(Problem::new(Code::NotAllowed, detail).with_hint(hint).into());
+        }
+        self.put_entry(space, name, &Json::Map(Default::default()), Duration::ZERO).await.map(Some)
+    }
+
+    /// The value of the entry that a name shows, or a part of it. Returns `None` if it shows a document or nothing.
+    pub fn entry(
+        &self,
+        space: &str,
+        name: &str,
+        pointer: Option<&Pointer>,
+    ) -> Result<Option<Json>, ServiceError> {
+        let (node, space, name) = self.authorize_document(Role::Reader, space, name)?;
+        let Some(entry) = node.visible_entry(space, &name)? else { return Ok(None) };
+        let whole = Json::parse(&entry.value).map_err(|error| refused(Code::Internal, error.to_string()))?;
+        let Some(pointer) = pointer else { return Ok(Some(whole)) };
+        let part = pointer.steps().iter().try_fold(whole, |value, step| match value {
+            Json::Map(mut fields) => fields.remove(step),
+            Json::List(items) => items.into_iter().nth(step.parse().ok()?),
+            _ => None,
+        });
+        part.map(Some).ok_or_else(|| refused(Code::UnknownPointer, format!("no value at {pointer}")))
+    }
+}
+
+impl Backend {
+    /// The live entry of this name, unless a document hides it.
+    pub(super) fn visible_entry(
+        &self,
+        space: SpaceId,
+        name: &DocumentName,
+    ) -> Result<Option<Arc<Entry>>, ServiceError> {
+        match self.handle.entries().get(space, name.as_str()) {
+            Some(entry) if !self.is_stored(space, name)? => Ok(Some(entry)),
+            _ => Ok(None),
+        }
+    }
+
+    pub(super) fn is_stored(&self, space: SpaceId, name: &DocumentName) -> Result<bool, ServiceError> {
+        match self.reader().document(space, name) {
+            Ok(record) => Ok(!record.deleted),
+            Err(ReadFault::UnknownDocument(_)) => Ok(false),
+            Err(fault) => Err(fault.into()),
+        }
+    }
+}
+
+impl From<EntryError> for ServiceError {
+    fn from(error: EntryError) -> Self {
+        let detail = error.to_string();
+        match error {
+            EntryError::TooLarge(_) => Problem::new(Code::ChangeTooLarge, detail)
+                .with_hint("store the large part in a document, and name that in the entry")
+                .into(),
+            EntryError::NotAnObject => refused(Code::RootNotObject, detail),
+            _ => refused(Code::BadRequest, detail),
+        }
+    }
+}

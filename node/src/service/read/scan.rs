@@ -1,0 +1,179 @@
+//! One page of a listing: documents and entries in name order, with bounded work.
+
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use serde_json::Value;
+use starling_api::{
+    Code, Heads,
+    document::DocumentItem,
+    listing::{Item, Listing, ListingQuery},
+};
+use starling_crdt::{
+    entry::Entry,
+    id::{DocumentName, SpaceId},
+    store::tables::{DocumentRecord, SpaceIndex},
+    time::Moment,
+    view::{Reader, peek},
+};
+
+use super::{ValueCache, filter::Filter, position};
+use crate::{
+    entries::LiveEntries,
+    inspect::Inspector,
+    service::{ServiceError, limits::PAGE_ITEMS_MAX, refused, report},
+};
+
+/// Documents, and entries, that one page tests against a filter.
+const SCANNED_MAX: usize = 4_096;
+/// A page ends with the item that takes it past either of these.
+const PAGE_BYTES: usize = 4 * 1024 * 1024;
+const PAGE_TIME: Duration = Duration::from_secs(1);
+
+/// What a listing reads from.
+pub(in crate::service) struct Scan<'a> {
+    pub(in crate::service) reader: &'a Reader,
+    pub(in crate::service) space: SpaceId,
+    pub(in crate::service) entries: Option<(&'a LiveEntries, Moment)>,
+    pub(in crate::service) cache: Option<&'a ValueCache>,
+}
+
+enum Row {
+    Document(DocumentName, DocumentRecord),
+    /// With its remaining time.
+    Entry(Arc<Entry>, Duration),
+}
+
+impl Scan<'_> {
+    pub(in crate::service) fn page(
+        &self,
+        inspector: &mut Inspector<'_>,
+        query: &ListingQuery,
+    ) -> Result<Listing, ServiceError> {
+        let filter = query.filter.as_deref().map(Filter::parse).transpose()?;
+        let limit = query.limit.map_or(PAGE_ITEMS_MAX, |limit| limit as usize).clamp(1, PAGE_ITEMS_MAX);
+        let mut page = Listing::default();
+        page.position = Some(report::position(position(self.reader)?));
+        let (mut rows, next) = self.rows(query, if filter.is_some() { SCANNED_MAX } else { limit })?;
+        page.next = next;
+        let (index, began, mut bytes) = (self.reader.space(self.space)?.index, Instant::now(), 0);
+        while let Some((name, mut row)) = rows.pop_first() {
+            let text = match &mut row {
+                _ if !query.values && filter.is_none() => None,
+                Row::Document(name, record) => self.text(inspector, index, name, record)?,
+                Row::Entry(entry, _) => Some(entry.value.as_str().into()),
+            };
+            let selected = match (&filter, &text) {
+                (Some(filter), Some(text)) => filter.matches(parse_value(text)?),
+                (Some(_), None) => false,
+                (None, _) => query.deleted || !row.is_deleted(),
+            };
+            if selected {
+                let mut item = row.item(&name);
+                if let Some(text) = text.filter(|_| query.values) {
+                    bytes += text.len();
+                    item.value = Some(parse_value(&text)?);
+                }
+                page.items.push(item);
+            }
+            if !rows.is_empty()
+                && (page.items.len() == limit || bytes > PAGE_BYTES || began.elapsed() > PAGE_TIME)
+            {
+                page.next = Some(name);
+                break;
+            }
+        }
+        Ok(page)
+    }
+
+    /// Up to `most` of each kind, and the name up to which they are complete if more may follow.
+    fn rows(
+        &self,
+        query: &ListingQuery,
+        most: usize,
+    ) -> Result<(BTreeMap<String, Row>, Option<String>), ServiceError> {
+        let (prefix, after) = (query.prefix.as_deref().unwrap_or_default(), query.after.as_deref());
+        let stored = self.reader.list(self.space, prefix, after, most, query.deleted)?;
+        let documents = stored.documents.into_iter();
+        let mut rows: BTreeMap<_, _> =
+            documents.map(|(name, record)| (name.to_string(), Row::Document(name, record))).collect();
+        let Some((entries, now)) = self.entries else { return Ok((rows, stored.next)) };
+        let entries = entries.list(self.space, prefix, after, most);
+        let next = entries.get(most - 1).map(|(name, _)| name.clone()).into_iter().chain(stored.next).min();
+        for (name, entry) in entries {
+            if rows.get(&name).is_none_or(Row::is_deleted) {
+                let remaining = entry.deadline.since(now);
+                rows.insert(name, Row::Entry(entry, remaining));
+            }
+        }
+        rows.retain(|name, _| next.as_ref().is_none_or(|next| name <= next));
+        Ok((rows, next))
+    }
+
+    /// A document's JSON. The record is updated if the document has changed since it was listed.
+    fn text(
+        &self,
+        inspector: &mut Inspector<'_>,
+        index: SpaceIndex,
+        name: &DocumentName,
+        record: &mut DocumentRecord,
+    ) -> Result<Option<Arc<str>>, ServiceError> {
+        if record.deleted {
+            return Ok(None);
+        }
+        if let Some(text) = self.cache.and_then(|cache| cache.get(&record.heads)) {
+            return Ok(Some(text));
+        }
+        let text: Arc<str> = match peek(self.reader.store(), index, name, record) {
+            Some(value) => value.to_text().into(),
+            None => match inspector.read(name, None, None) {
+                Ok((value, heads)) => {
+                    record.heads = heads;
+                    value.to_text().into()
+                }
+                Err(problem) if problem.code == Code::UnknownDocument => {
+                    record.deleted = true;
+                    return Ok(None);
+                }
+                Err(problem) => return Err(ServiceError(problem)),
+            },
+        };
+        if let Some(cache) = self.cache {
+            cache.insert(record.heads.clone(), text.clone());
+        }
+        Ok(Some(text))
+    }
+}
+
+impl Row {
+    fn is_deleted(&self) -> bool {
+        matches!(self, Self::Document(_, record) if record.deleted)
+    }
+
+    fn item(&self, name: &str) -> Item {
+        match self {
+            Self::Document(name, record) => report::document_item(name, record).into(),
+            Self::Entry(entry, remaining) => {
+                let mut item = Item::from(DocumentItem {
+                    name: name.to_owned(),
+                    heads: Heads::default(),
+                    changes: 0,
+                    deleted: false,
+                    modified: report::time(entry.modified),
+                    author: Some(entry.author.to_string()),
+                });
+                item.ttl_ms = Some(report::millis(entry.ttl));
+                item.expires_in_ms = Some(report::millis(*remaining));
+                item
+            }
+        }
+    }
+}
+
+pub(in crate::service) fn parse_value(text: &str) -> Result<Value, ServiceError> {
+    serde_json::from_str(text)
+        .map_err(|error| refused(Code::Internal, format!("a value is not valid JSON: {error}")))
+}

@@ -1,0 +1,67 @@
+//! The JSON of small documents that filters have scanned. Building a document costs far more than parsing this.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError},
+};
+
+use starling_crdt::id::ChangeHash;
+
+/// Enough for about 100,000 documents of 200 bytes.
+const BYTES_MAX: usize = 32 * 1024 * 1024;
+const VALUE_BYTES_MAX: usize = 16 * 1024;
+/// Estimated cost of an item besides its heads and text.
+const OVERHEAD_BYTES: usize = 96;
+
+/// Heads determine a value, so nothing here is ever out of date.
+#[derive(Default)]
+pub(in crate::service) struct ValueCache(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    values: BTreeMap<Vec<ChangeHash>, Arc<str>>,
+    bytes: usize,
+}
+
+impl ValueCache {
+    pub(super) fn get(&self, heads: &[ChangeHash]) -> Option<Arc<str>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).values.get(heads).cloned()
+    }
+
+    /// Evicts the neighbours in hash order, which are random. LRU would never hit in a scan larger than the cache.
+    pub(super) fn insert(&self, heads: Vec<ChangeHash>, text: Arc<str>) {
+        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if text.len() > VALUE_BYTES_MAX || state.values.contains_key(&heads) {
+            return;
+        }
+        state.bytes += cost(&heads, &text);
+        while state.bytes > BYTES_MAX {
+            let Some((key, value)) = state.values.range(heads.clone()..).chain(&state.values).next() else {
+                break;
+            };
+            let (key, freed) = (key.clone(), cost(key, value));
+            state.values.remove(&key);
+            state.bytes -= freed;
+        }
+        state.values.insert(heads, text);
+    }
+}
+
+fn cost(heads: &[ChangeHash], text: &str) -> usize {
+    OVERHEAD_BYTES + size_of_val(heads) + text.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_cache_makes_room_for_the_newest_value() {
+        let (cache, text) = (ValueCache::default(), Arc::<str>::from("x".repeat(VALUE_BYTES_MAX)));
+        let heads = |n: u16| n.to_le_bytes().map(|byte| ChangeHash([byte; 32])).to_vec();
+        (0..3_000).for_each(|n| cache.insert(heads(n), text.clone()));
+        let held = (0..3_000).filter(|n| cache.get(&heads(*n)).is_some()).count();
+        assert_eq!(held, BYTES_MAX / cost(&heads(0), &text));
+        assert!(cache.get(&heads(2_999)).is_some());
+    }
+}

@@ -1,0 +1,97 @@
+//! The entries of one watch. It reports the difference to what the watcher last saw, so a slow watcher loses nothing.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use starling_api::{Heads, document::WatchEvent, feed::Change};
+use starling_crdt::{
+    entry::Entry,
+    id::{Position, SpaceId},
+};
+use tokio::sync::broadcast::{Receiver, error::RecvError};
+
+use crate::{
+    entries::is_refresh,
+    service::{ServiceError, backend::Backend, read, report},
+};
+
+pub(super) struct EntryWatch {
+    node: Backend,
+    space: SpaceId,
+    prefix: String,
+    changes: Receiver<(SpaceId, String)>,
+    seen: BTreeMap<String, Arc<Entry>>,
+    /// Names that may differ from `seen`.
+    pending: BTreeSet<String>,
+}
+
+impl EntryWatch {
+    pub(super) fn new(node: Backend, space: SpaceId, prefix: String) -> Self {
+        let changes = node.handle.entries().changes();
+        let seen = node.handle.entries().list(space, &prefix, None, usize::MAX).into_iter().collect();
+        Self { node, space, prefix, changes, seen, pending: BTreeSet::new() }
+    }
+
+    /// Reports every live entry.
+    pub(super) fn resend(&mut self) {
+        self.pending.extend(std::mem::take(&mut self.seen).into_keys());
+    }
+
+    /// A document's event replaces what the watcher knew of the name. A deletion may uncover an entry.
+    pub(super) fn document_reported(&mut self, name: &str) {
+        self.seen.remove(name);
+        if self.node.handle.entries().get(self.space, name).is_some() {
+            self.pending.insert(name.to_owned());
+        }
+    }
+
+    /// Waits until [`Self::pop`] may have something. Cancelling the call loses nothing.
+    pub(super) async fn changed(&mut self) -> Option<()> {
+        while self.pending.is_empty() {
+            match self.changes.recv().await {
+                Ok((space, name)) if space == self.space && name.starts_with(&self.prefix) => {
+                    self.pending.insert(name);
+                }
+                Ok(_) => {}
+                Err(RecvError::Lagged(_)) => {
+                    self.changes = self.changes.resubscribe();
+                    let live = self.node.handle.entries().list(self.space, &self.prefix, None, usize::MAX);
+                    self.pending
+                        .extend(live.into_iter().map(|(name, _)| name).chain(self.seen.keys().cloned()));
+                }
+                Err(RecvError::Closed) => return None,
+            }
+        }
+        Some(())
+    }
+
+    pub(super) fn pop(&mut self, position: Position) -> Result<Option<Change>, ServiceError> {
+        while let Some(name) = self.pending.pop_first() {
+            let old = self.seen.remove(&name);
+            if self.node.is_stored(self.space, &read::document_name(&name)?)? {
+                continue;
+            }
+            let new = self.node.handle.entries().get(self.space, &name);
+            self.seen.extend(new.clone().map(|entry| (name.clone(), entry)));
+            let entry = match (&old, &new) {
+                (Some(old), Some(new)) if is_refresh(old, new) => continue,
+                (_, Some(entry)) | (Some(entry), None) => entry,
+                (None, None) => continue,
+            };
+            let mut change = Change::from(WatchEvent {
+                space: self.space.to_string(),
+                name,
+                heads: Heads::default(),
+                author: Some(entry.author.to_string()),
+                position: report::position(position),
+                deleted: new.is_none(),
+            });
+            change.ttl_ms = Some(report::millis(entry.ttl));
+            change.value = new.map(|entry| read::parse_value(&entry.value)).transpose()?;
+            return Ok(Some(change));
+        }
+        Ok(None)
+    }
+}

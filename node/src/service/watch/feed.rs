@@ -1,0 +1,144 @@
+//! A watch with the current state, values, expiring entries and a marker.
+//!
+//! The current state is the change feed from its beginning, so there is no seam between state and changes, and an
+//! interrupted start resumes like any watch.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use futures::{
+    StreamExt as _,
+    stream::{self, BoxStream},
+};
+use starling_api::{
+    Code,
+    feed::{Change, FeedQuery, Update},
+};
+use starling_crdt::{id::Position, store::Timeline};
+
+use super::{Event, Watch, entries::EntryWatch, log_end};
+use crate::service::{Service, ServiceError, read::parse_value, refused, report};
+
+/// Larger values are left out of events, because clients limit an event's size.
+const VALUE_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+/// A node that has just started gets this long to fetch entries from its peers. A client drops the entries
+/// that were not sent before the marker.
+const ENTRY_SYNC_TIME: Duration = Duration::from_secs(3);
+
+/// An open feed. Made by [`Service::follow`].
+#[non_exhaustive]
+pub struct Feed {
+    /// The position to resume from before the first update.
+    pub began: Position,
+    /// Each update, with a new position to resume from if there is one. It ends when a [`Watch`] would.
+    pub updates: BoxStream<'static, (Update, Option<Position>)>,
+}
+
+impl Service {
+    /// Follows the documents and entries that a query selects. The feed always has a marker.
+    pub fn follow(&self, space: &str, query: &FeedQuery) -> Result<Feed, ServiceError> {
+        let parse = |text: &str| {
+            text.parse().map_err(|_| refused(Code::BadPosition, format!("invalid position {text:?}")))
+        };
+        let since: Option<Position> = query.since.as_deref().map(parse).transpose()?;
+        let mut watch = self.watch(space, query.prefix.as_deref(), since)?;
+        let (mut began, position) = (watch.began, watch.began);
+        if query.initial && since.is_none() {
+            began = Timeline::load(watch.node.store())?.position(0);
+            (watch.reached, watch.behind) = (0, true);
+        }
+        let mut entries =
+            query.entries.then(|| EntryWatch::new(watch.node.clone(), watch.space, watch.prefix.clone()));
+        if let Some(entries) = entries.as_mut().filter(|_| query.initial || since.is_some()) {
+            entries.resend();
+        }
+        let marker_uptime = Some(if query.entries { ENTRY_SYNC_TIME } else { Duration::ZERO });
+        let source =
+            Source { watch, entries, values: query.values || query.initial, position, marker_uptime };
+        let updates = stream::unfold(source, |mut source| async move {
+            let update = source.next().await.inspect_err(log_end).ok()??;
+            source.watch.caller.check_token().ok()?;
+            Some((update, source))
+        });
+        let caller = self.clone();
+        Ok(Feed { began, updates: updates.take_until(async move { caller.ended().await }).boxed() })
+    }
+}
+
+struct Source {
+    watch: Watch,
+    entries: Option<EntryWatch>,
+    values: bool,
+    /// Whenever the watch has caught up, every change up to here has been delivered.
+    position: Position,
+    /// The node's uptime from which the marker may be sent; none once it has been.
+    marker_uptime: Option<Duration>,
+}
+
+impl Source {
+    async fn next(&mut self) -> Result<Option<(Update, Option<Position>)>, ServiceError> {
+        loop {
+            while self.watch.behind && self.watch.ready.is_empty() {
+                self.watch.read_past().await?;
+            }
+            if let Some(event) = self.watch.ready.pop_front() {
+                // The current state leaves out what was deleted before the watch began.
+                if event.change.deleted && event.change.position.commit <= self.watch.began.commit {
+                    continue;
+                }
+                return self.document(event).await.map(Some);
+            }
+            if let Some(entries) = &mut self.entries
+                && let Some(mut change) = entries.pop(self.position)?
+            {
+                change.value.take_if(|_| !self.values);
+                return Ok(Some((Update::Change(change), None)));
+            }
+            let wait =
+                self.marker_uptime.map(|at| at.saturating_sub(self.watch.node.handle.clock().uptime()));
+            if wait == Some(Duration::ZERO) {
+                self.marker_uptime = None;
+                return Ok(Some((Update::Synced(report::position(self.position)), Some(self.position))));
+            }
+            let entries = self.entries.as_mut();
+            tokio::select! {
+                event = self.watch.next_change() => match event {
+                    Some(event) => self.watch.ready.push_front(event),
+                    None => return Ok(None),
+                },
+                Some(()) = async { entries?.changed().await } => {}
+                () = tokio::time::sleep(wait.unwrap_or_default()), if wait.is_some() => {}
+            }
+        }
+    }
+
+    async fn document(&mut self, event: Event) -> Result<(Update, Option<Position>), ServiceError> {
+        if event.change.position.commit > self.position.commit {
+            self.position = event.change.position;
+        }
+        let mut change = Change::from(report::watch_event(&event.change));
+        if let Some(entries) = &mut self.entries {
+            entries.document_reported(&change.name);
+        }
+        if self.values && !change.deleted {
+            let name = event.change.document;
+            let read = self.watch.node.inspect(
+                (self.watch.space, Some(name.clone())),
+                BTreeMap::new(),
+                move |inspector| {
+                    inspector.read(&name, None, None).map(|(value, heads)| (value.to_text(), heads))
+                },
+            );
+            // The document may have changed again. That change follows with its own event.
+            match read.await {
+                Ok((text, heads)) => {
+                    change.event.heads = report::heads(&heads);
+                    change.value = (text.len() <= VALUE_BYTES_MAX).then(|| parse_value(&text)).transpose()?;
+                }
+                Err(error) if error.code() == Code::UnknownDocument => change.event.deleted = true,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok((Update::Change(change), event.completes.then_some(event.change.position)))
+    }
+}
