@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # Checks this checkout against the last release. Run it after changing a format or a public type, and before a release.
 #
-#     tools/release-check.sh [upgrade|semver|install|torture]...    # default: all
+#     tools/release-check.sh [upgrade|semver|install|clients|console|torture]...    # default: all
 #
-# Needs git, cargo and python3. The released build and cargo-semver-checks are cached in STARLING_RELEASE_CACHE
+# Needs git, cargo, python3, npm and chromium. The released build and the tools are cached in STARLING_RELEASE_CACHE
 # (default: target/release-check).
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -73,6 +73,26 @@ check_install() {
     (cd "$scratch" && packaged/bin/starling demo)
 }
 
+run_web_script() { # SCRIPT [ARGUMENT]...
+    cargo build --locked
+    mkdir -p "$cache/web"
+    cp tools/release/web/* examples/python/generator.yaml "$cache/web"
+    (cd "$cache/web" && npm install --silent && PATH=$PWD/node_modules/.bin:$PATH node "$1" "$target/debug/starling" "${@:2}")
+}
+
+# Clients generated from the OpenAPI document write, patch and list.
+check_clients() {
+    python3 -m venv "$cache/venv"
+    "$cache/venv/bin/pip" --quiet install openapi-python-client==0.29.1
+    PATH=$cache/venv/bin:$PATH run_web_script clients.mjs
+}
+
+# The web console in a browser, through a partition and a heal.
+check_console() {
+    run_web_script console.mjs "$cache/screenshots"
+    echo "screenshots: $cache/screenshots"
+}
+
 # The long forms of the randomised tests, with the libraries' own debug assertions.
 check_torture() {
     STARLING_TEST_CRASH_ROUNDS=500 STARLING_TEST_MUTATIONS=10000 STARLING_TEST_FUZZ=15000 \
@@ -82,10 +102,10 @@ check_torture() {
     simulations/planted.sh
 }
 
-(($#)) || set -- upgrade semver install torture
+(($#)) || set -- upgrade semver install clients console torture
 for check; do
     if ! declare -F "check_$check" >/dev/null; then
-        echo "unknown check '$check': expected upgrade, semver, install or torture" >&2
+        echo "unknown check '$check': expected upgrade, semver, install, clients, console or torture" >&2
         exit 2
     fi
 done

@@ -1,0 +1,125 @@
+// Drives the web console in headless Chromium, against five nodes through a partition and a heal.
+//
+// Usage: node console.mjs BINARY SCREENSHOT_DIRECTORY [DOCUMENTS]. CHROMIUM names a browser that is not on PATH.
+
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { chromium } from "playwright-core";
+import { binary, Node } from "./nodes.mjs";
+
+const [screenshots, documents = 5000] = process.argv.slice(3);
+const MARKUP = `<img src=x onerror=alert(1)> it's $(echo a) "b"`;
+const LARGE = "18446744073709551615";
+
+const nodes = await Promise.all(["hub", "oslo", "lima", "delhi", "perth"].map((name) => new Node(name).start()));
+const [hub, , , delhi] = nodes;
+const { url } = await hub.spawn("ui");
+const executablePath = process.env.CHROMIUM ?? execFileSync("which", ["chromium"], { encoding: "utf8" }).trim();
+const browser = await chromium.launch({ executablePath, args: ["--disable-gpu", "--disable-quic"] });
+const page = await browser.newPage({ viewport: { width: 1200, height: 740 } });
+page.setDefaultTimeout(90_000);
+
+const faults = [];
+page.on("pageerror", (error) => faults.push(error.message));
+page.on("console", (message) => /Content Security|Trusted/.test(message.text()) && faults.push(message.text()));
+page.on("request", (request) => request.url().startsWith(url) || faults.push(request.url()));
+
+async function see(text, screenshot) {
+  await page.getByText(text).first().waitFor();
+  assert.equal(await page.locator("main img").count(), 0);
+  assert.deepEqual(faults, []);
+  if (screenshot) await page.screenshot({ path: `${screenshots}/${screenshot}.png` });
+  console.log(`saw ${text}`);
+}
+
+/** Follows a link with the keyboard alone. */
+async function follow(name) {
+  const link = page.getByRole("link", { name, exact: true }).first();
+  for (let presses = 0; !(await link.evaluate((element) => element === document.activeElement)); presses++) {
+    assert(presses < 200, `Tab does not reach ${name}`);
+    await page.keyboard.press("Tab");
+  }
+  await page.keyboard.press("Enter");
+}
+
+async function search(filter) {
+  await page.getByLabel("Value matches").fill(filter);
+  await page.keyboard.press("Enter");
+}
+
+function acrossTheCut(verb) {
+  for (const near of nodes.slice(0, 3)) for (const far of nodes.slice(3)) near.run("peers", verb, far.key);
+}
+
+await page.goto(url);
+await see("No spaces yet", "empty");
+hub.run("space", "create", "shops");
+const ticket = hub.run("invite", "--role", "writer", "--uses", "4");
+nodes.slice(1).forEach((node) => node.pipe(ticket, "join", "-"));
+await see("5 of 5 members reachable", "members");
+hub.run("put", "config/web", '{"replicas":3,"colour":"blue"}');
+hub.run("put", MARKUP, "{}");
+hub.run("wait", "--nodes", "5", "--timeout", "60s");
+
+acrossTheCut("block");
+for (const [replicas, node] of [["4", hub], ["8", delhi]]) {
+  node.run("set", "config/web", "/replicas", replicas);
+  node.run("set", MARKUP, "/a\n'b", `[${JSON.stringify(MARKUP)},${LARGE},${replicas}]`);
+}
+await page.locator("td .away").nth(1).waitFor();
+await see("2 of 5 members unreachable", "partition");
+acrossTheCut("unblock");
+await see("5 of 5 members reachable");
+
+await follow("Conflicts");
+await page.getByRole("heading", { name: "2 conflicts" }).waitFor();
+await see(LARGE, "conflicts");
+const commands = await page.locator(".command code").allTextContents();
+const hidden = await page.locator("pre").nth(1).textContent();
+for (const command of [commands[1], commands[2]]) {
+  execFileSync("bash", ["-c", command.replace("starling", '"$0"'), binary], { env: hub.env });
+}
+assert.equal(hub.run("get", MARKUP, "/a\n'b"), hidden);
+await see("No conflicts");
+
+await page.emulateMedia({ colorScheme: "dark" });
+await follow("Documents");
+delhi.run("put", "svc/web/delhi", '{"port":80}', "--ttl", "1h");
+await see("expires in", "documents");
+await follow("config/web");
+await see('"colour": "blue"');
+await follow("Blame");
+await see("/colour", "blame");
+await follow("History");
+await see("Diff to now", "history");
+await page.getByRole("row", { name: "delhi" }).getByRole("link", { name: "Diff", exact: true }).click();
+await see("Before", "diff");
+assert.deepEqual(await page.locator(".removed, .added").allTextContents(), ["3", "8"]);
+await follow("Charter");
+await see("perth", "charter");
+
+nodes.forEach((node) => node.child.kill("SIGKILL"));
+await see("Lost the node", "lost");
+await hub.start();
+await page.locator("#alert").waitFor({ state: "hidden" });
+await see("no-peers");
+
+const lines = Array.from({ length: documents }, (_, n) => JSON.stringify({ op: "put", doc: `item/${1e6 + n}`, value: { n } }));
+hub.pipe(lines.join("\n"), "batch");
+await follow("Documents");
+await follow("Next page");
+await see("item/1000060");
+await search("@.n = 1");
+await see("position 5");
+await search(`@.n == ${documents - 1}`);
+await see(`item/${1e6 + (documents - 1)}`, "search");
+
+// The layout for 200 members is checked with copies of a real member's record.
+const members = JSON.parse(hub.run("members", "--output=json")).items;
+const copy = (_, n) => ({ ...members[0], name: `shop-${n}`, state: n % 3 ? "alive" : "away", connected: n % 15 === 1 });
+const items = [members.find(({ state }) => state === "self"), ...Array.from({ length: 199 }, copy)];
+await page.route(/\/members/, (route) => route.fulfill({ json: { items } }));
+await follow("Members");
+await see("67 of 200 members unreachable", "many-members");
+await browser.close();
+process.exit();
