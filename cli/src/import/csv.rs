@@ -60,9 +60,23 @@ pub(super) fn rows(text: String, key: &str, origin: Origin) -> Result<Parts<'sta
                     origin.fault("invalid CSV: a quote is not closed, so later rows run into this one")
                 ));
             }
-            return Some(header.part(&row, origin));
+            let why = "text follows a closing quote, so the quotes are dropped; quote the whole cell and double those inside";
+            let dropped = drops_quotes(written, header.separator).then(|| origin.fault(why));
+            return Some(
+                header.part(&row, origin).map(|part| Part { warning: part.warning.or(dropped), ..part }),
+            );
         }
     })))
+}
+
+/// Whether a row has a cell such as `"Best" tea`.
+fn drops_quotes(row: &str, separator: u8) -> bool {
+    row.trim().split(char::from(separator)).any(|cell| {
+        let quoted = cell.strip_prefix('"').and_then(|rest| rest.split_once('"'));
+        quoted.is_some_and(|(inside, after)| {
+            !inside.is_empty() && !after.trim().is_empty() && !after.starts_with('"')
+        })
+    })
 }
 
 fn parser<T: AsRef<[u8]>>(text: T, separator: u8) -> Reader<Cursor<T>> {

@@ -200,7 +200,7 @@ impl Sources {
         use FileFormat::{Automerge, Consul, Csv, Etcd, Json, Kubernetes, Yaml};
         match (self.format, FileFormat::of(path)?) {
             // A directory may have been exported to in both formats.
-            (None, Automerge) if place == Place::Export && !path.with_extension("json").exists() => {
+            (None, Automerge) if place == Place::Export && !path.with_extension("json").is_file() => {
                 Some(Automerge)
             }
             (None, Automerge | Csv) => None,

@@ -337,3 +337,23 @@ fn oversized_input_is_refused_within_256_mib() {
         assert!(ran.stderr.contains(cause), "{name}: {}", ran.stderr);
     }
 }
+
+#[test]
+fn a_version_a_hash_and_a_partly_quoted_cell_get_a_warning() {
+    let host = Host::new();
+    let read = json!({"3.1": {"id": 3.1, "sha": 1234e56}});
+    host.imports("f.yaml --key-field id", "- {id: 3.10, sha: 1234e56}\n", read, &["`3.10`", "`1234e56`"]);
+    let read = json!({"1": {"id": "1", "n": "Best tea"}});
+    host.imports("f.tsv --key-field id", "id\tn\n1\t\"Best\" tea\n", read, &["closing quote"]);
+}
+
+#[test]
+fn a_directory_named_like_a_json_file_hides_no_exported_document() {
+    let host = Host::new();
+    host.run("put a {}").expect(0);
+    host.run("put a.json/b {}").expect(0);
+    host.run("export --format automerge --dir out").expect(0);
+    let exported = host.take();
+    host.run("import out").expect(0);
+    assert_eq!(host.take(), exported);
+}

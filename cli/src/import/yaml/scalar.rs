@@ -39,8 +39,18 @@ pub(super) fn tagged(text: &str, tag: &str) -> Result<Value, String> {
     typed.ok_or_else(|| format!("invalid YAML: `{text:.40}` is not a valid !!{tag}"))
 }
 
-/// A warning if the scalar stays a string although many programs read something else.
+/// A warning if many programs, or people, read the scalar as something else.
 pub(super) fn ambiguity(text: &str, dialect: Dialect) -> Option<String> {
+    // A version such as `3.10`, or a commit hash such as `1234e56`.
+    let is_version = text.split_once('.').is_some_and(|(_, minor)| matches!(minor, "10" | "20" | "30"));
+    let is_hash = text.len() >= 7 && text.contains('e') && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+    if (is_version || is_hash)
+        && let Ok(Some(number)) = number(text)
+    {
+        return Some(format!(
+            "`{text:.40}` is read as the number {number}; quote it if it is a name or a version"
+        ));
+    }
     // Few programs read `y` and `n` as booleans.
     let other = yaml_1_1(text).filter(|_| dialect == Dialect::Core && text.len() > 1)?;
     Some(format!("`{text}` is read as a string, but means {other} in YAML 1.1; quote it, or write {other}"))
