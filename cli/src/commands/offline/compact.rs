@@ -11,7 +11,7 @@ use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Output, at_work, hint};
 
-/// Compact the store.
+/// Reclaim disk space; keeps all history.
 ///
 /// On a running node, merges small batches of signed changes and verifies the result. The node also does this
 /// when idle, and reuses the freed space. On a stopped node, shrinks the store file.
