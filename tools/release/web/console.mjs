@@ -66,7 +66,8 @@ for (const [replicas, node] of [["4", hub], ["8", delhi]]) {
   node.run("set", "config/web", "/replicas", replicas);
   node.run("set", MARKUP, "/a\n'b", `[${JSON.stringify(MARKUP)},${LARGE},${replicas}]`);
 }
-await page.locator("td .away").nth(1).waitFor();
+await see("in sync");
+await see("changes behind");
 await see("2 of 5 members unreachable", "partition");
 acrossTheCut("unblock");
 await see("5 of 5 members reachable");
@@ -77,7 +78,7 @@ await see(LARGE, "conflicts");
 const commands = await page.locator(".command code").allTextContents();
 const hidden = await page.locator("pre").nth(1).textContent();
 for (const command of [commands[1], commands[2]]) {
-  execFileSync("bash", ["-c", command.replace("starling", '"$0"'), binary], { env: hub.env });
+  execFileSync("bash", ["--norc", "-c", command.replace("starling", '"$0"'), binary], { env: hub.env });
 }
 assert.equal(hub.run("get", MARKUP, "/a\n'b"), hidden);
 await see("No conflicts");
