@@ -73,7 +73,8 @@ async function navigate() {
     const began = performance.now();
     const content = !document.hidden && (await refreshView(route, signal));
     if (content && !signal.aborted) show(byId("view"), content);
-    await sleep(Math.max(REFRESH_MS, content ? REST_FACTOR * (performance.now() - began) : 0));
+    const isCostly = content && route.view !== "members";
+    await sleep(Math.max(REFRESH_MS, isCostly ? REST_FACTOR * (performance.now() - began) : 0));
   }
 }
 

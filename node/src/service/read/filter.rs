@@ -38,12 +38,12 @@ impl Filter {
             let offset = error.position().saturating_sub(OPENING.len());
             // The library's words for a syntax error describe the enclosing query, which the user did not write.
             let is_generic =
-                ["ending ']'", "parser error"].iter().any(|words| error.message().contains(words));
+                ["closing ']'", "parser error"].iter().any(|words| error.message().contains(words));
             let cause = match text.get(offset..).unwrap_or_default().trim() {
                 _ if !is_generic => error.message().trim_start_matches("in long-hand segment, ").to_owned(),
                 "" => "the expression is incomplete".to_owned(),
                 rest => format!(
-                    "expected a path that starts with @, or a comparison with a JSON value, at `{rest}`"
+                    "syntax error at `{rest}`; paths start with @, strings need quotes, and tests combine with && or ||"
                 ),
             };
             invalid(offset, &cause).into()
@@ -174,7 +174,7 @@ mod tests {
             ("@..a..b", "5: a filter can use"),
             ("(((((((@.a)))))))", "7: brackets"),
             ("@.a == 1 and @.b", "at `and @.b`"),
-            ("port == 80", "expected a path"),
+            ("port == 80", "paths start with @"),
             ("", "1: the expression is incomplete"),
         ] {
             let error = Filter::parse(filter).err().expect(filter).into_problem();
