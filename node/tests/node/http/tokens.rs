@@ -1,6 +1,12 @@
 //! What a token lets its holder do.
 
-use starling_api::{past::ConflictsQuery, route, token::CreateToken};
+use starling_api::{
+    feed::{FeedQuery, Update},
+    listing::ListingQuery,
+    past::ConflictsQuery,
+    route,
+    token::CreateToken,
+};
 use tokio::{
     io::{AsyncBufReadExt as _, BufReader},
     net::TcpStream,
@@ -161,5 +167,31 @@ async fn an_idle_watch_ends_when_its_token_expires() {
     let watching = async { brief.watch("shop", WatchQuery::default()).await?.next().await };
     let ended = timeout(DEADLINE, watching).await.expect("it ends");
     assert_eq!(code(ended), (Code::NotAllowed, 401, ExitCode::NotAllowed));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn entries_filters_and_the_initial_state_stay_within_the_scope() {
+    let (node, ttl) = (start_remote().await, 100 * DEADLINE);
+    let limit =
+        |token: &mut CreateToken| (token.space, token.prefix) = (Some("shop".into()), Some("tmp/".into()));
+    let till = client(&node, &token(&node, "till", Role::Writer, limit).await);
+    node.client.put_entry("shop", "svc", "{}", ttl).await.expect("an entry");
+    till.put_entry("shop", "tmp/e", "{}", ttl).await.expect("an entry");
+    assert_eq!(code(till.put_entry("shop", "svc", "{}", ttl).await).1, 403);
+    assert_eq!(code(till.document("shop", "svc").await).1, 403);
+
+    let mut query = ListingQuery::default();
+    (query.entries, query.filter, query.after) = (true, Some("@".into()), Some("a".into()));
+    let page = till.list("shop", &query).await.expect("a page");
+    assert_eq!(Vec::from_iter(page.items.iter().map(|item| &item.document.name)), ["tmp/a", "tmp/e"]);
+
+    let (mut query, mut names) = (FeedQuery::default(), Vec::new());
+    (query.initial, query.entries) = (true, true);
+    let mut watch = till.follow("shop", query).await.expect("a watch");
+    while let Update::Change(change) = watch.next_update().await.expect("an update") {
+        names.push(change.event.name);
+    }
+    assert_eq!(names, ["tmp/a", "tmp/e"]);
     node.stop().await;
 }
