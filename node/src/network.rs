@@ -38,6 +38,7 @@ mod nat;
 mod outbox;
 mod peer;
 mod places;
+mod quic;
 mod relays;
 mod requests;
 mod task;

@@ -38,7 +38,8 @@ class Node:
     def start(self) -> None:
         with self.directory.with_suffix(".log").open("ab") as log:
             up = self.command("up", "--name", self.name, "--profile", "wan", "--no-mdns")
-            self.process = subprocess.Popen(up, stdout=log, stderr=log)
+            # Linux shares the CPU between sessions, and each node stands for a host.
+            self.process = subprocess.Popen(up, stdout=log, stderr=log, start_new_session=True)
         if math.isinf(seconds_until([self], Node.serves)):
             sys.exit(f"{self.name} did not start")
 

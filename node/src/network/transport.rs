@@ -15,6 +15,7 @@ use libp2p::{PeerId, Transport, noise, quic, relay, tcp, yamux};
 
 use super::limits::{DIAL_TIMEOUT, QUIC_CONNECTION_BYTES_MAX, QUIC_STREAM_BYTES_MAX, STREAMS_MAX};
 use super::names::{Named, by_the_system};
+use super::quic::Quic;
 use super::{NetworkConfig, NetworkError, Patience};
 use crate::metrics::Registry;
 
@@ -53,7 +54,7 @@ fn links(
         .multiplex(yamux)
         .map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer)));
     let config = quic_config(keypair, patience);
-    let quic = quic::tokio::Transport::new(config).map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer)));
+    let quic = Quic::new(config).map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer)));
     Ok(OrTransport::new(streams, quic).map(|either, _| either.into_inner()).boxed())
 }
 
