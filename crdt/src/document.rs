@@ -44,6 +44,7 @@ mod pointer;
 mod read;
 mod record;
 mod room;
+mod snapshot;
 mod tag;
 mod timeline;
 mod told;
@@ -70,7 +71,8 @@ pub use patch::{Patch, PatchError, PatchStep};
 pub use plain::PlainDocument;
 pub use pointer::{Pointer, PointerError};
 pub use read::ReadError;
-pub(crate) use room::has_room;
+pub(crate) use room::{has_room, percent_used};
+pub(crate) use snapshot::{Age, Snapshot};
 pub use timeline::{HeadsFault, PastChange};
 pub use told::{Deed, TOLD_OPS_MAX, Telling, Told};
 
@@ -118,7 +120,7 @@ impl Document {
 
     /// Number of changes.
     pub fn changes(&self) -> usize {
-        self.index.changes()
+        self.index.held().changes as usize
     }
 
     /// Whether every head is a deletion: at the given heads, or now. A document without changes is

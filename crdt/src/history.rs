@@ -11,8 +11,10 @@ mod items;
 mod load;
 mod reissue;
 
+pub(crate) use document_history::saved_totals;
 pub use document_history::{DocumentHistory, Misfit};
 pub(crate) use held::{Counted, Held};
 pub use items::{Item, ItemKey, Items, item_fingerprint};
+pub(crate) use load::{Load, is_disputed, load_recent};
 pub use load::{Pending, StoredChange, changes_up_to, chunks_up_to, frontier, load_verified, stored_delta};
 pub(crate) use reissue::reissue_message;

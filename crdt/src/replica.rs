@@ -10,6 +10,7 @@
 //! [`Screener`] does before the step, on any thread.
 
 mod answers;
+mod caches;
 mod check;
 mod command;
 mod compact;

@@ -9,6 +9,7 @@
 
 mod memory;
 
+pub(crate) mod cache;
 pub mod contract;
 pub mod tables;
 mod timeline;

@@ -13,6 +13,7 @@ mod kept_out;
 mod large;
 mod peek;
 mod reader;
+mod snapshots;
 mod witness;
 mod writer;
 
@@ -22,6 +23,8 @@ pub use kept_out::{ForkPlace, KeptFork, KeptOut, KeptOutCounts, KeptOutDocument,
 pub use large::LargeDocuments;
 pub use peek::peek;
 pub use reader::{ChangedPage, DocumentPage, ReadFault, Reader};
+pub use snapshots::SnapshotOffer;
+pub(crate) use snapshots::Source;
 pub use witness::{SignedChange, Witness};
 pub use writer::WriterView;
 

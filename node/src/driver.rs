@@ -79,7 +79,9 @@ impl<S: Store> Driver<S> {
                 continue;
             }
             let wait = self.clock.until(self.replica.next_wakeup());
-            let (inputs, closed) = self.inbox.take(STEP_INPUTS_MAX, wait);
+            let (mut inputs, closed) = self.inbox.take(STEP_INPUTS_MAX, wait);
+            // First, so that a write in this step can start from one.
+            inputs.splice(..0, self.outlet.handle.reader().take_snapshots().into_iter().map(Event::Snapshot));
             self.step(inputs);
             if closed && self.inbox.is_empty() {
                 break;

@@ -103,15 +103,20 @@ impl<'a> Inspector<'a> {
     fn look<T>(
         &mut self,
         name: &DocumentName,
-        look: impl FnOnce(&Document, &DocumentRecord) -> T,
-    ) -> Inspected<T> {
-        let seen = self.reader.view(self.space, name, |view, known| look(view.document(), known));
+        look: impl Fn(&Document, &DocumentRecord) -> Inspected<T>,
+    ) -> Inspected<Inspected<T>> {
+        let seen = self.reader.recent(self.space, name, |view, known| look(view.document(), known), suffices);
         let (seen, poison) = seen.map_err(|fault| unread(&fault))?;
         if !poison.is_empty() {
             self.unbuilt.push((name.clone(), poison));
         }
         Ok(seen)
     }
+}
+
+/// Whether an answer stands although the document may have been built from a snapshot, which lacks older versions.
+fn suffices<T>(answer: &Inspected<T>) -> bool {
+    !matches!(answer, Err(problem) if problem.code == Code::UnknownHeads)
 }
 
 fn problem(code: Code, detail: impl Into<String>) -> Box<Problem> {

@@ -11,9 +11,10 @@ use starling_api::{
     duration,
     status::Warning,
     warning::{
-        self, BEHIND, BUSY, CLOCK, CLOCK_UNSET, CONFLICTS, DIVERGED, DOCUMENTS_MEMORY, FORK, LARGE_DOCUMENT,
-        LOW_ROOM, MEMBERS_AWAY, NO_PEERS, NO_ROOM, NOT_JOINED, OLD_VERSION, QUARANTINE, SAME_IDENTITY,
-        SLOW_PEER, SLOW_WATCH, SPACE_FILLING, SPACE_FULL, STORE_FAULT, TURNED_AWAY, UNSAFE_NAME, VERSIONS,
+        self, BEHIND, BUSY, CLOCK, CLOCK_UNSET, CONFLICTS, DIVERGED, DOCUMENT_FILLING, DOCUMENTS_MEMORY,
+        FORK, LARGE_DOCUMENT, LOW_ROOM, MEMBERS_AWAY, NO_PEERS, NO_ROOM, NOT_JOINED, OLD_VERSION, QUARANTINE,
+        SAME_IDENTITY, SLOW_PEER, SLOW_WATCH, SPACE_FILLING, SPACE_FULL, STORE_FAULT, TURNED_AWAY,
+        UNSAFE_NAME, VERSIONS,
     },
 };
 use starling_crdt::{
@@ -52,6 +53,9 @@ const AWAY_AFTER: Duration = Duration::from_secs(5 * 60);
 /// The share of a space's quota, as a divisor, that is left when it is warned of.
 const SPACE_RESERVE: u64 = 10;
 
+/// How much of a history limit a document has used when it is warned of.
+pub(crate) const DOCUMENT_FILLING_PERCENT: u64 = 50;
+
 /// Names in one warning.
 const NAMES_MAX: usize = 3;
 
@@ -66,6 +70,8 @@ pub(crate) struct SpacePicture {
     pub(crate) unsafe_names: Vec<(DocumentName, AuthorKey)>,
     /// Documents with open conflicts.
     pub(crate) conflicted: usize,
+    /// Documents that near a history limit, each with the percentage used, fullest first.
+    pub(crate) filling: Vec<(DocumentName, u64)>,
 }
 
 /// Everything that warnings are judged by.
@@ -129,6 +135,7 @@ impl Picture {
             warnings.extend(self.versions(space));
             warnings.extend(large(space));
             warnings.extend(conflicts(space));
+            warnings.extend(filling_documents(space));
         }
         // Stable: within a kind the spaces keep their order.
         warnings.sort_by_key(|told| warning::place(&told.code));
@@ -362,6 +369,11 @@ fn clocks(space: &SpacePicture) -> Option<Warning> {
         member.last_word.as_ref().map(|word| format!(" when last seen {} ago", duration::told(word.age)));
     let heard = heard.unwrap_or_default();
     Some(CLOCK.warn(format!("the clock of {} was {by} {way} this node's{heard}", name(member))))
+}
+
+fn filling_documents(space: &SpacePicture) -> Option<Warning> {
+    let names = listed(space.filling.iter().map(|(name, used)| format!("{:?} ({used}%)", name.as_str())))?;
+    Some(DOCUMENT_FILLING.warn(format!("nearing the history limit in {:?}: {names}", space.report.name)))
 }
 
 fn conflicts(space: &SpacePicture) -> Option<Warning> {

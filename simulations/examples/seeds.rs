@@ -106,7 +106,8 @@ fn main() -> ExitCode {
     let pairs: Pairs = toml::from_str(&text).expect("a table of pairs");
     let count: usize = pairs.pair.iter().map(|pair| pair.seeds.len()).sum();
     assert!(count <= PAIRS_MAX, "{count} pairs where {PAIRS_MAX} are the most");
-    let planted = runner::planted();
+    // Not a defect: with a snapshot every few changes, every pair must still hold.
+    let planted = runner::planted().filter(|name| *name != "snapshot-often");
     let mut all = Vec::new();
     for pair in &pairs.pair {
         if planted.is_some_and(|name| !pair.finds.iter().any(|finds| finds == name)) {

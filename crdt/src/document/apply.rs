@@ -217,6 +217,11 @@ impl Document {
         };
         match validate::admit(&mut self.index, &chunk, bytes) {
             Ok(()) => {
+                let change = match self.index.aliases_mut() {
+                    Some(aliases) => catch_unwind(AssertUnwindSafe(|| aliases.translate(&chunk, &change)))
+                        .map_err(|_| Poison { hash, reason: PoisonReason::Crash })?,
+                    None => change,
+                };
                 let bytes = chunk.name_bytes + u64::from(chunk.bytes);
                 Ok(Some((change, chunk.charged_ops() + bytes / APPLY_BYTES_PER_OP)))
             }

@@ -79,14 +79,8 @@ struct Walk<'a> {
 
 impl Walk<'_> {
     fn members(&mut self, maps: &[ObjId]) -> Walked {
-        let (view, index) = (self.view, self.view.scope.index);
-        let mut members = view.live_members(maps)?;
-        for removed in
-            maps.iter().filter_map(|map| view.scope.object(map)).flat_map(|map| index.raced_in(map))
-        {
-            members.entry(index.name(index.op(removed).key).to_owned()).or_default();
-        }
-        members.into_iter().try_for_each(|(key, live)| {
+        let view = self.view;
+        view.live_and_raced_members(maps)?.into_iter().try_for_each(|(key, live)| {
             let (entry, lost) = view.examine(&view.places(maps, &key), live);
             self.visit(key, entry.as_ref(), &lost)
         })

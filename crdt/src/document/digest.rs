@@ -1,6 +1,6 @@
 //! 64-bit digests by which the merge rules recognise equal values.
 //!
-//! They are the same on every platform and are never stored or sent. They are not cryptographic: a writer who forges a
+//! They are the same on every platform and are never sent. They are not cryptographic: a writer who forges a
 //! collision hides a value that it could have deleted anyway, and every node still shows the same document.
 
 use super::json::Json;

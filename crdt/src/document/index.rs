@@ -8,6 +8,7 @@
 mod clocks;
 mod past;
 mod races;
+mod trimmed;
 
 pub use past::PastChange;
 pub(super) use races::Place;
@@ -45,10 +46,14 @@ pub(super) const NONE: u32 = u32::MAX;
 pub(super) const ROOT: ObjectRef = 0;
 
 /// What kind of object a make operation makes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
+#[cbor(index_only)]
 pub(super) enum Kind {
+    #[n(0)]
     Map,
+    #[n(1)]
     List,
+    #[n(2)]
     Text,
 }
 
@@ -196,7 +201,10 @@ pub(super) struct Index {
     /// Objects and counters that the change being added names as predecessors, each with the operation that does.
     new_targets: Vec<(OpRef, OpRef)>,
     races: Races,
+    base: Option<trimmed::Base>,
     name_bytes: usize,
+    /// Bytes of the changes, and of the values of a snapshot.
+    value_bytes: usize,
     objects: Vec<Object>,
     /// The object each make operation made.
     made: BTreeMap<OpRef, ObjectRef>,
@@ -220,7 +228,9 @@ impl Index {
             spellings: Vec::new(),
             new_targets: Vec::new(),
             races: Races::default(),
+            base: None,
             name_bytes: 0,
+            value_bytes: 0,
             objects: vec![Object { kind: Kind::Map, depth: 0, maker: NONE }],
             made: BTreeMap::new(),
             nodes: Vec::new(),
@@ -268,7 +278,9 @@ impl Index {
     }
 
     pub(super) fn approximate_bytes(&self) -> usize {
-        DOCUMENT_BYTES + self.changes_bytes() + self.held.graph_bytes() as usize
+        DOCUMENT_BYTES
+            + self.changes_bytes()
+            + self.base().map_or_else(|| self.held.graph_bytes() as usize, |_| 0)
     }
 
     /// Estimated bytes of the changes, in automerge and here.
@@ -276,7 +288,7 @@ impl Index {
         let clocks = self.clocks.len() * self.runs.len() * size_of::<u32>();
         let graph = self.nodes.len() * CHANGE_BYTES + clocks;
         let names = self.names.len() * NAME_BYTES + self.name_bytes;
-        graph + self.ops.len() * OP_BYTES + names + self.races.approximate_bytes() + self.held.bytes as usize
+        graph + self.ops.len() * OP_BYTES + names + self.races.approximate_bytes() + self.value_bytes
     }
 
     /// Whether there are heads and each of them is a known deletion.
@@ -390,7 +402,8 @@ impl Index {
     pub(super) fn id(&self, op: OpRef) -> (u64, Actor) {
         let change = self.op(op).change;
         let node = self.node(change);
-        (u64::from(node.start_op + (op - node.first_op)), self.actor_of(change))
+        let kept = self.base().and_then(|base| base.counters.get(op as usize).copied());
+        (u64::from(kept.unwrap_or_else(|| node.start_op + (op - node.first_op))), self.actor_of(change))
     }
 
     /// The key of a member's name.
@@ -494,6 +507,7 @@ impl Index {
         self.heads.insert(change.hash, node);
         self.by_hash.insert(change.hash, node);
         self.authors[actor as usize].1.push(node);
+        self.value_bytes += change.bytes as usize;
         self.held.add(&Counted {
             hash: &change.hash,
             seq: change.seq,

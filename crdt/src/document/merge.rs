@@ -38,9 +38,11 @@ pub(super) struct Scope<'a> {
 impl<'a> Scope<'a> {
     /// Of the present, or of earlier heads, which must be known.
     pub(super) fn new(index: &'a Index, at: Option<&[ChangeHash]>) -> Self {
+        let alias =
+            |hash| index.base().map_or(Some(bridge::automerge_hash(hash)), |base| base.aliases.of(hash));
         Self {
             index,
-            heads: at.map(|heads| heads.iter().map(bridge::automerge_hash).collect()),
+            heads: at.map(|heads| heads.iter().filter_map(alias).collect()),
             is_deleted: at.map_or_else(|| index.is_deleted(), |heads| index.all_deletions(heads)),
             limit: at.map(|heads| index.clock(heads.iter().filter_map(|hash| index.node_of(hash)))),
             clocks: RefCell::default(),

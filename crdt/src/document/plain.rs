@@ -13,12 +13,14 @@ use std::collections::BTreeMap;
 
 use automerge::legacy::{ObjectId, OpId};
 
+use super::bridge;
 use super::edit::{self, MERGED_HEADS_MAX};
 use super::index::Index;
 use super::json::Json;
 use super::pointer::Pointer;
 use super::read::{Entry, Node, View};
 use super::room::Room;
+use super::snapshot::{Age, Live, Snapshot};
 use super::tag::{Intent, Tag};
 use super::{Commit, Deletion, Document, Edit, EditError, Edited};
 use crate::id::ChangeHash;
@@ -80,7 +82,33 @@ impl PlainDocument {
 
     /// As [`Document::changes`].
     pub fn changes(&self) -> usize {
-        self.index.changes()
+        self.index.held().changes as usize
+    }
+
+    pub(crate) fn age(&self) -> Age<'_> {
+        Age(&self.index)
+    }
+
+    /// As [`Document::snapshot`]; none where that takes the whole document.
+    pub(crate) fn snapshot(&self) -> Option<Snapshot> {
+        let (mut live, mut maps) = (Live::default(), vec![&self.members]);
+        while let Some(members) = maps.pop() {
+            for Member { id, value } in members.values() {
+                let op = self.index.op_named((id.0, bridge::actor(&id.1)?))?;
+                match value {
+                    Value::Sequence => return None,
+                    Value::Map(inner) => maps.push(inner),
+                    Value::Scalar(Json::Counter(count)) => {
+                        let carried = count.wrapping_sub(self.index.op(op).content.cast_signed());
+                        live.carried.insert(op, self.index.is_only_incremented(op).then_some(carried)?);
+                    }
+                    Value::Scalar(_) => {}
+                }
+                live.values
+                    .insert(op, if let Value::Scalar(value) = value { Some(value.clone()) } else { None });
+            }
+        }
+        live.snapshot(&self.index).filter(|_| !self.index.has_races())
     }
 
     /// As [`Document::objects`].

@@ -72,7 +72,7 @@ pub(super) struct Entry {
     pub(super) id: ObjId,
     /// Concurrent values, equal ones included.
     pub(super) rivals: Values,
-    /// Whether automerge holds exactly this value there, and no other.
+    /// Whether automerge holds no other value there.
     pub(super) is_plain: bool,
 }
 
@@ -218,6 +218,17 @@ impl<R: ReadDoc> View<'_, R> {
         Ok(found)
     }
 
+    /// The same, and without values the members that were edited and removed concurrently.
+    pub(super) fn live_and_raced_members(&self, maps: &[ObjId]) -> Result<BTreeMap<String, Values>, Crashed> {
+        let (index, mut members) = (self.scope.index, self.live_members(maps)?);
+        for removed in
+            maps.iter().filter_map(|map| self.scope.object(map)).flat_map(|map| index.raced_in(map))
+        {
+            members.entry(index.name(index.op(removed).key).to_owned()).or_default();
+        }
+        Ok(members)
+    }
+
     pub(super) fn live_member(&self, maps: &[ObjId], key: &str) -> Result<Values, Crashed> {
         Ok(maps.iter().map(|map| self.values(map, key)).collect::<Result<Vec<_>, _>>()?.concat())
     }
@@ -355,7 +366,10 @@ impl Document {
 
     /// Checks that each head is a change of this document.
     pub(super) fn known_heads(&self, heads: &[ChangeHash]) -> Result<(), ReadError> {
-        match heads.iter().find(|hash| !self.contains(hash)) {
+        match heads
+            .iter()
+            .find(|hash| self.index.node_of(hash).is_none_or(|change| self.index.is_trimmed(change)))
+        {
             Some(unknown) => Err(ReadError::UnknownHead(*unknown)),
             None => Ok(()),
         }

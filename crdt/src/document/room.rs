@@ -94,6 +94,18 @@ pub(crate) fn has_room(held: &Held) -> bool {
     Room::new().left(held, false) > 0
 }
 
+/// How much of its nearest limit a document has used.
+pub(crate) fn percent_used(held: &Held) -> u64 {
+    let room = Room::new();
+    let shares = [
+        (held.ops, room.ops),
+        (held.zero_hashes, room.zero_hashes),
+        (held.bytes, room.bytes),
+        (held.graph_bytes(), room.graph_bytes),
+    ];
+    shares.into_iter().map(|(used, most)| used.saturating_mul(100) / most).max().unwrap_or(0)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -117,6 +129,12 @@ mod tests {
     fn refused(document: &mut Document, changes: &[LocalChange]) -> Vec<&'static str> {
         let changes: Vec<&[u8]> = changes.iter().map(|change| change.bytes.as_slice()).collect();
         document.apply(&changes).iter().map(|poison| poison.reason.code()).collect()
+    }
+
+    #[test]
+    fn the_nearest_limit_gives_the_share_used() {
+        let held = Held { ops: DOCUMENT_OPS_MAX / 2, bytes: DOCUMENT_BYTES_MAX / 4, ..Held::default() };
+        assert_eq!([held, Held { ops: 1, ..held }].map(|held| percent_used(&held)), [50, 25]);
     }
 
     #[test]

@@ -12,16 +12,21 @@ use crate::limits::CHANGE_MESSAGE_BYTES_MAX;
 use crate::planted::is_planted;
 
 /// How the operations of a change merge with equal concurrent ones.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, minicbor::Encode, minicbor::Decode)]
+#[cbor(index_only)]
 pub(super) enum Intent {
     /// Every operation counts. Changes without a tag are read this way.
+    #[n(0)]
     #[default]
     Explicit,
     /// The change states what the values should be, so equal concurrent writes count once.
+    #[n(1)]
     Set,
     /// Like `Set`, but every element added to an existing list counts.
+    #[n(2)]
     Add,
     /// The change creates a counter by incrementing it.
+    #[n(3)]
     Increment,
 }
 

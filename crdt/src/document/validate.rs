@@ -24,6 +24,10 @@ pub(super) fn admit(index: &mut Index, chunk: &ChangeChunk, bytes: &[u8]) -> Res
     let start_op = check_place(index, chunk)?;
     let mut operations = chunk.operations(bytes).map_err(malformed)?;
     let clock = index.past(dependencies);
+    if let Some(base) = index.base().filter(|base| !index.covers(&clock, base.cut)) {
+        // Not a verdict: the whole history decides about a change that is concurrent with a snapshot.
+        return Err(PoisonReason::Dependency(index.node(base.cut).hash));
+    }
     let mark = index.mark();
     let actor = index.enter_actor(chunk.actor);
     let actors = operations.actors().iter().map(|actor| index.actor(*actor)).collect();

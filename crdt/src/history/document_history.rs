@@ -1,6 +1,7 @@
 //! The DAG of one document.
 
 mod ancestry;
+mod archive;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,17 +9,41 @@ use super::{Counted, Held};
 use crate::chunk::ChangeChunk;
 use crate::id::{Actor, ChangeHash};
 use crate::planted::is_planted;
+use archive::Archive;
+pub(crate) use archive::saved_totals;
 
 /// What is kept of an admitted change.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, minicbor::Encode, minicbor::Decode)]
 struct Node {
+    #[n(0)]
     actor: Actor,
+    #[n(1)]
     seq: u64,
+    #[n(2)]
     max_op: u64,
+    #[n(3)]
     dependencies: Vec<ChangeHash>,
+    #[n(4)]
     deletes: bool,
+    #[n(5)]
     ops: u32,
+    #[n(6)]
     bytes: u32,
+}
+
+impl Node {
+    fn of(chunk: &ChangeChunk) -> Self {
+        Self {
+            actor: chunk.actor,
+            seq: chunk.seq,
+            max_op: chunk.max_op(),
+            dependencies: chunk.dependencies.clone(),
+            deletes: chunk.deletes(),
+            // Bounded where a chunk is read.
+            ops: chunk.ops as u32,
+            bytes: chunk.bytes,
+        }
+    }
 }
 
 /// Why a change does not fit into a document's history.
@@ -94,6 +119,9 @@ pub struct DocumentHistory {
     ops: u64,
     /// Of the view.
     shown: Held,
+    /// Including those that are only in the archive.
+    changes: u64,
+    archive: Archive,
 }
 
 impl DocumentHistory {
@@ -145,22 +173,10 @@ impl DocumentHistory {
 
     /// Takes a change in that [`DocumentHistory::check`] found to fit. Returns whether it is in the view.
     pub fn insert(&mut self, chunk: &ChangeChunk) -> bool {
-        let node = Node {
-            actor: chunk.actor,
-            seq: chunk.seq,
-            max_op: chunk.max_op(),
-            dependencies: chunk.dependencies.clone(),
-            deletes: chunk.deletes(),
-            // Bounded where a chunk is read.
-            ops: chunk.ops as u32,
-            bytes: chunk.bytes,
-        };
-        // Two map entries of about 100 bytes each, and the dependencies.
-        self.bytes += 200 + ChangeHash::LEN * node.dependencies.len();
+        self.remember(chunk.hash, Node::of(chunk));
+        self.changes += 1;
         self.change_bytes += u64::from(chunk.bytes);
         self.ops += chunk.charged_ops();
-        self.by_actor.insert((chunk.actor, chunk.seq), chunk.hash);
-        self.nodes.insert(chunk.hash, node);
         if let Some(originals) = chunk.message.as_deref().and_then(super::reissue::originals) {
             self.bytes += 100 + ChangeHash::LEN * originals.len();
             self.reissues.insert(chunk.hash, originals);
@@ -178,8 +194,16 @@ impl DocumentHistory {
         shown
     }
 
+    fn remember(&mut self, hash: ChangeHash, node: Node) {
+        // Two map entries of about 100 bytes each, and the dependencies.
+        self.bytes += 200 + ChangeHash::LEN * node.dependencies.len();
+        self.by_actor.insert((node.actor, node.seq), hash);
+        self.nodes.insert(hash, node);
+    }
+
     /// Keeps changes out of the view, and everything that rests on them. Returns what left the view.
     pub fn exclude(&mut self, hashes: impl IntoIterator<Item = ChangeHash>) -> Vec<ChangeHash> {
+        debug_assert!(self.is_whole(), "descendants may be in the archive");
         let hashes = hashes.into_iter().filter(|hash| self.nodes.contains_key(hash));
         let mut left: Vec<ChangeHash> = hashes.filter(|hash| self.excluded.insert(*hash)).collect();
         if left.is_empty() {
@@ -250,7 +274,7 @@ impl DocumentHistory {
 
     /// Number of changes.
     pub fn changes(&self) -> u64 {
-        self.nodes.len() as u64
+        self.changes
     }
 
     /// Bytes of the changes as they were signed.
@@ -290,7 +314,7 @@ impl DocumentHistory {
 
     /// Estimated memory, in bytes.
     pub fn approximate_bytes(&self) -> usize {
-        self.bytes
+        self.bytes + self.archive.approximate_bytes()
     }
 }
 

@@ -37,21 +37,29 @@ impl<'a> From<&'a ChangeChunk> for Counted<'a> {
 }
 
 /// See the module.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy, Default, minicbor::Encode, minicbor::Decode)]
 pub(crate) struct Held {
     /// Operations, as they are charged ([`ChangeChunk::charged_ops`]).
+    #[n(0)]
     pub(crate) ops: u64,
     /// Changes whose hash begins with a zero byte.
+    #[n(1)]
     pub(crate) zero_hashes: u64,
+    #[n(2)]
     pub(crate) changes: u64,
     /// Actors that made them.
+    #[n(3)]
     pub(crate) actors: u64,
     /// Dependencies beyond the first of each change.
+    #[n(4)]
     pub(crate) merges: u64,
     /// Bytes of the changes.
+    #[n(5)]
     pub(crate) bytes: u64,
     /// Operations of changes that delete the document, and how many of their hashes begin so.
+    #[n(6)]
     pub(crate) deleting_ops: u64,
+    #[n(7)]
     pub(crate) deleting_zero_hashes: u64,
 }
 

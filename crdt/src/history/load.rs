@@ -10,7 +10,7 @@ use crate::identity::Signature;
 use crate::incarnation::VerifiedIncarnation;
 use crate::limits::DELTA_CHANGES_MAX;
 use crate::store::tables::{DeltaRecord, FrontierRecord, SpaceIndex, delta_key, record, walk_prefix};
-use crate::store::{KeyRange, StoreError, StoreRead, Table};
+use crate::store::{KeyRange, StoreError, StoreRead, Table, after_prefix};
 
 /// An admitted change as it lies in the store.
 #[derive(Clone, Debug)]
@@ -211,6 +211,83 @@ impl DeltaRecord {
     }
 }
 
+/// [`load_verified`] or [`load_recent`].
+pub(crate) type Load = fn(
+    &dyn StoreRead,
+    SpaceIndex,
+    SpaceId,
+    &DocumentName,
+    &dyn Fn(Actor) -> Result<Option<VerifiedIncarnation>, StoreError>,
+) -> Result<(DocumentHistory, Vec<Pending>), StoreError>;
+
+/// Whether a document has quarantined changes or forks. Its cached rows are not used then.
+pub(crate) fn is_disputed(
+    store: &dyn StoreRead,
+    space: SpaceIndex,
+    document: &DocumentName,
+) -> Result<bool, StoreError> {
+    let start = space.document_rows(document);
+    let end = after_prefix(&start).unwrap_or_default();
+    let has_rows = |table| store.rows(table, KeyRange::between(&start, &end), 1).map(|rows| !rows.is_empty());
+    Ok(has_rows(Table::Quarantine)? || has_rows(Table::Forks)?)
+}
+
+/// As [`load_verified`], but where a saved summary fits, only the changes after it are read and verified.
+pub(crate) fn load_recent(
+    store: &dyn StoreRead,
+    space: SpaceIndex,
+    id: SpaceId,
+    document: &DocumentName,
+    incarnation: &dyn Fn(Actor) -> Result<Option<VerifiedIncarnation>, StoreError>,
+) -> Result<(DocumentHistory, Vec<Pending>), StoreError> {
+    if let Some(mut history) = DocumentHistory::saved(store, space, document)?
+        && !is_disputed(store, space, document)?
+    {
+        let (tips, saved) = (frontier(store, space, document)?, history.actors().collect::<BTreeMap<_, _>>());
+        if history.catch_up(store, (space, document), &tips)? {
+            let mut pending = Vec::new();
+            for (actor, tip) in &tips {
+                let mut next = saved.get(actor).map_or(1, |seq| seq + 1);
+                while next <= tip.seq
+                    && let Some((first_seq, stored)) = stored_delta(store, space, document, *actor, next)?
+                {
+                    next = stored.last_admitted(first_seq) + 1;
+                    verify_delta(
+                        id,
+                        document,
+                        (*actor, first_seq),
+                        stored,
+                        incarnation,
+                        &mut |delta, bytes| pending.push((delta, bytes)),
+                    )?;
+                }
+            }
+            let chunks: Vec<_> = pending.iter().flat_map(|(delta, _)| delta.chunks()).cloned().collect();
+            if history.recall(store, (space, document), &chunks, &[])? {
+                let pending = pending
+                    .into_iter()
+                    .filter_map(|(delta, bytes)| waiting(&mut history, delta, bytes))
+                    .collect();
+                return Ok((history, pending));
+            }
+        }
+    }
+    load_verified(store, space, id, document, incarnation)
+}
+
+/// Notes a delta whose end is not in history, and returns it if that end may still fit.
+fn waiting(history: &mut DocumentHistory, delta: VerifiedDelta, bytes: u64) -> Option<Pending> {
+    history.set_pending((delta.delta().actor, delta.delta().first_seq), bytes);
+    // The first change that is not in history decides; one that does not fit never will.
+    let mut checked = delta.chunks().iter().map(|chunk| history.check(chunk));
+    match checked.find(|checked| *checked != Err(Misfit::Known))? {
+        // What turned out to contradict history is looked at once more, for the proof.
+        Ok(()) | Err(Misfit::Fork { .. }) => Some(Pending { delta, missing: None }),
+        Err(Misfit::Missing(missing)) => Some(Pending { delta, missing: missing.first().copied() }),
+        Err(_) => None,
+    }
+}
+
 /// A document's index, with what is quarantined excluded. Every stored delta is verified again, so
 /// that a damaged page cannot forge history; `incarnation` finds the certificate of an actor. Beside
 /// it the deltas whose end still waits for something.
@@ -232,17 +309,7 @@ pub fn load_verified(
     }
     let mut pending = Vec::new();
     verify_deltas(store, space, id, document, incarnation, &mut |delta, bytes| {
-        history.set_pending((delta.delta().actor, delta.delta().first_seq), bytes);
-        // The first change that is not in history decides; one that does not fit never will.
-        let mut checked = delta.chunks().iter().map(|chunk| history.check(chunk));
-        match checked.find(|checked| *checked != Err(Misfit::Known)) {
-            // What turned out to contradict history is looked at once more, for the proof.
-            Some(Ok(()) | Err(Misfit::Fork { .. })) => pending.push(Pending { delta, missing: None }),
-            Some(Err(Misfit::Missing(missing))) => {
-                pending.push(Pending { delta, missing: missing.first().copied() });
-            }
-            Some(Err(_)) | None => {}
-        }
+        pending.extend(waiting(&mut history, delta, bytes));
     })?;
     let prefix = space.document_rows(document);
     let mut quarantined = Vec::new();
@@ -266,19 +333,35 @@ fn verify_deltas(
     walk_prefix(store, Table::Deltas, &space.document_rows(document), |key, value| {
         let (actor, first_seq) =
             delta_key(key).ok_or_else(|| corrupt(document, "a delta key is malformed"))?;
-        let stored: DeltaRecord = record(value, "delta record")?;
-        let certificate =
-            incarnation(actor)?.ok_or_else(|| corrupt(document, "an incarnation is missing"))?;
-        let whole = stored.admitted == stored.changes.len() as u64;
-        let pending = stored.pending_bytes();
-        let delta = stored.into_delta(id, document.clone(), actor, first_seq);
-        let delta = VerifiedDelta::verify_stored(delta, &certificate)
-            .map_err(|fault| corrupt(document, &fault.to_string()))?;
-        if !whole {
-            unfinished(delta, pending);
-        }
-        Ok(())
+        verify_delta(
+            id,
+            document,
+            (actor, first_seq),
+            record(value, "delta record")?,
+            incarnation,
+            unfinished,
+        )
     })
+}
+
+fn verify_delta(
+    id: SpaceId,
+    document: &DocumentName,
+    (actor, first_seq): (Actor, u64),
+    stored: DeltaRecord,
+    incarnation: &dyn Fn(Actor) -> Result<Option<VerifiedIncarnation>, StoreError>,
+    unfinished: &mut dyn FnMut(VerifiedDelta, u64),
+) -> Result<(), StoreError> {
+    let certificate = incarnation(actor)?.ok_or_else(|| corrupt(document, "an incarnation is missing"))?;
+    let whole = stored.admitted == stored.changes.len() as u64;
+    let pending = stored.pending_bytes();
+    let delta = stored.into_delta(id, document.clone(), actor, first_seq);
+    let delta = VerifiedDelta::verify_stored(delta, &certificate)
+        .map_err(|fault| corrupt(document, &fault.to_string()))?;
+    if !whole {
+        unfinished(delta, pending);
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ use crate::limits::{
     DOCUMENT_OPS_MAX,
 };
 use crate::store::StoreError;
-use crate::view::DocumentKey;
+use crate::view::{DocumentKey, Source};
 
 /// Documents looked at in one step.
 const CHECK_DOCUMENTS: usize = 32;
@@ -76,14 +76,21 @@ impl Core {
         let before = self.documents.loaded(document);
         self.load_history(step, space, &document.1)?;
         if let Some(history) = self.documents.history(document).filter(|history| takes_long(history)) {
+            let is_clean = history.excluded().is_empty();
             // Half of what all built ones should take is the writer's.
             let is_too_large = building_bytes(history) / 2 > self.documents.budget() as u64;
+            let source = Source { store: &step.transaction, space: document.0, name: &document.1 };
+            let is_too_large = is_too_large && (!is_clean || !source.has_snapshot()?);
             // Reading its history may have taken long enough for one step.
             let done = Looked::Done { changes: CHECK_CHANGES };
             return Ok(if is_too_large { done } else { Looked::TakesLong });
         }
         self.load(step, space, &document.1).map_err(store_error)?;
         let changes = self.documents.history(document).map_or(0, |history| history.changes());
+        // A document that this step touched is saved at its end.
+        if !step.touched.contains_key(&(space, document.1.clone())) {
+            self.save_caches(step, document);
+        }
         // The record of what was put in quarantine is written at the end of the step, from history.
         if changes <= CHEAP_CHANGES && !step.touched.contains_key(&(space, document.1.clone())) {
             self.documents.unload_since(document, &before);

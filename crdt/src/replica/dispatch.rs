@@ -28,6 +28,7 @@ impl Core {
                 };
                 step.effects.push(Effect::Verdict { token, verdict });
             }
+            Event::Snapshot(offer) => self.store_snapshot(step, offer),
             Event::Command { ticket, space, command } => {
                 let reply = self.command(step, space, command);
                 step.reply(ticket, reply);

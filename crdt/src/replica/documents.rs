@@ -145,6 +145,11 @@ impl Documents {
         self.views.touch(key)
     }
 
+    /// A loaded view, without keeping it in memory for longer.
+    pub(super) fn peek_view(&mut self, key: &DocumentKey) -> Option<&mut WriterView> {
+        self.views.peek(key)
+    }
+
     /// Replaces a document's view by one that is still empty.
     pub(super) fn start_view(&mut self, key: DocumentKey, view: WriterView) {
         self.views.insert(key, view, 0);

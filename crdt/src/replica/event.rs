@@ -25,6 +25,8 @@ pub enum Event {
         /// What to do.
         command: Command,
     },
+    /// A snapshot from [`crate::view::Reader::take_snapshots`].
+    Snapshot(crate::view::SnapshotOffer),
     /// A gossip message of a later kind. Made by [`Event::gossip`].
     #[non_exhaustive]
     Gossip {
@@ -79,6 +81,7 @@ impl Event {
         match self {
             Self::Input(input) => input.space(),
             Self::Command { space, .. } => Some(*space),
+            Self::Snapshot(_) => None,
             Self::Gossip { space, .. } => *space,
             Self::Notice { notice, .. } => notice.space(),
         }

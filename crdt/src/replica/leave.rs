@@ -13,7 +13,7 @@ use super::space::still_leaving;
 use super::step::Step;
 use crate::id::SpaceId;
 use crate::store::tables::{SpaceIndex, Transaction, gossip_key_key, leaving_key};
-use crate::store::{KeyRange, Store, StoreError, StoreRead, Table, after_prefix};
+use crate::store::{KeyRange, Store, StoreError, StoreRead, Table, after_prefix, cache};
 use crate::time::Moment;
 
 /// Rows removed in one step. A row holds up to 1 MiB and is read before it goes.
@@ -98,8 +98,9 @@ pub fn finish_leaving(store: &mut impl Store) -> Result<(), StoreError> {
 fn remove_some(transaction: &mut Transaction<'_>, index: SpaceIndex) -> Result<bool, StoreError> {
     transaction.make_room();
     let mut room = ROWS_REMOVED_MAX;
-    for table in Table::OF_SPACES {
-        room -= remove_page(transaction, table, index, room)?;
+    let own = Table::OF_SPACES.into_iter().map(|table| (table, index.all()));
+    for (table, prefix) in own.chain([(Table::Meta, cache::space_prefix(index))]) {
+        room -= remove_page(transaction, table, &prefix, room)?;
         if room == 0 {
             return Ok(false);
         }
@@ -111,13 +112,12 @@ fn remove_some(transaction: &mut Transaction<'_>, index: SpaceIndex) -> Result<b
 fn remove_page(
     transaction: &mut Transaction<'_>,
     table: Table,
-    index: SpaceIndex,
+    first: &[u8],
     room: usize,
 ) -> Result<usize, StoreError> {
-    let first = index.all();
-    let past = after_prefix(&first);
+    let past = after_prefix(first);
     let end = past.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-    let rows = transaction.rows(table, KeyRange { start: Bound::Included(&first), end }, room)?;
+    let rows = transaction.rows(table, KeyRange { start: Bound::Included(first), end }, room)?;
     let count = rows.len();
     rows.into_iter().for_each(|(key, _)| transaction.remove(table, key));
     Ok(count)

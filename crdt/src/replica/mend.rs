@@ -18,7 +18,7 @@ use crate::incarnation::VerifiedIncarnation;
 use crate::store::tables::{
     DocumentRecord, META_KEY, MetaRecord, SpaceIndex, SpaceRecord, changed_key, delta_key, record,
 };
-use crate::store::{KeyRange, StoreError, StoreRead, Table, after_prefix};
+use crate::store::{KeyRange, StoreError, StoreRead, Table, after_prefix, cache};
 use crate::verify::{Aside, AsideDigest, Authors, Checked, Damage, DocumentCheck, Finding, Mended};
 
 impl Core {
@@ -193,6 +193,9 @@ impl Core {
         let Checked { arrival, record, wrong, .. } = checked;
         for (table, key, value) in wrong.mend.batch.iter() {
             match (table, value) {
+                (Table::Meta, None) if key.starts_with(cache::PREFIX) => {
+                    step.transaction.remove(table, key.to_vec())
+                }
                 // These follow as they do after any change.
                 (Table::Documents | Table::Changed | Table::Meta, _) => {}
                 (table, Some(value)) => step.transaction.put_bytes(table, key.to_vec(), value.to_vec()),

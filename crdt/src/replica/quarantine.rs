@@ -8,8 +8,8 @@ use super::step::{Step, Touch};
 use crate::document::{Poison, PoisonReason, RULES};
 use crate::id::{ChangeHash, DocumentName, SpaceId};
 use crate::store::tables::{QuarantineRecord, document_record, record, walk_prefix};
-use crate::store::{StoreRead, Table};
-use crate::view::WriterView;
+use crate::store::{StoreRead, Table, cache};
+use crate::view::{BuiltView, Source, WriterView};
 
 impl Core {
     /// Puts changes that cannot be applied, and what rests on them, out of the view.
@@ -20,7 +20,7 @@ impl Core {
         document: &DocumentName,
         poison: &[Poison],
     ) -> Result<(), Refusal> {
-        self.load_history(step, space_id, document)?;
+        self.load_whole_history(step, space_id, document)?;
         // The view will be built anew from what is stored, so the own open run must be.
         self.sign_run(step, space_id, document)?;
         let index = self.space(space_id)?.index;
@@ -144,17 +144,18 @@ impl Core {
         Err(Refusal::Internal)
     }
 
-    /// Builds a document for an edit that takes all of it.
+    /// Builds a document for an edit that takes all of it, from a snapshot of fewer than `before` changes if there is one.
     pub(super) fn build(
         &mut self,
         step: &mut Step<'_>,
         space: SpaceId,
         document: &DocumentName,
+        before: u64,
     ) -> Result<(), Refusal> {
         // It is built from what is stored, so the own open run must be.
         self.sign_run(step, space, document)?;
         let key = self.document_key(space, document)?;
-        self.documents.start_view(key, WriterView::to_build());
+        self.documents.start_view(key, WriterView::Built(Box::new(BuiltView::before(before))));
         self.load(step, space, document)
     }
 
@@ -165,18 +166,26 @@ impl Core {
         document: &DocumentName,
     ) -> Result<Vec<Poison>, Refusal> {
         let key = self.document_key(space, document)?;
-        let heads = self.documents.history(&key).map(|history| history.view_heads());
+        let (heads, changes) =
+            self.documents.history(&key).map(|history| (history.view_heads(), history.changes())).unzip();
+        let long = changes.filter(|changes| *changes >= cache::interval());
         if self.documents.view(&key).is_none() {
             self.documents.start_view(key.clone(), WriterView::new());
         }
         let Some(view) = self.documents.view(&key) else { return Ok(Vec::new()) };
         let mut poison = Vec::new();
         if heads != Some(view.heads()) {
-            if view.starts_anew() {
+            if view.starts_anew() || long.is_some() {
                 self.sign_run(step, space, document)?;
             }
             let Some(view) = self.documents.view(&key) else { return Ok(Vec::new()) };
-            poison = view.refresh(&step.transaction, key.0, document)?;
+            poison = match long {
+                Some(changes) => view.refresh_recent(
+                    Source { store: &step.transaction, space: key.0, name: document },
+                    changes,
+                )?,
+                None => view.refresh(&step.transaction, key.0, document)?,
+            };
         }
         self.documents.measure_view(&key);
         Ok(poison)

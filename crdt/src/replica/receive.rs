@@ -252,7 +252,7 @@ impl Core {
         if self.fullness(space).is_some() {
             return self.judge_without_room(step, from, &delta);
         }
-        self.load_history(step, space, &document)?;
+        self.load_history_for(step, (space, &document), delta.chunks(), &[])?;
         let Admission { admitted, out_of_view, begun, ended } = self.admit_changes(space, &delta);
         if let Some((last_seq, last_hash)) = admitted.last().copied() {
             step.brought_by.insert(from);

@@ -307,8 +307,8 @@ impl Core {
             if let Err(over) = self.budget.charge(step.now.monotonic, peer, usage) {
                 return Ok(Err(over));
             }
-            self.load_history(step, id, document)?;
         }
+        self.load_history_for(step, (id, document), &[], heads)?;
         let history = self.loaded_history(id, document);
         Ok(Ok(history.is_ok_and(|history| heads.iter().all(|head| history.contains(head)))))
     }

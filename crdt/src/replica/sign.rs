@@ -168,6 +168,7 @@ impl Core {
         }
         for ((space, document), touch) in std::mem::take(&mut step.touched) {
             self.write_record(step, space, &document, touch)?;
+            self.save_caches(step, &(self.space(space)?.index, document));
         }
         let made = std::mem::take(&mut step.made);
         if made.len() > MADE_KEPT_MAX {

@@ -168,9 +168,17 @@ impl Core {
             let commit = Commit { actor, time_seconds: step.now.wall.0.div_euclid(1_000), message: None };
             let view = self.loaded_view(write.space, &write.document)?;
             match view.edit_with(commit, &write.edit, deletion).transpose() {
+                Some(Err(EditError::UnknownBase(base))) if view.trimmed() > 0 => {
+                    let before = view.trimmed();
+                    self.load_history_for(step, (write.space, &write.document), &[], &[base])?;
+                    if !self.loaded_history(write.space, &write.document)?.contains(&base) {
+                        return Ok((actor, Err(EditError::UnknownBase(base))));
+                    }
+                    self.build(step, write.space, &write.document, before)?;
+                }
                 Some(edited) => return Ok((actor, edited)),
                 // Once built it says so no more.
-                None => self.build(step, write.space, &write.document)?,
+                None => self.build(step, write.space, &write.document, u64::MAX)?,
             }
         }
     }
@@ -187,7 +195,11 @@ impl Core {
         if let Ok(key) = self.document_key(write.space, &write.document) {
             self.documents.invalidate_view(&key);
         }
-        Refusal::Internal
+        if matches!(error, EditError::Crash | EditError::Damaged) {
+            Refusal::Internal
+        } else {
+            Refusal::Edit(error)
+        }
     }
 
     fn take_own_change(

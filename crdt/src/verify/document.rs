@@ -9,6 +9,7 @@ use crate::chunk::ChangeChunk;
 use crate::delta::VerifiedDelta;
 use crate::history::{DocumentHistory, Misfit};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName};
+use crate::store::cache::{self, Cache};
 use crate::store::tables::{
     DeltaRecord, DocumentRecord, ForkRecord, FrontierRecord, MetaRecord, QuarantineRecord, delta_key,
     frontier_key, record, walk_prefix,
@@ -77,6 +78,7 @@ impl<'c> DocumentCheck<'c> {
         self.quarantine(store)?;
         self.forks(store)?;
         self.record(store, meta)?;
+        self.caches(store)?;
         self.done.changes = self.history.changes();
         Ok(self.done)
     }
@@ -84,6 +86,25 @@ impl<'c> DocumentCheck<'c> {
     fn found(&mut self, code: &'static str, what: impl Into<String>) {
         let (space, document) = (Some(self.space.space), Some(self.name.clone()));
         self.done.wrong.findings.push(Finding { code, space, document, what: what.into(), mendable: true });
+    }
+
+    /// A stale row is no damage: whether one fits the history is checked whenever it is used.
+    fn caches(&mut self, store: &dyn StoreRead) -> Result<(), StoreError> {
+        if self.history.changes() < cache::interval() {
+            return Ok(());
+        }
+        for kind in Cache::ALL {
+            for (key, value) in kind.rows(store, self.space.index, &self.name)? {
+                if !cache::is_intact(&key, &value) {
+                    self.found(
+                        "cache",
+                        "a cached snapshot or index is damaged; it will be rebuilt from history",
+                    );
+                    self.done.wrong.mend.batch.remove(Table::Meta, key);
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Verifies every stored delta; what is none is set aside.

@@ -1,5 +1,7 @@
 //! One built document and how far it has come.
 
+mod recent;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::document::{Document, Poison};
@@ -16,12 +18,19 @@ pub struct BuiltView {
     quarantined: BTreeSet<ChangeHash>,
     /// Whose latest changes may not be in the store yet: the writer's own.
     writer: Option<Actor>,
+    schedule: recent::Schedule,
 }
 
 impl BuiltView {
     /// Of an empty history.
     pub fn empty() -> Self {
-        Self { document: Document::new(), known: BTreeMap::new(), quarantined: BTreeSet::new(), writer: None }
+        Self {
+            document: Document::new(),
+            known: BTreeMap::new(),
+            quarantined: BTreeSet::new(),
+            writer: None,
+            schedule: recent::Schedule::default(),
+        }
     }
 
     /// Takes in what the store has gained; where it lost something, or keeps out what was shown, everything is built anew.
@@ -53,7 +62,7 @@ impl BuiltView {
         };
         let shows_the_same = quarantined.is_superset(&self.quarantined)
             && !quarantined.iter().any(|hash| self.document.contains(hash));
-        if !shows_the_same || self.known.iter().any(is_lost) {
+        if !shows_the_same || self.trimmed() > 0 || self.known.iter().any(is_lost) {
             *self = Self { quarantined, ..Self::empty() };
         } else {
             self.quarantined = quarantined;

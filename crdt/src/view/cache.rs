@@ -159,6 +159,11 @@ impl<T> ViewCache<T> {
         }
     }
 
+    /// What is there for `key`. Does not count as a use.
+    pub(crate) fn peek(&mut self, key: &DocumentKey) -> Option<&mut T> {
+        self.entries.get_mut(key).map(|entry| &mut entry.value)
+    }
+
     /// Whether something is at `key`. Does not count as a use.
     pub fn holds(&self, key: &DocumentKey) -> bool {
         self.entries.contains_key(key)

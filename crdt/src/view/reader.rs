@@ -3,15 +3,17 @@
 //! A [`Reader`] sees the store's last commit. It builds a document when somebody asks for it, keeps
 //! it within a budget, and brings it up to date by what was added since.
 
+mod views;
+
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::{Built, BuiltView, DocumentKey, LargeDocuments, ViewCache, Witness};
-use crate::document::Poison;
-use crate::history::frontier;
+use super::{Built, BuiltView, DocumentKey, LargeDocuments, SnapshotOffer, ViewCache, Witness};
+use crate::document::percent_used;
+use crate::history::{frontier, saved_totals};
 use crate::id::{DocumentName, SpaceId};
-use crate::limits::{DOCUMENT_OBJECTS_ADVISED, DOCUMENTS_SPARED_BYTES};
+use crate::limits::DOCUMENTS_SPARED_BYTES;
 use crate::store::tables::{
     DocumentRecord, SpaceIndex, SpaceRecord, changed_key, document_record, space_record,
 };
@@ -54,10 +56,6 @@ pub struct ChangedPage {
     pub more: bool,
 }
 
-/// Times a view is brought up to date for one read while a writer keeps adding; after that the view
-/// is a little ahead of its record, or behind.
-const VIEW_PASSES_MAX: usize = 4;
-
 type Shared = Arc<Mutex<BuiltView>>;
 
 /// Reads documents and listings beside the writer. Clones share their cache.
@@ -65,13 +63,22 @@ type Shared = Arc<Mutex<BuiltView>>;
 pub struct Reader {
     store: Arc<dyn StoreRead>,
     views: Arc<Mutex<ViewCache<Shared>>>,
+    /// Second views of documents with snapshots, which reach further back for questions about the past.
+    past: Arc<Mutex<ViewCache<Shared>>>,
+    offers: Arc<Mutex<Vec<SnapshotOffer>>>,
     large: Arc<Mutex<LargeDocuments>>,
 }
 
 impl Reader {
-    /// Over `store`, with at most `bytes_max` bytes of built documents.
+    /// Over `store`, with at most `bytes_max` bytes of built documents, and a quarter as much for the past of long histories.
     pub fn new(store: Arc<dyn StoreRead>, bytes_max: usize) -> Self {
-        Self { store, views: Arc::new(Mutex::new(ViewCache::new(bytes_max))), large: Arc::default() }
+        Self {
+            store,
+            views: Arc::new(Mutex::new(ViewCache::new(bytes_max))),
+            past: Arc::new(Mutex::new(ViewCache::new(bytes_max / 4))),
+            offers: Arc::default(),
+            large: Arc::default(),
+        }
     }
 
     /// The store read from.
@@ -106,65 +113,23 @@ impl Reader {
         Ok(document_record(name, &value)?)
     }
 
-    /// Builds the document if need be, brings it up to date, and looks at it. The second value holds
-    /// the changes that building it could not apply: the caller reports them to the replica.
-    ///
-    /// # Errors
-    /// [`ReadFault`].
-    pub fn view<T>(
-        &self,
-        space: SpaceId,
-        name: &DocumentName,
-        look: impl FnOnce(&BuiltView, &DocumentRecord) -> T,
-    ) -> Result<(T, Vec<Poison>), ReadFault> {
-        let index = self.space(space)?.index;
-        let mut record = self.document(space, name)?;
-        let key = (index, name.clone());
-        let shared = self.shared(&key);
-        // A build that panicked is contained in the document; a poisoned lock holds a usable view.
-        let mut view = shared.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut poison = Vec::new();
-        for _ in 0..VIEW_PASSES_MAX {
-            if view.document().heads() == record.heads || !poison.is_empty() {
-                break;
-            }
-            let (was_built, commit) = (view.document().changes() > 0, record.commit);
-            poison = view.refresh(self.store(), index, name)?;
-            record = self.document(space, name)?;
-            let is_stuck =
-                view.document().heads() != record.heads && (record.commit == commit || !poison.is_empty());
-            if was_built && is_stuck && self.has_fork(index, name)? {
-                // The view may hold a branch that has since been replaced.
-                (*view, poison) = (BuiltView::empty(), Vec::new());
-            }
-        }
-        let seen = look(&view, &record);
-        let bytes = view.approximate_bytes();
-        if view.document().objects() > DOCUMENT_OBJECTS_ADVISED {
-            self.large.lock().unwrap_or_else(PoisonError::into_inner).note(&key, view.document().objects());
-        }
-        drop(view);
-        let mut views = self.views.lock().unwrap_or_else(PoisonError::into_inner);
-        // Others may have had it dropped while it was built.
-        views.insert(key, shared, bytes);
-        views.trim();
-        Ok((seen, poison))
-    }
-
     /// Drops built documents that nobody read since the last call, but for [`DOCUMENTS_SPARED_BYTES`] and, for a while,
     /// large ones.
     pub fn drop_idle(&self) {
         self.views.lock().unwrap_or_else(PoisonError::into_inner).drop_idle(DOCUMENTS_SPARED_BYTES);
+        self.past.lock().unwrap_or_else(PoisonError::into_inner).drop_idle(0);
     }
 
-    /// Whether a document is in the cache. Asking does not keep it there.
-    pub fn is_built(&self, key: &DocumentKey) -> bool {
+    /// Whether a document is in the cache or has a snapshot, so that reading it is quick. Asking does not keep it there.
+    pub fn is_at_hand(&self, key: &DocumentKey) -> bool {
         self.views.lock().unwrap_or_else(PoisonError::into_inner).holds(key)
+            || super::Source { store: self.store(), space: key.0, name: &key.1 }.has_snapshot() == Ok(true)
     }
 
     /// How much is built, and what the budget has cost so far.
     pub fn built(&self) -> Built {
-        self.views.lock().unwrap_or_else(PoisonError::into_inner).built()
+        let past = self.past.lock().unwrap_or_else(PoisonError::into_inner).built();
+        self.views.lock().unwrap_or_else(PoisonError::into_inner).built().with(past)
     }
 
     /// Documents of a space that have more objects than advised and are not deleted, as far as somebody read them:
@@ -188,14 +153,22 @@ impl Reader {
         Ok(large)
     }
 
-    fn shared(&self, key: &DocumentKey) -> Shared {
-        let mut views = self.views.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(shared) = views.touch(key) {
-            return shared.clone();
-        }
-        let shared = Shared::new(Mutex::new(BuiltView::empty()));
-        views.insert(key.clone(), shared.clone(), 0);
-        shared
+    /// Documents with long histories that have used at least so many percent of a limit, with that share, fullest first.
+    ///
+    /// # Errors
+    /// [`ReadFault`].
+    pub fn filling_documents(
+        &self,
+        space: SpaceId,
+        percent_min: u64,
+    ) -> Result<Vec<(DocumentName, u64)>, ReadFault> {
+        let totals = saved_totals(self.store(), self.space(space)?.index)?;
+        let mut found: Vec<_> = totals.into_iter().map(|(name, held)| (name, percent_used(&held))).collect();
+        found.retain(|(name, used)| {
+            *used >= percent_min && self.document(space, name).is_ok_and(|known| !known.deleted)
+        });
+        found.sort_by_key(|(_, used)| std::cmp::Reverse(*used));
+        Ok(found)
     }
 
     fn has_fork(&self, index: SpaceIndex, name: &DocumentName) -> Result<bool, StoreError> {

@@ -23,6 +23,7 @@ mod heal;
 mod hostile;
 mod leave;
 mod liars;
+mod long_histories;
 mod mend;
 mod merging;
 mod no_room;

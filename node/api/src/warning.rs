@@ -170,6 +170,10 @@ warnings! {
         "Some members run a different version from this node.",
         "Different versions replicate using the features they share. Upgrade the older nodes.",
         "starling members";
+    DOCUMENT_FILLING "document-filling"
+        "A document has used half of its history limit.",
+        "At the limit it refuses writes. Copy its value to a new name, move its clients there, and delete it.",
+        "starling get DOC";
     CONFLICTS "conflicts"
         "Some documents have open conflicts.",
         "All nodes show the same value, but a concurrent write is hidden. Keep or restore it with `starling resolve`.",

@@ -172,7 +172,8 @@ impl Outlet {
         let thread = thread::Builder::new().name("check".into()).stack_size(BUILDING_STACK_BYTES);
         let building = thread.spawn(move || {
             // What cannot be read is told to whoever asks for it.
-            let built = catch_unwind(AssertUnwindSafe(|| reader.view(space, &name, |_, _| ()).ok()));
+            let built =
+                catch_unwind(AssertUnwindSafe(|| reader.recent(space, &name, |_, _| (), |()| true).ok()));
             let poison = built.ok().flatten().map(|((), poison)| poison).unwrap_or_default();
             inbox.put(Input::Built { space, document: name, poison });
         });

@@ -9,7 +9,8 @@ use starling_api::{
 use starling_crdt::{
     document::{self, BlameRange, ConflictValue, Document, Pointer},
     id::{AuthorKey, ChangeHash, DocumentName},
-    view::Witness,
+    store::tables::DocumentRecord,
+    view::{BuiltView, Witness},
 };
 
 use super::{
@@ -27,12 +28,13 @@ impl Inspector<'_> {
         let pointer = pointer.map_err(|error| problem(Code::BadPointer, error.to_string()))?;
         query.at.as_deref().map_or(Ok(()), moment::check)?;
         let mut witness = self.reader.witness(self.space).map_err(|fault| unread(&fault))?;
-        let seen = self.reader.view(self.space, name, |view, known| {
+        let look = |view: &BuiltView, known: &DocumentRecord| {
             if known.deleted && query.at.is_none() {
                 return Err(super::deleted(name));
             }
             self.blame_of(view.document(), name, &pointer, query, &mut witness)
-        });
+        };
+        let seen = self.reader.recent(self.space, name, look, super::suffices);
         let (page, poison) = seen.map_err(|fault| unread(&fault))?;
         if !poison.is_empty() {
             self.unbuilt.push((name.clone(), poison));

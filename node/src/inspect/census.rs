@@ -57,7 +57,7 @@ impl Inspector<'_> {
         Ok(())
     }
 
-    /// None for a large document that is not built.
+    /// None for a large document that is neither built nor has a snapshot.
     fn has_conflicts(&mut self, name: &DocumentName) -> Result<Option<bool>, ReadFault> {
         let (reader, space) = (self.reader, self.space);
         let known = reader.document(space, name)?;
@@ -66,8 +66,8 @@ impl Inspector<'_> {
         }
         let any = |view: &BuiltView| view.document().conflicts().is_ok_and(|found| !found.is_empty());
         let index = reader.space(space)?.index;
-        let (found, poison) = if reader.is_built(&(index, name.clone())) {
-            reader.view(space, name, |view, _| any(view))?
+        let (found, poison) = if reader.is_at_hand(&(index, name.clone())) {
+            reader.recent(space, name, |view, _| any(view), |_| true)?
         } else if known.bytes.is_some_and(|bytes| bytes > UNASKED_BYTES_MAX) {
             return Ok(None);
         } else {

@@ -113,9 +113,12 @@ impl Inspector<'_> {
         let poison;
         let part = {
             let reader = self.reader;
-            let seen = reader.view(self.space, name, |view, _| {
-                self.part_of(view.document(), name, wanted, after, bytes_max, &mut witness)
-            });
+            let seen = reader.recent(
+                self.space,
+                name,
+                |view, _| self.part_of(view.document(), name, wanted, after, bytes_max, &mut witness),
+                super::suffices,
+            );
             let (part, found) = seen.map_err(|fault| unread(&fault))?;
             poison = found;
             part?
@@ -137,6 +140,11 @@ impl Inspector<'_> {
     ) -> Inspected<Part> {
         let mut chosen = chosen(document, wanted, after, witness)?;
         let more = chosen.len() > wanted.limit;
+        if !more
+            && document.trimmed_until().is_some_and(|until| wanted.since.is_none_or(|since| since <= until))
+        {
+            return Err(problem(Code::UnknownHeads, "the page reaches back beyond the snapshot"));
+        }
         chosen.truncate(wanted.limit);
         let mut part = Part { items: Vec::with_capacity(chosen.len()), rest_after: None, bytes: 0 };
         while part.items.len() < chosen.len() && part.bytes < bytes_max {

@@ -116,3 +116,26 @@ fn a_page_ends_when_its_time_is_over_and_the_next_goes_on_there() {
     let conflicts = inspector.space_conflicts(&ConflictsQuery::default()).expect("sound");
     assert_eq!(conflicts, ConflictsPage::default(), "what one process wrote alone takes no time");
 }
+
+#[test]
+fn history_blame_and_old_versions_reach_across_snapshots() {
+    let (store, space) = written((1..=1_030).map(|n| ("doc", n.to_string())));
+    let reader = Reader::new(store.clone(), 1 << 30);
+    let mut inspector = Inspector::new(&reader, space, BTreeMap::new());
+    let name = "doc".parse().expect("a name");
+    let mut query = HistoryQuery { limit: Some(3), ..HistoryQuery::default() };
+    let mut page = inspector.history(&name, &query).expect("sound");
+    assert_eq!(inspector.blame(&name, &Default::default()).expect("sound").items[0].shown.value, "1030");
+    assert!(store.deltas.load(Ordering::Relaxed) < 20, "only the changes after the snapshot are read");
+    let mut items = page.items;
+    while page.next.is_some() {
+        (query.after, query.limit) = (page.next, Some(400));
+        page = inspector.history(&name, &query).expect("sound");
+        items.extend(page.items);
+    }
+    assert!(items.iter().map(|item| item.seq).eq((1..=1_030).rev()));
+    for item in items.iter().step_by(200) {
+        let (value, _) = inspector.read(&name, Some(&item.rests_on[0][..12]), None).expect("it is known");
+        assert_eq!(value.to_text(), format!(r#"{{"text":"{}"}}"#, item.seq - 1));
+    }
+}

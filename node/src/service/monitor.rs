@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     shutdown::Shutdown,
-    warnings::{Picture, SpacePicture},
+    warnings::{DOCUMENT_FILLING_PERCENT, Picture, SpacePicture},
 };
 
 /// The node as warnings are judged by.
@@ -30,6 +30,9 @@ pub(super) async fn picture(node: &Backend) -> Result<Picture, ServiceError> {
         let scanner = node.unsafe_names.clone();
         // A damaged document record must not hide the node's status.
         let unsafe_names = node.aside(move |reader| scanner.scan(reader, id).unwrap_or_default()).await?;
+        let filling = node
+            .aside(move |reader| reader.filling_documents(id, DOCUMENT_FILLING_PERCENT).unwrap_or_default())
+            .await?;
         match tokio::try_join!(node.members(id), node.kept_out_counts(id), large) {
             Ok((members, mut kept_out, large)) => {
                 if kept_out.forks > 0
@@ -45,6 +48,7 @@ pub(super) async fn picture(node: &Backend) -> Result<Picture, ServiceError> {
                     kept_out,
                     large,
                     unsafe_names,
+                    filling,
                     conflicted: node.conflicts.of(id),
                 }))
             }

@@ -220,10 +220,10 @@ impl Run<'_> {
         &self,
         node: usize,
         name: &DocumentName,
-        look: impl FnOnce(&Document) -> T,
+        look: impl Fn(&Document) -> T,
     ) -> Result<T, Unread> {
         let reader = self.world.node(node).reader().ok_or(Unread::NoProcess)?;
-        let view = || reader.view(self.founding.space, name, |view, _| look(view.document()));
+        let view = || reader.recent(self.founding.space, name, |view, _| look(view.document()), |_| true);
         match catch_unwind(AssertUnwindSafe(view)) {
             Ok(Ok((seen, _))) => Ok(seen),
             Ok(Err(fault)) => Err(Unread::Refused(fault.to_string())),

@@ -26,7 +26,11 @@ pub(crate) fn run(global: &Global, directory: &Path, args: &ExportArgs, out: &mu
                 Wanted::Value => view.document().read(None, None).map(|value| Found::Text(value.to_text())),
                 Wanted::Automerge => Ok(Found::File(view.document().to_automerge_file())),
             };
-            let (found, poison) = node.reader.view(space, &name, look).map_err(fault)?;
+            let seen = match wanted {
+                Wanted::Value => node.reader.recent(space, &name, look, |_| true),
+                Wanted::Automerge => node.reader.view(space, &name, look),
+            };
+            let (found, poison) = seen.map_err(fault)?;
             if !poison.is_empty() {
                 hint(&format!(
                     "{} changes of {name} could not be applied and are not exported",

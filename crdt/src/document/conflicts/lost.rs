@@ -82,6 +82,9 @@ impl<R: ReadDoc> View<'_, R> {
                 && !scope.saw(*op, value)
                 && *op != removal
                 && scope.saw(removal, *op)
+                && index.removals(*op).all(|earlier| {
+                    !scope.saw(removal, earlier) || scope.change(earlier) == scope.change(removal)
+                })
         });
         Node::made_by(scope, &std::iter::once(value).chain(copies).collect::<Vec<_>>())
     }

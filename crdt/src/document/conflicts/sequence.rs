@@ -67,7 +67,9 @@ impl<R: ReadDoc> View<'_, R> {
             findings = self.examine_elements(ids, &survey, items, &is_open)?;
         }
         let mut versions = survey.clashes.clone();
-        versions.extend(self.missed_version(node, &makers, &survey, &shown)?);
+        if scope.has_copies(ids) {
+            versions.extend(self.missed_version(node, &makers, &survey, &shown)?);
+        }
         let mut listed = BTreeSet::new();
         for [winner, change] in versions.into_iter().filter(|changes| is_open(changes)) {
             if listed.insert(change) && (survey.is_partial || self.version(node, change)? != shown) {
@@ -119,7 +121,11 @@ impl<R: ReadDoc> View<'_, R> {
             let deleters: BTreeSet<NodeRef> = deletions.map(|op| self.scope.change(*op)).collect();
             let mut deleters: Vec<NodeRef> = deleters.into_iter().collect();
             deleters.sort_by_key(|change| self.scope.index.rank(*change));
-            if deleters.len() > 1 && is_open(&deleters) && compared.next().is_some() {
+            if deleters.len() > 1
+                && self.scope.has_copies(lists)
+                && is_open(&deleters)
+                && compared.next().is_some()
+            {
                 findings.alternatives.extend(self.disputed_moves(&ops, &deleters, &shown, items)?);
             }
         }

@@ -119,7 +119,7 @@ impl Document {
             return Err(EditError::Crash);
         };
         let expected = made.change(commit, ops, self.heads(), &self.index);
-        let change = self.export(&hash, expected)?;
+        let change = self.export(commit, &hash, expected)?;
         Ok(Some(Outcome { change: Some(change), created }))
     }
 
@@ -127,6 +127,7 @@ impl Document {
     /// since nothing leaves this node that others would refuse. `expected` is the change, if it is known.
     fn export(
         &mut self,
+        commit: Commit<'_>,
         hash: &automerge::ChangeHash,
         expected: Option<Change>,
     ) -> Result<LocalChange, EditError> {
@@ -135,7 +136,14 @@ impl Document {
             self.damaged = true;
             return Err(EditError::Crash);
         };
+        let change = match self.index.base() {
+            Some(_) => made::change_of(change.decode().operations, commit, self.heads(), &self.index),
+            None => change,
+        };
         let verdict = made::admit(&change, &mut self.index);
+        if let (Ok(change), Some(aliases)) = (&verdict, self.index.aliases_mut()) {
+            aliases.committed(&change.chunk, *hash);
+        }
         if verdict.is_err() {
             self.take_back(&[bridge::hash(hash)]);
         }
@@ -202,6 +210,8 @@ impl Document {
     /// Builds the document anew without its last changes. Only for the rare edit that turned out
     /// too large after automerge had encoded it.
     pub(super) fn take_back(&mut self, changes: &[ChangeHash]) {
+        // Automerge does not hold the real changes of a trimmed document.
+        self.damaged |= !changes.is_empty() && self.index.base().is_some();
         if changes.is_empty() || self.damaged {
             return;
         }

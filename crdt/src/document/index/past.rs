@@ -5,6 +5,9 @@ use std::collections::BTreeSet;
 use super::{Index, NodeRef};
 use crate::id::{Actor, ChangeHash};
 
+/// A shorter prefix could well match a change that a snapshot has dropped, too.
+const TRIMMED_PREFIX_DIGITS_MIN: usize = 8;
+
 /// A change of a document, as its graph knows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PastChange {
@@ -26,6 +29,9 @@ pub struct PastChange {
 impl Index {
     /// Up to `most` hashes that begin with these lower-case hex digits.
     pub(in crate::document) fn with_prefix(&self, digits: &str, most: usize) -> Vec<ChangeHash> {
+        if self.base().is_some() && digits.len() < TRIMMED_PREFIX_DIGITS_MIN {
+            return Vec::new();
+        }
         let padded = format!("{digits:0<64}");
         let Ok(first) = padded.parse::<ChangeHash>() else { return Vec::new() };
         let following = self.by_hash.range(first..).map(|(hash, _)| *hash);
@@ -36,7 +42,10 @@ impl Index {
     pub(in crate::document) fn past_changes(&self, at: Option<&[ChangeHash]>) -> Vec<PastChange> {
         let below = at.map(|heads| self.below(heads));
         let kept = |node: &NodeRef| below.as_ref().is_none_or(|below| below.contains(node));
-        let nodes = self.by_hash.iter().filter(|(_, node)| kept(node));
+        let nodes = self
+            .by_hash
+            .iter()
+            .filter(|(_, node)| kept(node) && self.base().is_none_or(|base| **node > base.cut));
         nodes
             .map(|(hash, place)| {
                 let node = &self.nodes[*place as usize];
@@ -73,6 +82,9 @@ impl Index {
     /// Heads of the largest part of the graph of which every change claims a time up to this one: a
     /// change with an earlier claim than something below it is not in it.
     pub(in crate::document) fn heads_up_to(&self, time_seconds: i64) -> Vec<ChangeHash> {
+        if self.base().is_some_and(|base| base.latest_time > time_seconds) {
+            return Vec::new();
+        }
         // Places follow causal order: what a change rests on was added before it.
         let mut shown = vec![false; self.nodes.len()];
         let mut covered = vec![false; self.nodes.len()];

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ActorRef, Clock, Effect, Index, Kind, NONE, NodeRef, ObjectRef, OpRef};
+use crate::document::snapshot::KeptValue;
 use crate::document::tag::{Intent, Settlement};
 
 /// A member of a map or an element of a list: an object and an [`super::Op::key`].
@@ -56,10 +57,11 @@ impl Index {
             self.record_write(op, actor, clock);
             let object = self.op(op).object;
             let holder = self.object(object);
+            let is_declared = intent == Intent::Set || (intent == Intent::Add && !self.op(op).insert);
+            if holder.maker < first && holder.kind != Kind::Map && is_declared {
+                self.races.rewritten.insert(object);
+            }
             if std::mem::replace(&mut last_object, object) != object && holder.maker < first {
-                if holder.kind != Kind::Map && matches!(intent, Intent::Set | Intent::Add) {
-                    self.races.rewritten.insert(object);
-                }
                 self.record_edit(holder.maker, change, clock);
             }
         }
@@ -75,7 +77,7 @@ impl Index {
         }
     }
 
-    fn record_write(&mut self, op: OpRef, actor: ActorRef, clock: &Clock) {
+    pub(super) fn record_write(&mut self, op: OpRef, actor: ActorRef, clock: &Clock) {
         let found = self.op(op);
         let has_no_place = found.insert || self.object(found.object).kind == Kind::Text;
         let place = (found.object, if has_no_place { NONE } else { found.key });
@@ -129,6 +131,48 @@ impl Index {
         chains.flat_map(move |(_, last)| {
             self.chain(*last).take_while(move |op| !self.covers(clock, self.op(*op).change))
         })
+    }
+
+    /// Whether nothing but later changes' increments of this counter followed it at its place.
+    pub(in crate::document) fn is_only_incremented(&self, counter: OpRef) -> bool {
+        let place = self.place(counter);
+        let chains = self.races.last.range((place, 0)..=(place, NONE));
+        let later = chains.flat_map(|(_, last)| self.chain(*last).take_while(|op| *op > counter));
+        later.map(|op| self.op(op)).all(|op| {
+            op.effect == Effect::Increment && op.link == counter && op.change != self.op(counter).change
+        })
+    }
+
+    /// Whether any operations were concurrent, or the document was ever deleted.
+    pub(in crate::document) fn has_races(&self) -> bool {
+        let Races { contested, raced, deletions, settlements, .. } = &self.races;
+        !(contested.is_empty() && raced.is_empty() && deletions.is_empty() && settlements.is_empty())
+    }
+
+    /// Whether a list or text of a snapshot may hold copies by now. Finding them takes its removed elements.
+    pub(in crate::document) fn has_trimmed_copies(&self) -> bool {
+        let is_kept = |object: &&ObjectRef| {
+            self.base().is_some_and(|base| self.op(self.object(**object).maker).change <= base.cut)
+        };
+        self.races.rewritten.iter().take_while(is_kept).any(|object| self.may_hold_copies(*object))
+    }
+
+    pub(in crate::document) fn kept_object(&self, object: ObjectRef, last_edit: Option<u32>) -> KeptValue {
+        let found = self.object(object);
+        KeptValue::Object {
+            kind: found.kind,
+            rewritten: self.races.rewritten.contains(&object),
+            shared: self.races.shared.contains(&found.maker),
+            last_edit,
+        }
+    }
+
+    pub(super) fn restore_object(&mut self, maker: OpRef, kept: &KeptValue) {
+        if let KeptValue::Object { rewritten, shared, last_edit, .. } = *kept {
+            self.races.rewritten.extend(self.made(maker).filter(|_| rewritten));
+            self.races.shared.extend(shared.then_some(maker));
+            self.races.edits.extend(last_edit.map(|edit| ((maker, self.node(edit).actor), vec![edit])));
+        }
     }
 
     /// Every operation directly in a list or text, in no useful order.

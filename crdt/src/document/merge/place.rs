@@ -29,8 +29,14 @@ pub(in crate::document) struct Superseded {
 impl Scope<'_> {
     /// Merges the live values of `places`, given with automerge's winner first.
     pub(in crate::document) fn merge(&self, places: &[Place], mut values: Vec<(Node, ObjId)>) -> Merged {
+        let is_simple = |(node, id): &(Node, ObjId)| {
+            !matches!(node, Node::Scalar(Json::Counter(_)))
+                || self.op(id).is_none_or(|op| !self.is_summed(op) || self.index.is_only_incremented(op))
+        };
         let is_quiet = match places {
-            [place] => values.len() == 1 && !self.index.is_contested(*place),
+            [place] => {
+                matches!(values.as_slice(), [only] if is_simple(only)) && !self.index.is_contested(*place)
+            }
             _ => values.is_empty(),
         };
         let ops: Option<Vec<OpRef>> =
@@ -39,7 +45,7 @@ impl Scope<'_> {
         let Some(mut ops) = ops else {
             return Merged { entry: Entry::new(values, true), superseded: Vec::new() };
         };
-        let mut is_plain = values.len() == 1;
+        let is_plain = values.len() == 1;
         let mut superseded = Vec::new();
         for (rank, by) in self.superseded(places, &ops).into_iter().rev() {
             superseded.push(Superseded { node: values.remove(rank).0, value: ops.remove(rank), by });
@@ -48,10 +54,7 @@ impl Scope<'_> {
         if values.len() > 1 && !values.iter().all(|(_, op)| self.is_discarded(*op)) {
             values.retain(|(_, op)| !self.is_discarded(*op));
         }
-        let is_alone = matches!(places, [place] if is_plain && self.index.raced_at(*place).next().is_none());
-        if !is_alone {
-            is_plain &= !self.count(places, &mut values);
-        }
+        self.count(places, &mut values);
         Merged { entry: Entry::new(self.unite(values), is_plain), superseded }
     }
 
@@ -101,6 +104,17 @@ impl Scope<'_> {
         if found.len() == live.len() && !dead.iter().any(is_last_removal) { Vec::new() } else { found }
     }
 
+    /// Whether the live values at a place are concurrent, and no removed value is a copy of one of them.
+    pub(in crate::document) fn stand_alone(&self, places: &[Place], live: &[OpRef]) -> bool {
+        let is_quiet = live.len() == 1 && matches!(places, [place] if !self.index.is_contested(*place));
+        let stands_alone = |value: &OpRef| {
+            let mut others = self.unseen(places, &self.clock(self.change(*value))).into_iter();
+            live.iter().all(|other| other == value || self.concurrent(*value, *other))
+                && others.all(|op| live.contains(&op) || !self.are_copies(*value, op))
+        };
+        is_quiet || (live.len() <= COPIES_MAX && live.iter().all(stands_alone))
+    }
+
     /// Whether two operations at one place are the same declarative write, made concurrently.
     fn are_copies(&self, one: OpRef, other: OpRef) -> bool {
         let is_equal = self.content(one) == self.content(other);
@@ -134,14 +148,14 @@ impl Scope<'_> {
     }
 
     /// Gives each tagged counter its value: what it was set to, plus every increment at the place that no write had
-    /// seen. Returns whether there is such a counter.
-    fn count(&self, places: &[Place], values: &mut Vec<((Node, ObjId), OpRef)>) -> bool {
+    /// seen.
+    fn count(&self, places: &[Place], values: &mut Vec<((Node, ObjId), OpRef)>) {
         let creates = |op: OpRef| self.is_summed(op) && self.intent(op) == Intent::Increment;
         if values.iter().any(|(_, op)| self.is_summed(*op) && !creates(*op)) {
             values.retain(|(_, op)| !creates(*op));
         }
         let Some(first) = values.iter().map(|(_, op)| *op).find(|op| self.is_summed(*op)) else {
-            return false;
+            return;
         };
         let amount = |op: OpRef| self.index.op(op).content.cast_signed();
         let mut seen = Clock::clone(&self.clock(self.change(first)));
@@ -160,7 +174,6 @@ impl Scope<'_> {
         for ((node, _), op) in values.iter_mut().filter(|(_, op)| self.is_summed(*op)) {
             *node = Node::Scalar(Json::Counter(amount(*op).wrapping_add(sum)));
         }
-        true
     }
 
     /// Joins the objects that read as one.

@@ -54,6 +54,7 @@ pub(super) fn replay<R: ReadDoc>(
         view,
         scope,
         is_text,
+        has_copies: objects.len() > 1 || objects.iter().any(|object| index.may_hold_copies(*object)),
         order: Order::new(),
         writers,
         written: BTreeMap::new(),
@@ -86,6 +87,8 @@ struct Replay<'a, R> {
     view: &'a View<'a, R>,
     scope: &'a Scope<'a>,
     is_text: bool,
+    /// Without any, only the order is wanted.
+    has_copies: bool,
     order: Order,
     writers: BTreeMap<Actor, Writer>,
     /// The changes that declared each value, or each run of characters.
@@ -112,7 +115,7 @@ impl<R: ReadDoc> Replay<'_, R> {
         }
         let own = writer.ops[writer.finished..writer.replayed].to_vec();
         writer.finished = writer.replayed;
-        if !self.spend(0) {
+        if !self.has_copies || !self.spend(0) {
             return Ok(());
         }
         self.work_left.set(self.work_left.get().saturating_add(own.len() * WORK_PER_OP));

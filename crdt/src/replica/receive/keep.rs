@@ -5,7 +5,7 @@ use super::Taken;
 use crate::admission::{Orphan, Waiting};
 use crate::codec;
 use crate::delta::VerifiedDelta;
-use crate::history::{DocumentHistory, load_verified, stored_delta};
+use crate::history::{DocumentHistory, Load, load_recent, stored_delta};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::incarnation::VerifiedIncarnation;
 
@@ -135,12 +135,23 @@ impl Core {
         if self.documents.history(&key).is_some() {
             return Ok(());
         }
-        let store = &step.transaction;
+        self.read_history(step, space_id, document, load_recent)
+    }
+
+    pub(in crate::replica) fn read_history(
+        &mut self,
+        step: &Step<'_>,
+        space_id: SpaceId,
+        document: &DocumentName,
+        load: Load,
+    ) -> Result<(), StoreError> {
+        let Some(space) = self.spaces.get(&space_id) else { return Ok(()) };
+        let (key, store) = ((space.index, document.clone()), &step.transaction);
         let incarnation = |actor| match self.screener.incarnation(actor) {
             Some(known) => Ok(Some(known)),
             None => self.stored_incarnation(step, space_id, actor),
         };
-        let loaded = load_verified(store, space.index, space_id, document, &incarnation);
+        let loaded = load(store, space.index, space_id, document, &incarnation);
         // Whoever reads of the damage wants to know where it is.
         let (history, pending) = loaded.map_err(|error| match error {
             StoreError::Corrupt(what) if !what.contains(document.as_str()) => {

@@ -22,7 +22,7 @@ impl Core {
     ) -> Result<Taken, StoreError> {
         if self.meets_history(delta) {
             let (space, document) = (delta.delta().space, &delta.delta().document);
-            self.load_history(step, space, document)?;
+            self.load_history_for(step, (space, document), delta.chunks(), &[])?;
             let Ok(history) = self.loaded_history(space, document) else { return Ok(Taken::Unknown) };
             let known = delta.chunks().iter().take_while(|chunk| history.contains(&chunk.hash)).count();
             let next = delta.chunks().get(known).map(|chunk| history.check(chunk));

@@ -1,0 +1,87 @@
+//! Rows that only speed up long histories. Any of them may be missing, stale or damaged, and is then ignored.
+//!
+//! They live in [`Table::Meta`], where release 0.1.0 does not look. Each value starts with a checksum of its key and
+//! the rest of the value, followed by a format version.
+
+use minicbor::{Decode, Encode};
+use sha2::{Digest, Sha256};
+
+use super::tables::{SpaceIndex, walk_prefix};
+use super::{Row, StoreError, StoreRead, Table};
+use crate::codec;
+use crate::id::DocumentName;
+use crate::planted::is_planted;
+
+/// Start of every key.
+pub(crate) const PREFIX: &[u8] = b"cache/";
+/// Raise it when a format, a digest or a merge rule changes. Rows of other versions are ignored.
+const VERSION: u8 = 1;
+const CHECKSUM_BYTES: usize = 16;
+
+/// Changes of a document between two saves. A shorter history has no cache rows.
+pub(crate) fn interval() -> u64 {
+    if is_planted("snapshot-often") { 4 } else { 512 }
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum Cache {
+    /// Each actor's last change, and the totals of the history.
+    Summary = 1,
+    /// Hash prefixes of a run of one actor's changes.
+    Hashes = 2,
+    /// The live values after one change.
+    Snapshot = 3,
+}
+
+/// Start of the keys of a space.
+pub(crate) fn space_prefix(space: SpaceIndex) -> Vec<u8> {
+    [PREFIX, &space.all()].concat()
+}
+
+impl Cache {
+    pub(crate) const ALL: [Self; 3] = [Self::Summary, Self::Hashes, Self::Snapshot];
+
+    pub(crate) fn prefix(self, space: SpaceIndex) -> Vec<u8> {
+        [space_prefix(space), vec![self as u8]].concat()
+    }
+
+    pub(crate) fn key(self, space: SpaceIndex, name: &DocumentName, rest: &[u8]) -> Vec<u8> {
+        [self.prefix(space).as_slice(), name.as_str().as_bytes(), &[0], rest].concat()
+    }
+
+    /// A document's rows of this kind, in key order.
+    pub(crate) fn rows(
+        self,
+        store: &dyn StoreRead,
+        space: SpaceIndex,
+        name: &DocumentName,
+    ) -> Result<Vec<Row>, StoreError> {
+        let mut rows = Vec::new();
+        walk_prefix(store, Table::Meta, &self.key(space, name, &[]), |key, value| {
+            rows.push((key.to_vec(), value.to_vec()));
+            Ok(())
+        })?;
+        Ok(rows)
+    }
+}
+
+/// The row that holds a record.
+pub(crate) fn seal<T: Encode<()>>(key: Vec<u8>, record: &T) -> Row {
+    let body = [vec![VERSION], codec::encode(record)].concat();
+    let value = [&checksum(&key, &body)[..CHECKSUM_BYTES], &body].concat();
+    (key, value)
+}
+
+/// The record of an intact row of this version.
+pub(crate) fn open<'b, T: Decode<'b, ()>>(key: &[u8], value: &'b [u8]) -> Option<T> {
+    let body = value.get(CHECKSUM_BYTES..).filter(|_| is_intact(key, value))?;
+    codec::decode(body.strip_prefix(&[VERSION])?, "cache row").ok()
+}
+
+pub(crate) fn is_intact(key: &[u8], value: &[u8]) -> bool {
+    value.split_at_checked(CHECKSUM_BYTES).is_some_and(|(sum, body)| checksum(key, body).starts_with(sum))
+}
+
+fn checksum(key: &[u8], body: &[u8]) -> [u8; 32] {
+    Sha256::new().chain_update(key).chain_update(body).finalize().into()
+}

@@ -1,0 +1,140 @@
+//! Builds documents for readers: from a snapshot for the present, and from further back for the past.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use super::{ReadFault, Reader, Shared};
+use crate::document::Poison;
+use crate::id::{DocumentName, SpaceId};
+use crate::limits::DOCUMENT_OBJECTS_ADVISED;
+use crate::store::cache;
+use crate::store::tables::DocumentRecord;
+use crate::view::{BuiltView, SnapshotOffer, Source, ViewCache};
+
+/// Times a view is brought up to date for one read while a writer keeps adding; after that the view
+/// is a little ahead of its record, or behind.
+const VIEW_PASSES_MAX: usize = 4;
+/// Snapshots that wait for the replica. While so many do, no other is taken.
+const OFFERS_MAX: usize = 16;
+
+/// How far back a view must reach.
+#[derive(Clone, Copy, PartialEq)]
+enum Reach {
+    Present,
+    /// Further than a snapshot of so many changes.
+    Before(u64),
+}
+
+/// A build that panicked is contained in the document, so a poisoned lock holds something usable.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Reader {
+    /// Builds the document with its whole history if need be, brings it up to date, and looks at it. The second value
+    /// holds the changes that building it could not apply: the caller reports them to the replica.
+    ///
+    /// # Errors
+    /// [`ReadFault`].
+    pub fn view<T>(
+        &self,
+        space: SpaceId,
+        name: &DocumentName,
+        look: impl FnOnce(&BuiltView, &DocumentRecord) -> T,
+    ) -> Result<(T, Vec<Poison>), ReadFault> {
+        self.look(space, name, Reach::Before(0), look)
+    }
+
+    /// As [`Reader::view`], but a long history starts from its newest snapshot (see
+    /// [`crate::document::Document::trimmed_until`]). While the answer does not suffice, it goes further back.
+    ///
+    /// # Errors
+    /// [`ReadFault`].
+    pub fn recent<T>(
+        &self,
+        space: SpaceId,
+        name: &DocumentName,
+        mut look: impl FnMut(&BuiltView, &DocumentRecord) -> T,
+        suffices: impl Fn(&T) -> bool,
+    ) -> Result<(T, Vec<Poison>), ReadFault> {
+        let mut reach = Reach::Present;
+        loop {
+            let ((seen, trimmed), poison) =
+                self.look(space, name, reach, |view, known| (look(view, known), view.trimmed()))?;
+            if trimmed == 0 || suffices(&seen) {
+                return Ok((seen, poison));
+            }
+            reach = Reach::Before(trimmed);
+        }
+    }
+
+    /// The snapshots that reads have taken since the last call, for [`crate::replica::Event::Snapshot`].
+    pub fn take_snapshots(&self) -> Vec<SnapshotOffer> {
+        std::mem::take(&mut lock(&self.offers))
+    }
+
+    fn look<T>(
+        &self,
+        space: SpaceId,
+        name: &DocumentName,
+        reach: Reach,
+        look: impl FnOnce(&BuiltView, &DocumentRecord) -> T,
+    ) -> Result<(T, Vec<Poison>), ReadFault> {
+        let source = Source { store: self.store(), space: self.space(space)?.index, name };
+        let (key, mut record) = ((source.space, name.clone()), self.document(space, name)?);
+        let is_long = record.changes >= cache::interval();
+        let views = if reach != Reach::Present && is_long && source.has_snapshot()? {
+            &self.past
+        } else {
+            &self.views
+        };
+        let shared = shared(&mut lock(views), &key);
+        let mut view = lock(&shared);
+        match reach {
+            Reach::Present => view.trim(source, record.changes)?,
+            Reach::Before(changes) if view.trimmed() >= changes.max(1) || view.document().changes() == 0 => {
+                *view = BuiltView::before(changes)
+            }
+            Reach::Before(_) => {}
+        }
+        let mut poison = Vec::new();
+        for _ in 0..VIEW_PASSES_MAX {
+            if view.document().heads() == record.heads || !poison.is_empty() {
+                break;
+            }
+            let (was_built, commit) = (view.document().changes() > 0, record.commit);
+            poison =
+                if is_long { view.refresh_recent(source) } else { view.refresh(self.store(), key.0, name) }?;
+            record = self.document(space, name)?;
+            let is_stuck =
+                view.document().heads() != record.heads && (record.commit == commit || !poison.is_empty());
+            if was_built && is_stuck && self.has_fork(key.0, name)? {
+                // The view may hold a branch that has since been replaced.
+                (*view, poison) = (BuiltView::empty(), Vec::new());
+            }
+        }
+        let seen = look(&view, &record);
+        if reach == Reach::Present && is_long && lock(&self.offers).len() < OFFERS_MAX {
+            let offer = view.offer(source).ok().flatten();
+            lock(&self.offers).extend(offer);
+        }
+        let bytes = view.approximate_bytes();
+        if view.document().objects() > DOCUMENT_OBJECTS_ADVISED {
+            lock(&self.large).note(&key, view.document().objects());
+        }
+        drop(view);
+        let mut views = lock(views);
+        // Others may have had it dropped while it was built.
+        views.insert(key, shared, bytes);
+        views.trim();
+        Ok((seen, poison))
+    }
+}
+
+fn shared(views: &mut ViewCache<Shared>, key: &crate::view::DocumentKey) -> Shared {
+    if let Some(shared) = views.touch(key) {
+        return shared.clone();
+    }
+    let shared = Shared::new(Mutex::new(BuiltView::empty()));
+    views.insert(key.clone(), shared.clone(), 0);
+    shared
+}
