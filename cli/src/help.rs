@@ -76,6 +76,8 @@ const EXAMPLES: &[&str] = &[
     "set config/web /replicas 5",
     r#"set config/web /colour '"blue"'"#,
     "space create shops",
+    "space init shops --out secrets",
+    "space bootstrap --admin-key secrets/admin.pem --out secrets/bootstrap-2",
     "space leave shops --dry-run",
     "splice notes /body 0 0 Hello",
     "status --all",

@@ -55,7 +55,7 @@ impl Address {
     }
 
     /// Turns a relayed address into that of its relay.
-    pub(crate) fn strip_circuit(&mut self) {
+    pub fn strip_circuit(&mut self) {
         if let Some(relay) = self.0.strip_suffix(CIRCUIT).filter(|relay| !relay.is_empty()) {
             self.0.truncate(relay.len());
         }

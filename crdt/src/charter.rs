@@ -22,6 +22,7 @@ mod graph;
 mod invite;
 mod label;
 mod members;
+mod offline;
 mod right;
 mod standing;
 mod statement;
@@ -37,6 +38,7 @@ pub use genesis::{Genesis, GenesisError, Policy};
 pub use invite::{InviteState, JoinRefused, JoinRequest};
 pub use label::{Label, LabelError};
 pub use members::{Admitted, Member};
+pub use offline::OFFLINE_KEY_NAME;
 pub use right::{Prefix, PrefixError, Right, Role, covers};
 pub use standing::{Cutoff, Warrant};
 pub use statement::{
@@ -119,6 +121,7 @@ pub struct Charter {
     /// Statements of each issuer beyond the ordinary bounds.
     reserve_used: BTreeMap<AuthorKey, usize>,
     invites: BTreeMap<StatementId, InviteState>,
+    offline_keys: BTreeSet<AuthorKey>,
     joins: usize,
     fingerprint: u64,
 }
@@ -135,6 +138,7 @@ impl Charter {
             frontiers: BTreeMap::new(),
             reserve_used: BTreeMap::new(),
             invites: BTreeMap::new(),
+            offline_keys: BTreeSet::new(),
             joins: 0,
             fingerprint: 0,
         }
@@ -400,6 +404,7 @@ impl Charter {
         let [a, b, c, d, e, f, g, h, ..] = salted;
         let term = u64::from_be_bytes([a, b, c, d, e, f, g, h]);
         self.fingerprint = self.fingerprint.wrapping_add(term);
+        self.offline_keys.extend(offline::marked_by(&statement));
         self.charge(&statement);
         let (position, revision) = (self.graph.push(statement), self.revision());
         self.authority.push(&self.graph, authorised);

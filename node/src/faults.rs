@@ -3,6 +3,7 @@
 //! Promises: a fault names the place of the value to change, and holds no secret. Leaves out what only a start can
 //! find out, such as a port that is taken.
 
+use crate::bootstrap::Bootstrap;
 use crate::config::{ConfigFault, Explained};
 use crate::http::{Exposure, socket_group_exists};
 use crate::network::address;
@@ -37,6 +38,8 @@ impl Explained {
         if let Err((key, message)) = Exposure::of(config, &extras) {
             fault(key, Some(message));
         }
+        let secret = extras.bootstrap.as_deref().map(Bootstrap::read);
+        fault("bootstrap", secret.and_then(Result::err));
         faults
     }
 }

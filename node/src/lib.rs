@@ -1,6 +1,7 @@
 //! A node of Starling: the shell round the core. libp2p, HTTP, metrics, configuration.
 
 pub mod aside;
+pub mod bootstrap;
 pub mod clock;
 pub mod config;
 mod data_dir;

@@ -41,6 +41,7 @@ mod places;
 mod quic;
 mod relays;
 mod requests;
+mod sweep;
 mod task;
 #[cfg(test)]
 mod tests;
@@ -57,7 +58,9 @@ pub use command::{Command, MessageToken, Verdict};
 pub use counters::NetworkCounts;
 pub use event::{DialFailure, Discovery, Event, Offence, RequestFailure};
 pub use handle::{NetworkHandle, SendError};
+pub(crate) use listen::probe_listeners;
 pub use liveness::Patience;
+pub(crate) use sweep::sweep_seeds;
 pub use traffic::{PeerBytes, TrafficByPeer};
 
 use crate::metrics::Registry;

@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use starling_crdt::address::Address;
 use starling_crdt::charter::{Label, Ticket, TicketError};
-use starling_crdt::id::{AuthorKey, StoreId};
+use starling_crdt::id::{AuthorKey, SpaceId, StoreId};
 use starling_crdt::replica::{LocalRequest, Options, Replica};
 use starling_crdt::store::StoreError;
 use starling_crdt::view::Reader;
 use starling_store::{OpenError, RedbStore, StoreOptions};
 use zeroize::Zeroizing;
 
+use crate::bootstrap::Bootstrap;
 use crate::clock::Clock;
 use crate::config::{ByteSize, Config, Extras};
 use crate::driver::{self, Inbox, Intake, Outlet, Screening, Shared, TimedStore};
@@ -192,6 +193,12 @@ impl NodeBuilder {
         }
         // Whatever can be wrong with the configuration fails before anything is written.
         let mut http = Http::bind_tcp(config, &self.extras).await?;
+        let unusable = |reason| StartError::Seed { text: "bootstrap".to_owned(), reason };
+        let secret = self.extras.bootstrap.as_deref().map(Bootstrap::read).transpose().map_err(unusable)?;
+        // With an existing store, a second node on the same directory should hear about that, not about its ports.
+        if !config.data_dir.join(STORE_FILE).exists() {
+            network::probe_listeners(&config.listen)?;
+        }
         make_data_dir(&config.data_dir)?;
         crate::data_dir::undo_fs_group(&config.data_dir);
         let author = identity::load_or_make(&config.data_dir)?;
@@ -213,6 +220,9 @@ impl NodeBuilder {
         store.keep_reserve();
         let metrics = Metrics::new();
         let store = TimedStore::new(store, metrics.clone());
+        let admission = secret.as_ref().map(|secret| {
+            (secret.ticket(), secret.admit(&author, label(config.name.as_str()), clock.now().wall))
+        });
         let seed = author.seed();
         let options = Options {
             name: label(config.name.as_str()),
@@ -254,6 +264,15 @@ impl NodeBuilder {
         for ticket in tickets {
             node.service.expect_first_sync(ticket.genesis.space_id()).map_err(AskError::Refused)?;
             node.handle.request(LocalRequest::Join { ticket: Box::new(ticket) }).await?;
+        }
+        if let Some((ticket, statements)) = admission {
+            node.service.bootstrap(ticket, statements).await.map_err(|error| unusable(error.to_string()))?;
+            tokio::spawn(meet_seeds(
+                node.service(),
+                node.network.clone(),
+                config.join.clone(),
+                ticket.genesis.space_id(),
+            ));
         }
         Ok(node)
     }
@@ -366,6 +385,19 @@ impl Node {
         self.network.shutdown().await;
         tracing::info!(event = "stopped", "stopped");
         if served { ended } else { Err(NodeDied) }
+    }
+}
+
+/// Looks behind the seed names for hosts that are not known members of `space`, until the node stops.
+async fn meet_seeds(service: Service, network: NetworkHandle, seeds: Vec<String>, space: SpaceId) {
+    let known = || async {
+        let members = service.members(&space.to_string()).await.unwrap_or_default();
+        members.items.into_iter().flat_map(|member| member.addresses).collect()
+    };
+    let mut stopping = service.stopping();
+    tokio::select! {
+            () = network::sweep_seeds(&network, &seeds, known) => {}
+            () = stopping.requested() => {}
     }
 }
 

@@ -9,6 +9,7 @@
 mod access;
 mod backend;
 mod batch;
+mod bootstrap;
 mod census;
 mod charter;
 mod compare;

@@ -10,6 +10,8 @@ use starling_api::duration::told;
 use starling_api::space::{CreateInvite, Role};
 
 use crate::args::{Global, duration};
+use crate::commands::offline::admin_key::AdminKeyArgs;
+use crate::commands::offline::bootstrap;
 use crate::connect::Session;
 use crate::failure::Outcome;
 use crate::output::{Output, hint};
@@ -34,6 +36,8 @@ pub(crate) struct InviteArgs {
     /// How long the ticket is valid, such as 90m, 24h, 7d or `never`.
     #[arg(long, value_name = "TIME|never", default_value = "24h", value_parser = lifetime)]
     expires: Lifetime,
+    #[command(flatten)]
+    key: AdminKeyArgs,
 }
 
 /// How long a ticket is good for.
@@ -91,7 +95,10 @@ pub(crate) async fn run(global: &Global, args: InviteArgs, out: &mut Output) -> 
             Lifetime::Endless => None,
         },
     };
-    let invite = session.client.invite(&space, &wanted).await?;
+    let invite = match args.key.load()? {
+        Some(key) => bootstrap::invite(&session, &space, &key, &wanted).await?,
+        None => session.client.invite(&space, &wanted).await?,
+    };
     if out.is_json() {
         out.json(&invite)?;
     } else {

@@ -5,6 +5,7 @@
 
 pub(crate) mod admin_key;
 pub(crate) mod backup;
+pub(crate) mod bootstrap;
 pub(crate) mod compact;
 pub(crate) mod config;
 pub(crate) mod doctor;

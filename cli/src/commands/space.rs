@@ -8,6 +8,7 @@ use starling_api::space::{JoinState, LeaveQuery, Space};
 
 use crate::args::Global;
 use crate::commands::counted;
+use crate::commands::offline::bootstrap;
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Output, hint};
@@ -27,6 +28,10 @@ enum SpaceCommand {
     ///
     /// Exits with 5 if this node already has a space with that name.
     Create(CreateArgs),
+    /// Create a space without a node: an admin key to keep offline, and a secret for `up --bootstrap`.
+    Init(bootstrap::InitArgs),
+    /// Issue a new bootstrap secret for an existing space.
+    Bootstrap(bootstrap::BootstrapArgs),
     /// List this node's spaces.
     List,
     /// Show one space.
@@ -71,14 +76,16 @@ struct LeaveArgs {
 }
 
 pub(crate) async fn run(global: &Global, args: SpaceArgs, out: &mut Output) -> Outcome {
-    let session = Session::open(global)?;
+    let open = || Session::open(global);
     match args.command {
         SpaceCommand::Create(args) => {
-            let space = create(&session, &args).await?;
+            let space = create(&open()?, &args).await?;
             print_created(&space, out)?;
         }
+        SpaceCommand::Init(args) => return bootstrap::init(&args, out),
+        SpaceCommand::Bootstrap(args) => return bootstrap::issue(&open()?, &args, out).await,
         SpaceCommand::List => {
-            let list = session.client.spaces().await?;
+            let list = open()?.client.spaces().await?;
             if out.is_json() {
                 out.json(&list)?;
             } else {
@@ -89,6 +96,7 @@ pub(crate) async fn run(global: &Global, args: SpaceArgs, out: &mut Output) -> O
             }
         }
         SpaceCommand::Show { space } => {
+            let session = open()?;
             let wanted = match space {
                 Some(space) => space,
                 None => session.space().await?,
@@ -96,7 +104,7 @@ pub(crate) async fn run(global: &Global, args: SpaceArgs, out: &mut Output) -> O
             let space = session.client.space(&wanted).await?;
             print_one(&space, out)?;
         }
-        SpaceCommand::Leave(args) => leave(&session, &args, out).await?,
+        SpaceCommand::Leave(args) => leave(&open()?, &args, out).await?,
     }
     Ok(Exit::Done)
 }

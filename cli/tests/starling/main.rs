@@ -11,6 +11,7 @@ mod schema;
 #[allow(dead_code, reason = "each test uses the part it needs")]
 mod member;
 
+mod bootstrap;
 mod compare;
 mod compat;
 mod console;

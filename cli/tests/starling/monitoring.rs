@@ -18,6 +18,7 @@ pub fn monitored(directory: &Path, more: &[&str]) -> Node {
 
 /// The status and the whole response to a GET on the monitoring listener.
 pub fn probe(node: &Node, path: &str) -> (u16, String) {
+    until("it logs the address", TIMEOUT, || node.log().contains("metrics_listening"));
     let log = node.log();
     let line = log.lines().rfind(|line| line.contains("metrics_listening")).expect("it is logged");
     let event: Value = serde_json::from_str(line).expect("JSON");

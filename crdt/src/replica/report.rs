@@ -36,7 +36,7 @@ impl Core {
             membership: space.charter.member(self.identity.key()),
             has_ticket: space.ticket.is_some(),
             join_refused: space.join_refused.clone().or_else(|| self.own_removal(space)),
-            members: space.charter.members().count(),
+            members: space.charter.nodes().count(),
             documents: space.documents,
             changes: space.changes,
             bytes: space.bytes,
@@ -63,7 +63,7 @@ impl Core {
     /// Members of a space, by key.
     pub(super) fn member_reports(&self, now: Moment, id: SpaceId) -> Result<Vec<MemberReport>, Refusal> {
         let space = self.space(id)?;
-        Ok(space.charter.members().map(|member| self.member_report(now, space, member)).collect())
+        Ok(space.charter.nodes().map(|member| self.member_report(now, space, member)).collect())
     }
 
     pub(super) fn member_report(&self, now: Moment, space: &Space, member: Member) -> MemberReport {

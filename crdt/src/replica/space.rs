@@ -260,7 +260,7 @@ impl Space {
 
     /// Tells presence who belongs here.
     pub(super) fn members_changed(&mut self, now: Moment) {
-        let members: Vec<AuthorKey> = self.charter.members().map(|member| member.key).collect();
+        let members: Vec<AuthorKey> = self.charter.nodes().map(|member| member.key).collect();
         self.presence.set_members(now, members);
     }
 

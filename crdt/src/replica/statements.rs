@@ -261,6 +261,9 @@ impl Core {
         for member in admitted.iter().filter(|key| space.charter.is_member(**key)) {
             space.presence.add_member(step.now.monotonic, *member);
         }
+        if admitted.iter().any(|key| space.charter.is_offline_key(*key)) {
+            space.members_changed(step.now.monotonic);
+        }
         let removes = space.charter.revision() != revision;
         if removes {
             space.members_changed(step.now.monotonic);

@@ -262,3 +262,14 @@ pub struct Readmit {
     /// The hash of a quarantined change. A request may give a prefix.
     pub change: String,
 }
+
+/// Answer of `GET /v1/spaces/{space}/statements`: what the holder of an admin key needs to issue tickets.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct CharterExport {
+    /// A ticket that admits nobody. It is still a secret: it has the space's first gossip key.
+    pub template: String,
+    /// Every signed statement, in base64, each after those it cites.
+    pub statements: Vec<String>,
+}

@@ -50,6 +50,8 @@ macro_rules! extras {
 }
 
 extras! {
+    /// Become a writer in the space of this secret file from `starling space init`. Needs no other node.
+    bootstrap: PathBuf = "STARLING_BOOTSTRAP", "FILE";
     /// Serve --http with TLS, using this PEM certificate chain. SIGHUP reloads it. Requests then need a token.
     tls_cert: PathBuf = "STARLING_TLS_CERT", "FILE";
     /// The PEM private key for --tls-cert.

@@ -1,8 +1,8 @@
 //! Routes that administer membership.
 
 use starling_api::charter::{
-    CharterChange, CharterPage, CharterQuery, Grant, InviteList, LateChanges, LateQuery, Readmit, Revoke,
-    Statements, Submitted,
+    CharterChange, CharterExport, CharterPage, CharterQuery, Grant, InviteList, LateChanges, LateQuery,
+    Readmit, Revoke, Statements, Submitted,
 };
 
 use super::answer::{Answered, Asked, Names, Shaped, ok};
@@ -58,4 +58,8 @@ pub(super) async fn readmit(
     Shaped(asked): Shaped<Readmit>,
 ) -> Answered<Readmit> {
     service.readmit(&space, asked).await.map(ok)
+}
+
+pub(super) async fn export(service: Service, Names(space): Names<String>) -> Answered<CharterExport> {
+    service.export_charter(&space).await.map(ok)
 }

@@ -47,7 +47,7 @@ fn table() -> Vec<(&'static str, MethodRouter)> {
         (route::CHARTER, get(charter::log)),
         (route::REVOCATIONS, post(charter::revoke)),
         (route::GRANTS, post(charter::grant)),
-        (route::STATEMENTS, post(charter::submit)),
+        (route::STATEMENTS, get(charter::export).post(charter::submit)),
         (route::LATE_CHANGES, get(charter::late_changes)),
         (route::READMIT, post(charter::readmit)),
         (route::WAIT, post(spaces::wait)),

@@ -2,8 +2,9 @@
 
 use std::error::Error;
 use std::io;
-use std::net::TcpListener;
+use std::net::{IpAddr, TcpListener, UdpSocket};
 
+use libp2p::multiaddr::Protocol;
 use libp2p::swarm::Swarm;
 use libp2p::{Multiaddr, PeerId};
 
@@ -34,6 +35,28 @@ pub(super) fn advertised(texts: &[String], local: PeerId) -> Result<Vec<Multiadd
 
 fn bad(purpose: &'static str, text: &str, source: AddressError) -> NetworkError {
     NetworkError::Address { purpose, text: text.to_owned(), source }
+}
+
+/// Fails if none of the addresses can be bound, as starting the network would.
+pub(crate) fn probe_listeners(texts: &[String]) -> Result<(), NetworkError> {
+    let failure = |address: &Multiaddr| {
+        let mut parts = address.iter();
+        let ip: IpAddr = match parts.next()? {
+            Protocol::Ip4(ip) => ip.into(),
+            Protocol::Ip6(ip) => ip.into(),
+            _ => return None,
+        };
+        let error = match parts.next()? {
+            Protocol::Tcp(port) => TcpListener::bind((ip, port)).err()?,
+            Protocol::Udp(port) => UdpSocket::bind((ip, port)).err()?,
+            _ => return None,
+        };
+        Some(format!("{address}: {}", explain(&error)))
+    };
+    match listen_addresses(texts)?.iter().map(failure).collect::<Option<Vec<_>>>() {
+        Some(failures) if !failures.is_empty() => Err(NetworkError::NothingListens(failures)),
+        _ => Ok(()),
+    }
 }
 
 /// Listens on all `addresses` that can be; the others become events.

@@ -74,7 +74,7 @@ fn lock<T>(inner: &Mutex<T>) -> MutexGuard<'_, T> {
 type Kind = fn(&IpAddr) -> bool;
 
 /// The name in front of an address, and which of its addresses count.
-fn name_of(address: &Multiaddr) -> Option<(String, Kind)> {
+pub(super) fn name_of(address: &Multiaddr) -> Option<(String, Kind)> {
     match address.iter().next()? {
         Protocol::Dns(name) => Some((name.into_owned(), |_| true)),
         Protocol::Dns4(name) => Some((name.into_owned(), IpAddr::is_ipv4)),

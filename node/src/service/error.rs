@@ -80,8 +80,9 @@ impl From<Refusal> for ServiceError {
             .with_hint("`starling charter` shows by whom; an admin can readmit it with `starling grant`"),
             Refusal::NotAllowed { .. } => new(Code::NotAllowed).with_hint(OTHER_ROLE),
             Refusal::Issue(IssueError::Void(VoidReason::NotAdmin)) => {
-                Problem::new(Code::NotAllowed, "only an admin of the space may invite others")
-                    .with_hint("ask an admin to run `starling invite`; `starling members` shows who is one")
+                Problem::new(Code::NotAllowed, "only an admin of the space may invite others").with_hint(
+                    "run this on an admin's node (see `starling members`), or pass --admin-key FILE",
+                )
             }
             Refusal::KnownSpace(_) | Refusal::Issue(_) | Refusal::ThisNode => new(Code::WithoutEffect),
             Refusal::Precondition { heads } => precondition(&detail, &heads),

@@ -7,7 +7,10 @@ use std::{
     collections::BTreeSet,
     fs, io,
     path::{Path, PathBuf},
-    sync::atomic::{AtomicBool, Ordering},
+    sync::{
+        OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -27,6 +30,11 @@ const MARKER_PREFIX: &str = "joining-";
 /// How often a space is checked until its first sync.
 const CHECK_PERIOD: Duration = Duration::from_millis(250);
 
+/// How long a bootstrapped node looks for members before it counts as the first one: without any peer, and with peers
+/// that may yet turn out to be members.
+const ALONE_AFTER: Duration = Duration::from_secs(10);
+const AMONG_STRANGERS_AFTER: Duration = Duration::from_secs(60);
+
 const HINT: &str = "wait and try again; `starling status` shows what the node is waiting for";
 
 pub(super) struct Readiness {
@@ -34,6 +42,7 @@ pub(super) struct Readiness {
     unsynced: watch::Sender<BTreeSet<SpaceId>>,
     /// Joining a further space does not take a serving node out of its load balancer.
     was_ready: AtomicBool,
+    bootstrapped: OnceLock<SpaceId>,
 }
 
 impl Readiness {
@@ -46,6 +55,7 @@ impl Readiness {
             directory: directory.to_owned(),
             unsynced: watch::Sender::new(spaces.collect()),
             was_ready: AtomicBool::new(false),
+            bootstrapped: OnceLock::new(),
         }
     }
 
@@ -65,19 +75,25 @@ impl Readiness {
         self.unsynced.send_if_modified(|spaces| spaces.remove(&space));
     }
 
+    /// This node may be the first in the space, with nobody to sync with.
+    pub(super) fn allow_alone(&self, space: SpaceId) {
+        self.bootstrapped.get_or_init(|| space);
+    }
+
     fn is_unsynced(&self, space: SpaceId) -> bool {
         self.unsynced.borrow().contains(&space)
     }
 
     /// The error names no space, because the monitoring listener shows it to anybody.
     pub(super) fn check(&self, spaces: &[SpaceReport]) -> Result<(), ServiceError> {
-        if self.was_ready.load(Ordering::Relaxed) {
+        // A revoked node is no longer ready.
+        if self.was_ready.load(Ordering::Relaxed) && spaces.iter().any(|space| space.membership.is_some()) {
             return Ok(());
         }
         let reason = if spaces.is_empty() {
             "this node has no space"
         } else if spaces.iter().any(|space| space.membership.is_none()) {
-            "no member has approved the join"
+            "this node is not a member of its space"
         } else if spaces.iter().any(|space| self.is_unsynced(space.id)) {
             "the first sync has not finished"
         } else {
@@ -108,12 +124,24 @@ pub(super) async fn track(node: &Backend) {
     let mut unsynced = readiness.unsynced.subscribe();
     while let Ok(spaces) = unsynced.wait_for(|spaces| !spaces.is_empty()).await.map(|spaces| spaces.clone()) {
         for space in spaces {
-            if node.members(space).await.is_ok_and(|members| has_caught_up(&members)) {
+            let Ok(members) = node.members(space).await else { continue };
+            if has_caught_up(&members) || is_first(node, space, &members).await {
                 readiness.finish(space);
             }
         }
         tokio::time::sleep(CHECK_PERIOD).await;
     }
+}
+
+/// Whether this is a bootstrapped node that has found no other member.
+async fn is_first(node: &Backend, space: SpaceId, members: &[MemberReport]) -> bool {
+    let has_met =
+        |member: &MemberReport| !member.this_node && (member.connected || member.last_word.is_some());
+    let is_alone = members.iter().any(|member| member.this_node) && !members.iter().any(has_met);
+    let timeout = |peers| if peers == 0 { ALONE_AFTER } else { AMONG_STRANGERS_AFTER };
+    is_alone
+        && node.host.readiness.bootstrapped.get() == Some(&space)
+        && node.status().await.is_ok_and(|status| node.host.clock.uptime() >= timeout(status.peers))
 }
 
 /// Whether this node is a member and has as much as its neighbours last reported. Waiting for equal contents would

@@ -54,7 +54,7 @@ pub(super) const fn role_of_core(role: charter::Role) -> Role {
     }
 }
 
-pub(super) const fn role_for_core(role: Role) -> charter::Role {
+pub(crate) const fn role_for_core(role: Role) -> charter::Role {
     match role {
         Role::Reader => charter::Role::Reader,
         Role::Writer => charter::Role::Writer,

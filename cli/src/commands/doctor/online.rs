@@ -81,11 +81,24 @@ pub(crate) fn charter(space: &Space) -> Check {
 /// Connections, members and their versions.
 pub(super) fn of_others(status: &Status, spaces: &[(&Space, MemberList)], peers: &PeerList) -> Vec<Check> {
     let mut checks = vec![connections(spaces, peers)];
+    checks.extend(strangers(spaces, peers));
     for (space, list) in spaces {
         checks.extend(members(space, list));
     }
     checks.extend(versions(status, spaces));
     checks
+}
+
+/// Connected peers that share no space with this node. Usually each host has created a space of its own.
+fn strangers(spaces: &[(&Space, MemberList)], peers: &PeerList) -> Option<Check> {
+    let members: BTreeSet<_> =
+        spaces.iter().flat_map(|(_, list)| &list.items).map(|member| &member.key).collect();
+    let found: Vec<_> =
+        peers.items.iter().filter(|peer| peer.connected && !members.contains(&peer.key)).collect();
+    let places = named(found.iter().map(|peer| peer.address.clone().unwrap_or_else(|| peer.peer_id.clone())));
+    let count = counted(found.len() as u64, "connected peer");
+    let check = PEERS.warning(format!("this node shares no space with {count}: {places}"));
+    (!found.is_empty()).then(|| check.mended_by("starling space list, on each host: the IDs must match"))
 }
 
 fn others(list: &MemberList) -> impl Iterator<Item = &Member> {

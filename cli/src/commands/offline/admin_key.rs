@@ -24,7 +24,7 @@ pub(crate) struct AdminKeyArgs {
     admin_key: Option<PathBuf>,
 }
 
-pub(crate) struct AdminKey(Identity);
+pub(crate) struct AdminKey(pub(super) Identity);
 
 /// What the user agreed to. The node may be compromised, so nothing else is signed.
 #[derive(Clone, Copy)]

@@ -115,7 +115,7 @@ fn outdated(store: &dyn StoreRead, index: SpaceIndex, charter: &Charter) -> Vec<
         (is_old && matches!(seen.state, State::Alive | State::Suspect))
             .then(|| beacon.facts.name.as_str().to_owned())
     };
-    charter.members().filter_map(|member| name_if_outdated(member.key)).collect()
+    charter.nodes().filter_map(|member| name_if_outdated(member.key)).collect()
 }
 
 /// Writes [`NEXT_FILE`] whole or not at all.

@@ -5,8 +5,8 @@ use hyper::Method;
 use super::{Client, ClientError};
 use crate::{
     charter::{
-        CharterChange, CharterPage, CharterQuery, Grant, InviteList, LateChanges, LateQuery, Readmit, Revoke,
-        Statements, Submitted,
+        CharterChange, CharterExport, CharterPage, CharterQuery, Grant, InviteList, LateChanges, LateQuery,
+        Readmit, Revoke, Statements, Submitted,
     },
     route,
 };
@@ -26,6 +26,14 @@ impl Client {
     /// See [`ClientError`].
     pub async fn grant(&self, space: &str, request: &Grant) -> Result<CharterChange, ClientError> {
         self.send_json(Method::POST, &route::of_space(route::GRANTS, space), request).await
+    }
+
+    /// What the holder of an admin key needs to issue tickets.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn export_charter(&self, space: &str) -> Result<CharterExport, ClientError> {
+        self.read_json(&route::of_space(route::STATEMENTS, space)).await
     }
 
     /// Submits statements that were signed elsewhere.

@@ -39,7 +39,7 @@ pub fn space_summary(reader: &Reader, id: SpaceId, own: Option<AuthorKey>) -> Re
         changes,
         bytes,
         bytes_max: None,
-        members: charter.members().count() as u64,
+        members: charter.nodes().count() as u64,
         fingerprint: None,
         join_refused: None,
         created: report::time(genesis.time()),

@@ -3,8 +3,8 @@
 use starling_api::{
     Code,
     charter::{
-        CharterChange, CharterPage, CharterQuery, Grant, InviteList, LateChanges, LateQuery, Readmit, Revoke,
-        Statements, Submitted,
+        CharterChange, CharterExport, CharterPage, CharterQuery, Grant, InviteList, LateChanges, LateQuery,
+        Readmit, Revoke, Statements, Submitted,
     },
     route,
 };
@@ -39,6 +39,10 @@ pub(super) fn write(to: &mut Writer) {
         .answers(200, "Durable on this node.", to.schema::<Submitted>())
         .refuses(&[SPACE, BODY, INBOX, ISSUE]);
     to.operation(route::STATEMENTS, "post", operation);
+    let operation = Operation::new("export_charter", "Get what an admin key needs to issue tickets.")
+        .answers(200, "The signed statements and a ticket template.", to.schema::<CharterExport>())
+        .refuses(&[SPACE, INBOX]);
+    to.operation(route::STATEMENTS, "get", operation);
     let operation = Operation::new("late_changes", "Report on the changes that removals did not accept.")
         .parameters(to.query::<LateQuery>())
         .answers(200, "Totals, and the changes that stay.", to.schema::<LateChanges>())

@@ -1,0 +1,121 @@
+//! `space init`, `space bootstrap` and `invite --admin-key`: what an admin key issues outside a node.
+
+use std::fs::{DirBuilder, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use starling_api::ExitCode as Exit;
+use starling_api::space::{CreateInvite, Invite};
+use starling_node::bootstrap::{Bootstrap, Issuer};
+use starling_node::identity;
+use tempfile::NamedTempFile;
+
+use super::admin_key::{AdminKey, AdminKeyArgs};
+use crate::connect::Session;
+use crate::failure::{Failure, Outcome};
+use crate::output::{Output, hint};
+
+#[derive(Debug, Args)]
+pub(crate) struct InitArgs {
+    /// Name of the space.
+    name: String,
+    /// Directory for the files `admin.pem` and `bootstrap`. Existing files are never replaced.
+    #[arg(long, value_name = "DIR")]
+    out: PathBuf,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct BootstrapArgs {
+    /// The file to create.
+    #[arg(long, value_name = "FILE")]
+    out: PathBuf,
+    #[command(flatten)]
+    key: AdminKeyArgs,
+}
+
+pub(crate) fn init(args: &InitArgs, out: &mut Output) -> Outcome {
+    let admin =
+        identity::generate().map_err(|error| Failure::failed("cannot create a key").caused_by(&error))?;
+    let secret = Issuer::found(&args.name, &admin)?.bootstrap()?;
+    let (key_path, secret_path) = (args.out.join("admin.pem"), args.out.join("bootstrap"));
+    DirBuilder::new().recursive(true).mode(0o700).create(&args.out).map_err(unwritable(&args.out))?;
+    // The key comes first: a secret without it would start a space that nobody can administer.
+    for file in [Staged::new(&key_path, &admin.to_file())?, Staged::new(&secret_path, &secret.to_text())?] {
+        file.publish()?;
+    }
+    hint(&format!("keep {} offline and back it up: it is the only admin of the space", key_path.display()));
+    print(&secret, &secret_path, out)
+}
+
+pub(crate) async fn issue(session: &Session, args: &BootstrapArgs, out: &mut Output) -> Outcome {
+    let key = args.key.load()?.ok_or_else(|| {
+        Failure::usage("--admin-key is required")
+            .next("pass admin.pem from `space init`, or an admin node's identity.pem")
+    })?;
+    let space = session.space().await?;
+    let mut issuer = Issuer::from_export(&session.client.export_charter(&space).await?, &key.0)?;
+    let secret = issuer.bootstrap()?;
+    let file = Staged::new(&args.out, &secret.to_text())?;
+    // The fleet must know a secret before it exists, or nobody could withdraw it.
+    session.client.submit(&space, issuer.issued()).await?;
+    file.publish()?;
+    hint("earlier secrets stay valid until you withdraw them with `starling invite close`");
+    print(&secret, &args.out, out)
+}
+
+pub(crate) async fn invite(
+    session: &Session,
+    space: &str,
+    key: &AdminKey,
+    asked: &CreateInvite,
+) -> Result<Invite, Failure> {
+    let mut issuer = Issuer::from_export(&session.client.export_charter(space).await?, &key.0)?;
+    let ticket = issuer.invite(asked)?;
+    session.client.submit(space, issuer.issued()).await?;
+    Ok(Invite { ticket: ticket.to_text().to_string(), invite: ticket.invite.to_string() })
+}
+
+fn print(secret: &Bootstrap, path: &Path, out: &mut Output) -> Outcome {
+    let (space, invite) =
+        (secret.ticket().genesis.space_id().to_string(), secret.ticket().invite.to_string());
+    let file = path.display().to_string();
+    if out.is_json() {
+        out.json(&serde_json::json!({ "space": space, "invite": invite, "file": file }))?;
+    } else {
+        out.fields([("space", Some(space)), ("invite", Some(invite)), ("file", Some(file))])?;
+        hint("next: copy the file to each host and run `starling up --bootstrap FILE --join HOST`");
+    }
+    Ok(Exit::Done)
+}
+
+/// A private file that is written but does not have its name yet.
+struct Staged<'a> {
+    file: NamedTempFile,
+    directory: &'a Path,
+    path: &'a Path,
+}
+
+impl<'a> Staged<'a> {
+    fn new(path: &'a Path, text: &str) -> Result<Self, Failure> {
+        if path.symlink_metadata().is_ok() {
+            let exists = format!("{} already exists", path.display());
+            return Err(Failure::new(Exit::Precondition, "precondition-failed", exists)
+                .next("keep using it, or choose another --out"));
+        }
+        let directory = path.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
+        let mut file = NamedTempFile::new_in(directory).map_err(unwritable(path))?;
+        file.write_all(text.as_bytes()).and_then(|()| file.as_file().sync_all()).map_err(unwritable(path))?;
+        Ok(Self { file, directory, path })
+    }
+
+    fn publish(self) -> Result<(), Failure> {
+        let named = self.file.persist_noclobber(self.path).map_err(io::Error::from);
+        named.and_then(|_| File::open(self.directory)?.sync_all()).map_err(unwritable(self.path))
+    }
+}
+
+fn unwritable(path: &Path) -> impl Fn(io::Error) -> Failure {
+    move |error| Failure::failed(format!("cannot write {}", path.display())).caused_by(&error)
+}

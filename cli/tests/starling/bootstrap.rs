@@ -1,0 +1,122 @@
+//! Fleets that form from a bootstrap secret.
+
+use std::time::Duration;
+
+use serde_json::Value;
+
+use crate::monitoring::{monitored, probe};
+use crate::schema::fits;
+use crate::support::{Node, run, until};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A directory with the files of `space init`.
+struct Home {
+    directory: tempfile::TempDir,
+    invite: String,
+}
+
+impl Home {
+    fn new() -> Self {
+        let directory = tempfile::tempdir().expect("a directory");
+        let init =
+            ["--output", "json", "space", "init", "shop", "--out", directory.path().to_str().expect("UTF-8")];
+        let printed = run(init).expect(0).json();
+        fits("bootstrap", &printed);
+        run(init).expect(5);
+        Self { directory, invite: printed["invite"].as_str().expect("an ID").to_owned() }
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.directory.path().join(name).display().to_string()
+    }
+
+    fn start(&self, name: &str, secret: &str) -> Node {
+        monitored(self.path(name).as_ref(), &["--name", name, "--bootstrap", &self.path(secret)])
+    }
+}
+
+fn json(node: &Node, command: &str) -> Value {
+    node.run(&["--output", "json", command]).expect(0).json()
+}
+
+fn connect(from: &Node, to: &Node) {
+    from.run(&["peers", "add", json(to, "status")["listen"][0].as_str().expect("an address")]).expect(0);
+}
+
+fn members(node: &Node) -> Vec<Value> {
+    json(node, "members")["items"]
+        .as_array()
+        .expect("a list")
+        .iter()
+        .map(|member| member["name"].clone())
+        .collect()
+}
+
+fn replicates(from: &Node, to: &Node, name: &str) {
+    from.run(&["put", name, "{}"]).expect(0);
+    until(name, TIMEOUT, || to.run(&["get", name]).code == Some(0));
+}
+
+#[test]
+fn hosts_that_start_apart_end_in_one_space_and_restarts_add_nothing() {
+    let home = Home::new();
+    let (a, b) = (home.start("a", "bootstrap"), home.start("b", "bootstrap"));
+    b.run(&["put", "early", "{}", "--confirm", "all"]).expect(0);
+    until("a lone host is ready", TIMEOUT, || probe(&a, "/readyz?joined").0 == 200);
+    assert_eq!(json(&a, "status")["warnings"], serde_json::json!([]));
+    connect(&b, &a);
+    until("the early write arrives", TIMEOUT, || a.run(&["get", "early"]).code == Some(0));
+    replicates(&a, &b, "late");
+    let statements = b.run(&["charter"]).expect(0).stdout.lines().count();
+    b.kill();
+    let b = home.start("b", "bootstrap");
+    assert_eq!(b.run(&["charter"]).expect(0).stdout.lines().count(), statements);
+    assert_eq!(members(&b), ["a", "b"]);
+}
+
+#[test]
+fn a_withdrawn_secret_keeps_its_hosts_and_admits_no_more() {
+    let home = Home::new();
+    let (a, b) = (home.start("a", "bootstrap"), home.start("b", "bootstrap"));
+    connect(&b, &a);
+    replicates(&b, &a, "before");
+    until("a knows b's version", TIMEOUT, || json(&a, "members")["items"][1]["version"].is_string());
+    let key = home.path("admin.pem");
+    let as_admin = |args: &[&str]| a.run(&[args, &["--admin-key", &key]].concat()).expect(0);
+    as_admin(&["invite", "close", &home.invite]);
+    b.kill();
+    let b = home.start("b", "bootstrap");
+    replicates(&b, &a, "after");
+
+    let late = home.start("late", "bootstrap");
+    late.run(&["put", "unwanted", "{}"]).expect(0);
+    connect(&late, &a);
+    until("the late host learns of it", TIMEOUT, || late.run(&["put", "unwanted", "{}"]).code == Some(4));
+    assert_eq!(probe(&late, "/readyz?joined").0, 503);
+    late.run(&["get", "after"]).expect(3);
+    a.run(&["get", "unwanted"]).expect(3);
+    assert_eq!(members(&a), ["a", "b"]);
+
+    as_admin(&["space", "bootstrap", "--out", &home.path("second")]);
+    let c = home.start("c", "second");
+    connect(&c, &b);
+    replicates(&c, &a, "new-secret");
+    late.kill();
+    replicates(&home.start("late", "second"), &a, "second-try");
+
+    a.run(&["invite"]).expect(4);
+    a.run(&["invite", "--admin-key", &home.path("b/identity.pem")]).expect(4);
+    let ticket = as_admin(&["invite", "--role", "reader"]);
+    replicates(&a, &Node::start(home.path("reader").as_ref(), &["--join", ticket.line()]), "ticket");
+}
+
+#[test]
+fn doctor_warns_when_hosts_have_different_secrets() {
+    let (one, other) = (Home::new(), Home::new());
+    let (a, b) = (one.start("a", "bootstrap"), other.start("b", "bootstrap"));
+    connect(&a, &b);
+    until("doctor warns", TIMEOUT, || {
+        a.run(&["doctor"]).stdout.contains("shares no space with 1 connected peer")
+    });
+}

@@ -1,0 +1,28 @@
+//! Keys that have rights but never run a node: an offline admin key, or the key in a bootstrap secret.
+//!
+//! Nobody should dial them, wait for them or report them as away. The mark changes no right.
+
+use super::{Charter, Grant, Member, Statement, StatementBody};
+use crate::id::AuthorKey;
+
+/// A grant on the whole space with this name marks its key as offline. Only an admin can issue one.
+pub const OFFLINE_KEY_NAME: &str = "(offline key)";
+
+pub(super) fn marked_by(statement: &Statement) -> Option<AuthorKey> {
+    let StatementBody::Grant(Grant { member, prefix: None, name: Some(name), .. }) = &statement.body else {
+        return None;
+    };
+    (name.as_str() == OFFLINE_KEY_NAME).then_some(*member)
+}
+
+impl Charter {
+    /// Whether a key is marked as running no node.
+    pub fn is_offline_key(&self, key: AuthorKey) -> bool {
+        self.offline_keys.contains(&key)
+    }
+
+    /// The members that run a node, ordered by key.
+    pub fn nodes(&self) -> impl Iterator<Item = Member> + '_ {
+        self.members().filter(|member| !self.is_offline_key(member.key))
+    }
+}

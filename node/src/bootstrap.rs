@@ -1,0 +1,135 @@
+//! Bootstrap secrets: files that let a host join a space without reaching a member.
+//!
+//! A secret is a reusable writer ticket whose invite key has also been granted the writer role, so each host can use
+//! that key to approve its own join. The file has a version line, the ticket, and the space's statements in base64,
+//! separated by white space. The ticket's checksum and the statements' signatures detect damage.
+
+mod issuer;
+
+use std::{fs::File, io::Read as _, path::Path};
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use starling_crdt::{
+    charter::{Charter, JoinRequest, Label, Role, Ticket, VerifiedStatement},
+    identity::Identity,
+    time::WallTime,
+};
+use zeroize::Zeroizing;
+
+pub use issuer::Issuer;
+
+const HEADER: &str = "starling-bootstrap-";
+const VERSION: &str = "1";
+
+/// Far above a real secret, which takes about 1 kB for each member at the time it is issued.
+const FILE_BYTES_MAX: u64 = 64 * 1024 * 1024;
+
+/// A bootstrap secret.
+pub struct Bootstrap {
+    ticket: Ticket,
+    charter: Charter,
+}
+
+impl Bootstrap {
+    /// Reads and verifies a file. The error names the file and never quotes it.
+    pub(crate) fn read(path: &Path) -> Result<Self, String> {
+        let mut bytes = Vec::new();
+        File::open(path)
+            .and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes))
+            .map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+        let text = Zeroizing::new(starling_api::text::decode(bytes).unwrap_or_default());
+        Self::parse(&text).map_err(|why| format!("{} {why}", path.display()))
+    }
+
+    fn parse(text: &str) -> Result<Self, &'static str> {
+        const DAMAGED: &str = "is incomplete or damaged; copy it again";
+        let mut words = text.split_whitespace();
+        let first = words.next().unwrap_or_default();
+        match first.strip_prefix(HEADER) {
+            Some(VERSION) => {}
+            Some(_) => return Err("has an unknown format version; upgrade this node"),
+            None if first.starts_with("starling-ticket") => {
+                return Err("is a ticket; pass its text to --join instead");
+            }
+            None => {
+                return Err("is not a bootstrap secret; use the file `bootstrap` from `starling space init`");
+            }
+        }
+        let ticket = Ticket::parse(words.next().ok_or(DAMAGED)?).map_err(|_| DAMAGED)?;
+        let charter = decode_charter(&ticket, words).ok_or(DAMAGED)?;
+        let key = ticket.invite_identity().key();
+        let invite = charter.invite(ticket.invite).ok_or(DAMAGED)?.invite();
+        let is_whole = invite.invite_key == key && invite.role == Role::Writer && charter.is_member(key);
+        if is_whole { Ok(Self { ticket, charter }) } else { Err(DAMAGED) }
+    }
+
+    /// The contents of the file.
+    #[must_use]
+    pub fn to_text(&self) -> Zeroizing<String> {
+        let statements = Vec::from_iter(self.charter.statements().map(encode_statement)).join("\n");
+        Zeroizing::new(format!("{HEADER}{VERSION}\n{}\n{statements}\n", *self.ticket.to_text()))
+    }
+
+    /// The ticket inside, which names the space and the invite.
+    #[must_use]
+    pub fn ticket(&self) -> &Ticket {
+        &self.ticket
+    }
+
+    /// The statements that make `host` a member. For a host that they already admit or revoke, no join is added.
+    pub(crate) fn admit(&self, host: &Identity, name: Label, now: WallTime) -> Vec<VerifiedStatement> {
+        let witness = self.ticket.invite_identity();
+        let body = self.charter.witness(&JoinRequest::new(&self.ticket, host, name), witness.key(), now);
+        let join = body.ok().flatten().and_then(|body| self.charter.issue(&witness, now, body).ok());
+        self.charter.statements().cloned().chain(join).collect()
+    }
+}
+
+pub(crate) fn encode_statement(statement: &VerifiedStatement) -> String {
+    STANDARD.encode(statement.to_bytes())
+}
+
+fn decode_charter<'a>(ticket: &Ticket, statements: impl Iterator<Item = &'a str>) -> Option<Charter> {
+    let mut charter = Charter::new(ticket.genesis.clone());
+    for text in statements {
+        charter.insert(VerifiedStatement::from_bytes(&STANDARD.decode(text).ok()?).ok()?).ok()?;
+    }
+    Some(charter)
+}
+
+#[cfg(test)]
+mod tests {
+    use starling_crdt::charter::OFFLINE_KEY_NAME;
+
+    use super::*;
+
+    fn secret() -> Zeroizing<String> {
+        let admin = Identity::from_seed(&[1; 32]);
+        Issuer::found("shop", &admin).expect("a space").bootstrap().expect("a secret").to_text()
+    }
+
+    #[test]
+    fn hosts_join_separately_and_are_the_only_nodes_whatever_they_call_themselves() {
+        let secret = Bootstrap::parse(&secret().replace('\n', "\r\n")).expect("a secret");
+        let mut merged = Charter::new(secret.ticket.genesis.clone());
+        for seed in 2..5 {
+            let (host, name) =
+                (Identity::from_seed(&[seed; 32]), Label::new(OFFLINE_KEY_NAME).expect("a name"));
+            for statement in secret.admit(&host, name, WallTime(0)) {
+                merged.insert(statement).expect("room");
+            }
+            assert!(
+                merged.may_write(host.key(), &"a".parse().expect("a name")) && !merged.is_admin(host.key())
+            );
+        }
+        assert_eq!(merged.nodes().count(), 3);
+    }
+
+    #[test]
+    fn every_truncation_is_refused() {
+        let text = secret();
+        for end in 0..text.trim_end().len() {
+            assert!(Bootstrap::parse(&text[..end]).is_err(), "{end}");
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Meets every host behind a seed name that has several addresses.
+//!
+//! Dialling a name reaches one host. Bootstrapped hosts need no introduction, so they can form groups that each
+//! reach the name and never hear of each other. One connection between two groups merges them.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use futures::future::join_all;
+use libp2p::multiaddr::Protocol;
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::{sleep, timeout};
+
+use super::{Command, NetworkHandle, address};
+
+/// The pause between rounds doubles from the first value to the second.
+const PAUSE: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(30));
+/// Addresses tried in one round. The rest have their turn in later rounds.
+const PROBES_MAX: usize = 8;
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Dials each host behind the seeds once, unless `known` lists its address. Never returns.
+pub(crate) async fn sweep_seeds<F: Future<Output = Vec<String>>>(
+    network: &NetworkHandle,
+    seeds: &[String],
+    known: impl Fn() -> F,
+) {
+    let (mut pause, mut met, mut queue) = (PAUSE.0, BTreeSet::new(), VecDeque::new());
+    loop {
+        sleep(pause).await;
+        pause = (pause * 2).min(PAUSE.1);
+        if queue.is_empty() {
+            queue.extend(resolve(seeds).await);
+            met.retain(|socket| queue.contains(socket));
+        }
+        let known: BTreeSet<_> =
+            targets(&known().await).filter_map(|target| address::tcp_socket(&target.address)).collect();
+        queue.retain(|socket| !met.contains(socket) && !known.contains(socket));
+        let probes = Vec::from_iter(queue.drain(..queue.len().min(PROBES_MAX)).map(if_listening));
+        for socket in join_all(probes).await.into_iter().flatten() {
+            if network.send(Command::Dial { peer: None, addresses: vec![socket.to_string()] }).is_ok() {
+                met.insert(socket);
+            }
+        }
+    }
+}
+
+fn targets(texts: &[String]) -> std::vec::IntoIter<address::Target> {
+    Vec::from_iter(texts.iter().flat_map(|text| address::dialable(text).unwrap_or_default())).into_iter()
+}
+
+/// The TCP addresses of names that stand for several hosts. One IPv4 and one IPv6 address are taken to be one host.
+async fn resolve(seeds: &[String]) -> Vec<SocketAddr> {
+    let mut sockets = Vec::new();
+    for target in targets(seeds) {
+        let Some((name, wanted)) = super::names::name_of(&target.address) else { continue };
+        let (None, Some(Protocol::Tcp(port))) = (target.peer, target.address.iter().nth(1)) else { continue };
+        let Ok(found) = lookup_host((name, port)).await else { continue };
+        let (v4, v6): (Vec<_>, Vec<_>) =
+            found.filter(|socket| wanted(&socket.ip())).partition(SocketAddr::is_ipv4);
+        sockets.extend([v4, v6].into_iter().filter(|family| family.len() > 1).flatten());
+    }
+    sockets
+}
+
+async fn if_listening(socket: SocketAddr) -> Option<SocketAddr> {
+    timeout(PROBE_TIMEOUT, TcpStream::connect(socket)).await.ok()?.ok().map(|_| socket)
+}

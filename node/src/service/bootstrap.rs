@@ -1,0 +1,62 @@
+//! Joining with a bootstrap secret, and exporting what it takes to issue one.
+
+use starling_api::{charter::CharterExport, space::Role};
+use starling_crdt::{
+    address::Address,
+    charter::{Charter, Ticket, VerifiedStatement},
+    id::StatementId,
+    identity::Identity,
+    replica::Command,
+    seal::EpochKey,
+    view::ReadFault,
+};
+
+use super::{
+    Service, ServiceError,
+    access::{Part, Target},
+};
+use crate::bootstrap::encode_statement;
+
+impl Service {
+    /// What the holder of an admin key needs to issue tickets: see [`crate::bootstrap::Issuer`].
+    pub async fn export_charter(&self, space: &str) -> Result<CharterExport, ServiceError> {
+        let (node, space) = self.authorize_space(Role::Admin, space, Part::Whole)?;
+        let mut addresses = node.status().await?.addresses;
+        addresses.iter_mut().for_each(Address::strip_circuit);
+        node.aside(move |reader| {
+            let record = reader.space(space)?;
+            let charter = Charter::load(&*reader.store().snapshot()?, &record)?;
+            let (key, nobody) = (EpochKey::from_bytes(record.epoch_key), Identity::from_seed(&[0; 32]));
+            let template =
+                Ticket::new(charter.genesis().clone(), key, StatementId([0; 32]), &nobody, addresses);
+            let mut export = CharterExport::default();
+            export.template = template.to_text().to_string();
+            export.statements = charter.statements().map(encode_statement).collect();
+            Ok(export)
+        })
+        .await?
+    }
+
+    /// Joins with statements that admit this node, unless it is a member or has used this secret before.
+    /// An interrupted call is completed by the next.
+    pub(crate) async fn bootstrap(
+        &self,
+        ticket: &Ticket,
+        statements: Vec<VerifiedStatement>,
+    ) -> Result<(), ServiceError> {
+        let node = self.authorize(Role::Admin, Target::Node)?;
+        let (space, own) = (ticket.genesis.space_id(), node.key());
+        node.host.readiness.allow_alone(space);
+        let charter = match node.reader().space(space) {
+            Err(ReadFault::UnknownSpace(_)) => Charter::new(ticket.genesis.clone()),
+            record => Charter::load(&*node.snapshot()?, &record?)?,
+        };
+        if charter.is_member(own)
+            || charter.invite(ticket.invite).is_some_and(|invite| invite.joined().contains(&own))
+        {
+            return Ok(());
+        }
+        node.join(ticket.clone()).await?;
+        node.command(space, Command::Submit(statements)).await.map(drop)
+    }
+}
