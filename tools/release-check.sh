@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Checks this checkout against the last release. Run it after changing a format or a public type, and before a release.
 #
-#     tools/release-check.sh [upgrade|semver|install|clients|console|torture]...    # default: all
+#     tools/release-check.sh [upgrade|semver|install|deploy|clients|console|torture]...    # default: all
 #
 # Needs git, cargo, python3, npm and chromium. The released build and the tools are cached in STARLING_RELEASE_CACHE
 # (default: target/release-check).
@@ -93,6 +93,17 @@ check_console() {
     echo "screenshots: $cache/screenshots"
 }
 
+# The packages install, and the container and monitoring files work. Needs root and Debian's dpkg-dev, iproute2,
+# prometheus, python3-yaml and systemd-sysusers.
+check_deploy() {
+    export PATH=$cache/bin:$PATH
+    command -v cargo-deb >/dev/null || cargo install --locked --root "$cache" cargo-deb
+    promtool test rules deploy/monitoring/alerts.test.yml
+    deploy/package.sh
+    tools/release/packages.sh
+    python3 tools/release/deployment.py "$target/dist/starling"
+}
+
 # The long forms of the randomised tests, with the libraries' own debug assertions.
 check_torture() {
     STARLING_TEST_CRASH_ROUNDS=500 STARLING_TEST_MUTATIONS=10000 STARLING_TEST_FUZZ=15000 \
@@ -102,10 +113,10 @@ check_torture() {
     simulations/planted.sh
 }
 
-(($#)) || set -- upgrade semver install clients console torture
+(($#)) || set -- upgrade semver install deploy clients console torture
 for check; do
     if ! declare -F "check_$check" >/dev/null; then
-        echo "unknown check '$check': expected upgrade, semver, install, clients, console or torture" >&2
+        echo "unknown check '$check': expected upgrade, semver, install, deploy, clients, console or torture" >&2
         exit 2
     fi
 done
