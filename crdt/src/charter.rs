@@ -121,7 +121,7 @@ pub struct Charter {
     /// Statements of each issuer beyond the ordinary bounds.
     reserve_used: BTreeMap<AuthorKey, usize>,
     invites: BTreeMap<StatementId, InviteState>,
-    offline_keys: BTreeSet<AuthorKey>,
+    offline_keys: BTreeSet<(AuthorKey, StatementId)>,
     joins: usize,
     fingerprint: u64,
 }
@@ -404,7 +404,7 @@ impl Charter {
         let [a, b, c, d, e, f, g, h, ..] = salted;
         let term = u64::from_be_bytes([a, b, c, d, e, f, g, h]);
         self.fingerprint = self.fingerprint.wrapping_add(term);
-        self.offline_keys.extend(offline::marked_by(&statement));
+        self.offline_keys.extend(offline::marked_by(&statement).map(|key| (key, id)));
         self.charge(&statement);
         let (position, revision) = (self.graph.push(statement), self.revision());
         self.authority.push(&self.graph, authorised);

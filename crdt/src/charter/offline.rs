@@ -3,7 +3,7 @@
 //! Nobody should dial them, wait for them or report them as away. The mark changes no right.
 
 use super::{Charter, Grant, Member, Statement, StatementBody};
-use crate::id::AuthorKey;
+use crate::id::{AuthorKey, StatementId};
 
 /// A grant on the whole space with this name marks its key as offline. Only an admin can issue one.
 pub const OFFLINE_KEY_NAME: &str = "(offline key)";
@@ -16,9 +16,11 @@ pub(super) fn marked_by(statement: &Statement) -> Option<AuthorKey> {
 }
 
 impl Charter {
-    /// Whether a key is marked as running no node.
+    /// Whether a key is marked as running no node. A struck grant marks nothing, so a revoked admin cannot hide a node.
     pub fn is_offline_key(&self, key: AuthorKey) -> bool {
-        self.offline_keys.contains(&key)
+        let mut marks =
+            self.offline_keys.range((key, StatementId([0; 32]))..=(key, StatementId([u8::MAX; 32])));
+        marks.any(|(_, grant)| self.stands(*grant))
     }
 
     /// The members that run a node, ordered by key.

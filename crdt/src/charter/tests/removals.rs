@@ -91,3 +91,15 @@ fn nodes_filled_with_different_joins_still_apply_a_revocation() {
     }
     assert!(other.is_removed(who(2).key()));
 }
+
+#[test]
+fn a_struck_grant_does_not_mark_a_node_as_offline() {
+    let mut charter = charter();
+    add(&mut charter, 1, grant(2, Role::Admin, ""));
+    let revoked = revocation(charter.space(), charter.tips(), 0).remove(0);
+    let (member, name) = (who(1).key(), Some(label(crate::charter::offline::OFFLINE_KEY_NAME)));
+    add(&mut charter, 2, StatementBody::Grant(Grant { member, role: Role::Reader, prefix: None, name }));
+    assert!(charter.is_offline_key(member));
+    charter.insert(revoked).unwrap();
+    assert!(!charter.is_offline_key(member));
+}
