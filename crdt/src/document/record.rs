@@ -9,10 +9,14 @@ use super::json::Json;
 use crate::planted::is_planted;
 
 /// Fields that identify a record on their own. The first one present decides.
-const KEY_FIELDS: [&str; 6] = ["id", "_id", "uuid", "uid", "key", "name"];
-/// Fields that identify a record together, with those that end in one of [`NAMING_SUFFIXES`].
-const NAMING_FIELDS: [&str; 10] =
-    ["user", "login", "email", "host", "address", "sku", "code", "title", "path", "url"];
+const ID_FIELDS: [&str; 4] = ["id", "_id", "uuid", "uid"];
+/// Without an id, these identify a record together with its qualifiers.
+const KEY_FIELDS: [&str; 4] = ["key", "name", "sku", "ean"];
+/// Fields that tell records of one name apart, as do those that end in one of [`NAMING_SUFFIXES`].
+const QUALIFIERS: [&str; 7] = ["namespace", "kind", "group", "zone", "code", "user", "login"];
+/// Fields that take the place of a key.
+const NAMING_FIELDS: [&str; 9] =
+    ["user", "login", "email", "host", "address", "code", "title", "path", "url"];
 const NAMING_SUFFIXES: [&str; 5] = ["name", "Name", "_id", "Id", "ID"];
 
 /// One key for each element of two versions of a list. Elements with equal keys are equal, or the same record.
@@ -38,6 +42,11 @@ pub(super) fn find(list: &[Json], value: &Json) -> Option<usize> {
     keys.iter().position(|key| *key == wanted[0])
 }
 
+/// A digest of the fields that name a record.
+pub(super) fn name(value: &Json) -> Option<u64> {
+    labels(value)[0]
+}
+
 /// Whether a text or a counter at one position of a list is a new version of the old one.
 pub(super) fn is_revision(old: &Json, new: &Json) -> bool {
     match (old, new) {
@@ -51,7 +60,7 @@ pub(super) fn is_revision(old: &Json, new: &Json) -> bool {
     }
 }
 
-/// What may identify a record, best first: its naming fields, and those together with all its strings.
+/// What may identify a record, best first: its naming fields, and those together with all its strings and integers.
 fn labels(value: &Json) -> [Option<u64>; 2] {
     let (kind, mut fields): (u64, Vec<(&str, &Json)>) = match value {
         Json::Map(members) => (1, members.iter().map(|(name, value)| (name.as_str(), value)).collect()),
@@ -68,17 +77,14 @@ fn labels(value: &Json) -> [Option<u64>; 2] {
             .reduce(digest::fold)
     };
     let has_suffix = |name: &str| NAMING_SUFFIXES.iter().any(|suffix| name.ends_with(suffix));
-    let is_naming = |name: &str| NAMING_FIELDS.iter().any(|field| name.eq_ignore_ascii_case(field));
-    let named =
-        KEY_FIELDS.iter().find_map(|field| label(&|name, _| name.eq_ignore_ascii_case(field))).or_else(
-            || label(&|name, _| is_naming(name)).and(label(&|name, _| is_naming(name) || has_suffix(name))),
-        );
-    let described =
-        label(&|name, value| matches!(value, Json::String(_)) || name == "port" || has_suffix(name));
-    let described = [named, metadata, described.or_else(|| label(&|_, _| true))]
-        .into_iter()
-        .flatten()
-        .reduce(digest::fold);
+    let is_among = |name: &str, fields: &[&str]| fields.iter().any(|field| name.eq_ignore_ascii_case(field));
+    let qualified = |fields: &[&str]| {
+        label(&|name, _| is_among(name, fields))
+            .and(label(&|name, _| is_among(name, fields) || is_among(name, &QUALIFIERS) || has_suffix(name)))
+    };
+    let id = ID_FIELDS.iter().find_map(|field| label(&|name, _| name.eq_ignore_ascii_case(field)));
+    let named = id.or_else(|| qualified(&KEY_FIELDS)).or_else(|| qualified(&NAMING_FIELDS));
+    let described = [metadata, label(&|_, _| true)].into_iter().flatten().reduce(digest::fold);
     [named, described.map(|label| digest::fold(kind, label))]
 }
 
@@ -98,7 +104,9 @@ mod tests {
                 Some(0),
             ),
             (r#"[{"group_id":1,"who":"a"}]"#, r#"{"group_id":1,"who":"b"}"#, None),
-            (r#"[{"item":"milk","count":1}]"#, r#"{"item":"milk","count":2}"#, Some(0)),
+            (r#"[{"article":1,"currency":"EUR"}]"#, r#"{"article":2,"currency":"EUR"}"#, None),
+            (r#"[{"name":"ci","namespace":"dev"}]"#, r#"{"name":"ci","namespace":"prod"}"#, None),
+            (r#"[{"name":"Milk","sku":"A1"}]"#, r#"{"name":"Milk","sku":"B7"}"#, None),
             (r#"[{"proto":"tcp","port":80}]"#, r#"{"proto":"tcp","port":22}"#, None),
             (r#"[{"till":1,"open":true}]"#, r#"{"till":1,"open":false}"#, Some(0)),
             (r#"[{"till":1,"open":true}]"#, r#"{"till":2,"open":true}"#, None),

@@ -33,7 +33,7 @@ enum Proposal {
     Insert(usize, Node),
     /// A moved element gets the edits made at its old position.
     Replace(usize, Node),
-    /// A moved element goes, since it was also removed or moved elsewhere.
+    /// An element goes, since it was also removed, or also written elsewhere.
     Remove(usize),
     /// The version that the change left.
     Version,
@@ -129,7 +129,58 @@ impl<R: ReadDoc> View<'_, R> {
                 findings.alternatives.extend(self.disputed_moves(&ops, &deleters, &shown, items)?);
             }
         }
+        if self.scope.has_copies(lists) {
+            let doubtful = self.doubtful_elements(lists, &shown, items)?.into_iter();
+            findings.alternatives.extend(doubtful.filter(|found| is_open(&[found.change, found.winner])));
+        }
         Ok(findings)
+    }
+
+    /// Shown elements that were replaced and removed concurrently, or that may be in the list twice.
+    fn doubtful_elements(
+        &self,
+        lists: &[ObjId],
+        shown: &[&Element],
+        items: &[Json],
+    ) -> Result<Vec<Alternative>, Crashed> {
+        let (scope, index) = (self.scope, self.scope.index);
+        let ops: Vec<OpRef> = self.elements(lists)?.iter().filter_map(|entry| scope.op(&entry.id)).collect();
+        let (mut found, mut named) = (Vec::new(), BTreeMap::new());
+        let mut doubt = |position: usize, rival: OpRef| {
+            found.push(Alternative {
+                change: scope.change(rival),
+                winner: scope.change(ops[position]),
+                proposal: Proposal::Remove(position),
+            });
+        };
+        for (position, op) in ops.iter().copied().enumerate().filter(|(_, op)| scope.is_declared(*op)) {
+            let is_single = |at: usize| shown[at].places.len() == 1;
+            if is_single(position) && !index.op(op).insert {
+                let unseen = scope.unseen(&shown[position].places, &scope.clock(scope.change(op)));
+                let is_removal =
+                    |other: &OpRef| index.op(*other).effect == Effect::Delete && !scope.saw(*other, op);
+                if let Some(removal) = unseen.into_iter().find(is_removal) {
+                    doubt(position, removal);
+                }
+            }
+            // One side replaced a value by the one that the other side added next to it.
+            let neighbour = position.checked_sub(1).filter(|at| {
+                items[*at] == items[position] && index.op(ops[*at]).insert != index.op(op).insert
+            });
+            let namesake = record::name(&items[position]).and_then(|name| named.insert(name, position));
+            if let Some(other) = namesake.or(neighbour)
+                && is_single(position)
+                && is_single(other)
+                && scope.is_declared(ops[other])
+                && scope.concurrent(op, ops[other])
+            {
+                doubt(position, ops[other]);
+                if items[other] != items[position] {
+                    doubt(other, op);
+                }
+            }
+        }
+        Ok(found)
     }
 
     /// Of an element that several changes deleted: those that inserted it again where another one did not.

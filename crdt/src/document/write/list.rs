@@ -135,10 +135,15 @@ impl<'a> Planner<'a> {
         for Hunk { old, new } in hunks.into_iter().chain([last]) {
             (done.0..old.start).zip(done.1..).for_each(|(from, to)| self.edit(from, to));
             let (mut replaceable, mut behind) = (old.clone().filter(|from| !moved.contains(from)), old.start);
+            // Where the lengths differ, nothing says which plain value took the place of which.
+            let is_plain = self.old[old.clone()]
+                .iter()
+                .all(|value| value.depth() == 0 && !matches!(value, Json::Counter(_)));
+            let overwrites = old.len() == new.len() || !is_plain;
             for to in new.clone() {
                 if let Some(from) = moves.get(&to) {
                     self.relocate(*from, to, behind);
-                } else if let Some(from) = replaceable.next() {
+                } else if overwrites && let Some(from) = replaceable.next() {
                     self.overwrite(from, to);
                     behind = from + 1;
                 } else {

@@ -50,8 +50,39 @@ impl Writer<'_, '_> {
 fn hunks(old: &[char], new: &[char]) -> Vec<Hunk> {
     let whole = Hunk { old: 0..old.len(), new: 0..new.len() };
     let lines = refine(old, new, &whole, |text, at| text[at - 1] == '\n');
+    let lines: Vec<Hunk> = lines.iter().flat_map(|hunk| pair_lines(old, new, hunk)).collect();
     let words = |hunk| refine(old, new, hunk, |text, at| !is_in_word(text, at - 1) || !is_in_word(text, at));
     lines.iter().flat_map(words).collect()
+}
+
+/// Splits a hunk of lines, so that a line is compared with the one that starts with the same word.
+fn pair_lines(old: &[char], new: &[char], hunk: &Hunk) -> Vec<Hunk> {
+    let [(old_words, old_cuts), (new_words, new_cuts)] =
+        [(old, &hunk.old), (new, &hunk.new)].map(|(text, range)| {
+            let (mut words, mut cuts, mut end) = (Vec::new(), vec![range.start], range.start);
+            for line in text[range.clone()].split_inclusive(|c| *c == '\n') {
+                words.push(line.split(|c| c.is_whitespace() || *c == '=').find(|word| !word.is_empty()));
+                end += line.len();
+                cuts.push(end);
+            }
+            (words, cuts)
+        });
+    let last = Hunk { old: old_words.len()..old_words.len(), new: new_words.len()..new_words.len() };
+    let (mut lines, mut done) = (Vec::new(), (0, 0));
+    for unpaired in diff::hunks(&old_words, &new_words, SEQUENCE_DIFF_EDITS_MAX).into_iter().chain([last]) {
+        lines.extend(
+            (done.0..unpaired.old.start)
+                .zip(done.1..)
+                .map(|(from, to)| Hunk { old: from..from + 1, new: to..to + 1 }),
+        );
+        done = (unpaired.old.end, unpaired.new.end);
+        lines.push(unpaired);
+    }
+    let in_characters = |Hunk { old, new }: Hunk| Hunk {
+        old: old_cuts[old.start]..old_cuts[old.end],
+        new: new_cuts[new.start]..new_cuts[new.end],
+    };
+    lines.into_iter().map(in_characters).collect()
 }
 
 /// The differences within a hunk, in units that end where `is_boundary` says.
