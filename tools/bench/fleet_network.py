@@ -74,7 +74,7 @@ def impair(loss: float, delay: float) -> None:
     """Sends every packet between two sites through a lossy delay line. Unlike netem, it works on every kernel."""
     device = os.open("/dev/net/tun", os.O_RDWR)
     fcntl.ioctl(device, TUNSETIFF, struct.pack("16sH", b"line", IFF_TUN_NO_PI))
-    run("ip link set line up txqueuelen 100000", "ip route add default dev line table 7")
+    run("ip link set line up txqueuelen 10000", "ip route add default dev line table 7")
     run("ip rule add priority 1 iif line table main", "ip rule add priority 2 not iif lo table 7")
     multiprocessing.get_context("fork").Process(target=delay_line, args=(device, loss, delay), daemon=True).start()
 
