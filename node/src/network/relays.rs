@@ -39,6 +39,8 @@ struct Relay {
     address: Multiaddr,
     slot: Slot,
     refusals: u32,
+    /// Whether it has dialled this node back.
+    dialled_back: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -69,7 +71,12 @@ impl Relays {
 
     /// This node has opened a direct connection.
     pub(super) fn on_dialled(&mut self, peer: PeerId, address: Multiaddr) {
-        self.dialled.entry(peer).or_insert(Relay { address, slot: Slot::NotOffered, refusals: 0 });
+        self.dialled.entry(peer).or_insert(Relay {
+            address,
+            slot: Slot::NotOffered,
+            refusals: 0,
+            dialled_back: false,
+        });
     }
 
     /// Where this node dialled a connected peer.
@@ -119,6 +126,9 @@ impl Relays {
                 self.awaited.insert(*peer);
             }
             OutboundProbeEvent::Response { peer, .. } => {
+                if let Some(relay) = self.dialled.get_mut(peer) {
+                    relay.dialled_back = true;
+                }
                 self.awaited.remove(peer);
                 self.unreachable_from.remove(peer);
             }
@@ -140,7 +150,8 @@ impl Relays {
                 relay.slot = swarm.listen_on(relay.circuit(*peer)).map_or(Slot::NotOffered, Slot::Requested);
             }
         }
-        let remote = self.used().filter(|(_, relay)| self.may_probe && !address::is_loopback(&relay.address));
+        let in_doubt = self.may_probe && !self.is_reachable();
+        let remote = self.used().filter(|(_, relay)| in_doubt && !address::is_loopback(&relay.address));
         let probed: BTreeSet<PeerId> = remote.map(|(peer, _)| peer).collect();
         let autonat = &mut swarm.behaviour_mut().nat.autonat;
         self.probed.difference(&probed).for_each(|peer| autonat.remove_server(peer));
@@ -156,8 +167,18 @@ impl Relays {
 
     /// The relayed addresses to announce.
     pub(super) fn announced(&self) -> BTreeSet<String> {
-        let is_behind_nat = self.used().any(|(peer, _)| self.unreachable_from.contains(&peer));
+        let is_behind_nat =
+            !self.is_reachable() && self.used().any(|(peer, _)| self.unreachable_from.contains(&peer));
         self.circuits().filter(|_| is_behind_nat).collect()
+    }
+
+    /// Whether one of the most distant relays has dialled back. That outweighs failed probes, which also happen when
+    /// two nodes already have as many connections as they may.
+    fn is_reachable(&self) -> bool {
+        let widest = self.used().next().map(|(_, relay)| address::scope(&relay.address));
+        self.dialled
+            .values()
+            .any(|relay| relay.dialled_back && Some(address::scope(&relay.address)) == widest)
     }
 
     /// Relays at public addresses come first: the others may be behind the same NAT.
