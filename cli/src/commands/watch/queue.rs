@@ -216,14 +216,14 @@ mod tests {
     fn one_document_runs_once_at_a_time_and_then_with_its_last_state() {
         let (mut queue, now) = (queue(4, 3), Instant::now());
         tell(&mut queue, "a", 1);
-        assert_eq!(queue.start(now).map(|run| run.event.position), Some(at(1)));
+        assert_eq!(queue.start(now).map(|run| run.event.position.clone()), Some(at(1)));
         tell(&mut queue, "a", 2);
         tell(&mut queue, "a", 3);
         assert_eq!(queue.start(now), None, "it runs already");
         assert_eq!(queue.handled(), None);
         assert_eq!(queue.succeeded("a"), Verdict::Handled);
         assert_eq!(queue.handled(), Some(at(1)));
-        assert_eq!(queue.start(now).map(|run| run.event.position), Some(at(3)));
+        assert_eq!(queue.start(now).map(|run| run.event.position.clone()), Some(at(3)));
         assert_eq!(queue.start(now), None, "the second was passed over");
         queue.succeeded("a");
         assert_eq!(queue.handled(), Some(at(3)));
@@ -235,11 +235,12 @@ mod tests {
         for (commit, name) in [(1, "c"), (2, "b"), (3, "a")] {
             tell(&mut queue, name, commit);
         }
-        let started: Vec<_> = std::iter::from_fn(|| queue.start(now)).map(|run| run.event.name).collect();
+        let started: Vec<_> =
+            std::iter::from_fn(|| queue.start(now)).map(|run| run.event.name.clone()).collect();
         assert_eq!(started, ["c", "b"]);
         queue.succeeded("b");
         assert_eq!(queue.handled(), None, "what stands before it still runs");
-        assert_eq!(queue.start(now).map(|run| run.event.name).as_deref(), Some("a"));
+        assert_eq!(queue.start(now).map(|run| run.event.name.clone()).as_deref(), Some("a"));
         queue.succeeded("c");
         assert_eq!(queue.handled(), Some(at(2)));
     }
@@ -252,7 +253,7 @@ mod tests {
         queue.start(now).expect("a");
         let Verdict::Again(pause) = queue.failed("a", now, 7) else { panic!("it may be tried again") };
         assert_eq!(queue.next_wakeup(), Some(now + pause));
-        assert_eq!(queue.start(now).map(|run| run.event.name).as_deref(), Some("b"));
+        assert_eq!(queue.start(now).map(|run| run.event.name.clone()).as_deref(), Some("b"));
         queue.succeeded("b");
         assert_eq!(queue.start(now), None, "the pause is not over");
         assert_eq!(queue.handled(), None, "the position stays before what is not handled");
@@ -271,7 +272,7 @@ mod tests {
         queue.failed("a", now, 0);
         tell(&mut queue, "a", 3);
         let run = queue.start(now + RETRY.most).expect("again");
-        assert_eq!((run.event.position, run.attempt), (at(3), 2));
+        assert_eq!((run.event.position.clone(), run.attempt), (at(3), 2));
         assert_eq!(queue.handled(), None, "the first was never handled");
         queue.succeeded("a");
         assert_eq!(queue.handled(), Some(at(3)));
