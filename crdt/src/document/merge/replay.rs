@@ -273,8 +273,13 @@ impl<R: ReadDoc> Replay<'_, R> {
             for pair in pairs {
                 // The earlier copy moves to the later one with what was inserted behind it, which keeps both orders.
                 let later = usize::from(ranks[&pair[1]] > ranks[&pair[0]]);
+                let moved = self.order.ops(pair[1 - later]);
+                let is_behind = |op: &OpRef| {
+                    self.sees(&sides[1 - later], *op) || moved.iter().any(|copy| self.scope.saw(*op, *copy))
+                };
                 let follows = |group: &GroupRef| {
                     !paired.contains(group)
+                        && self.order.ops(*group).iter().any(is_behind)
                         && !self.order.ops(*group).iter().any(|op| self.sees(&sides[later], *op))
                 };
                 let followers: Vec<_> = self.order.after(pair[1 - later]).take_while(follows).collect();
