@@ -120,3 +120,12 @@ fn doctor_warns_when_hosts_have_different_secrets() {
         a.run(&["doctor"]).stdout.contains("shares no space with 1 connected peer")
     });
 }
+
+#[test]
+fn a_secret_of_format_version_1_works() {
+    let home = tempfile::tempdir().expect("a directory");
+    let secret = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/starling/bootstrap-1.txt");
+    Node::start(home.path(), &["--bootstrap", secret])
+        .run(&["--space", "fixture", "put", "a", "{}"])
+        .expect(0);
+}
