@@ -23,6 +23,15 @@ impl Charter {
         marks.any(|(_, grant)| self.stands(*grant))
     }
 
+    /// The latest join of `member` that was approved with a bootstrap secret's own key.
+    pub(crate) fn self_approved_join(&self, member: AuthorKey) -> Option<StatementId> {
+        let joins = self.statements().filter(|statement| match &statement.body {
+            StatementBody::Join(join) => join.member == member && join.invite_key == statement.issuer,
+            _ => false,
+        });
+        joins.last().map(|statement| statement.id())
+    }
+
     /// The members that run a node, ordered by key.
     pub fn nodes(&self) -> impl Iterator<Item = Member> + '_ {
         self.members().filter(|member| !self.is_offline_key(member.key))

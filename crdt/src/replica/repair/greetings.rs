@@ -45,6 +45,14 @@ impl Sessions<'_> {
                     peer.tasks.push_back(Task::Push { space: space.id, ids });
                     peer.tasks.push_back(Task::Hello);
                 }
+                // Hosts that approved their own joins know nothing of each other. A stranger sees only this join.
+                None if !space.charter.is_member(key) && !peer.introduced.contains(&space.id) => {
+                    if let Some(join) = space.charter.self_approved_join(own) {
+                        peer.introduced.insert(space.id);
+                        peer.tasks.push_back(Task::Push { space: space.id, ids: [join].into() });
+                        peer.tasks.push_back(Task::Hello);
+                    }
+                }
                 Some(_) | None => {}
             }
         }

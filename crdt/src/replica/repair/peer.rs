@@ -57,6 +57,8 @@ pub(in crate::replica) struct Peer {
     pub(super) calm: u32,
     /// Spaces whose statements were pushed because the peer did not see this node as a member.
     pub(super) pushed: BTreeSet<SpaceId>,
+    /// Spaces in which the peer, a stranger, was shown this node's own join.
+    pub(super) introduced: BTreeSet<SpaceId>,
     /// Items of which this peer's run was refused, up to which number, and until when that is remembered.
     pub(super) refused: BTreeMap<(SpaceId, ItemKey), (u64, Moment)>,
     /// Items this peer was not asked for since another one was, and since when.
@@ -89,6 +91,7 @@ impl Peer {
             busy: false,
             calm: 0,
             pushed: BTreeSet::new(),
+            introduced: BTreeSet::new(),
             refused: BTreeMap::new(),
             left: BTreeMap::new(),
             standoffs: BTreeMap::new(),
@@ -165,6 +168,7 @@ impl Peer {
     /// Forgets what was found out about a space that this node leaves: should it join again, all of it is to be had.
     pub(in crate::replica) fn forget_space(&mut self, space: SpaceId) {
         self.pushed.remove(&space);
+        self.introduced.remove(&space);
         self.standoffs.remove(&space);
         self.refused.retain(|(of, _), _| *of != space);
         self.left.retain(|(of, _), _| *of != space);
