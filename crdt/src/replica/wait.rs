@@ -30,6 +30,9 @@ use crate::time::Moment;
 /// was just written is most often on its way. The longest is no round number, or who writes at a steady pace would be
 /// met at the same moment of it each time.
 const ASK_AGAIN: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(97));
+/// A neighbour that still lacks a write at this age has probably missed its gossip, and gets a sync. If that has not
+/// helped by the end, the cause is another.
+const GOSSIP_LOST: std::ops::Range<Duration> = Duration::from_millis(250)..Duration::from_secs(2);
 /// Longest time for which a peer that says it is busy is believed.
 const BUSY_MAX: Duration = Duration::from_secs(5);
 
@@ -202,5 +205,14 @@ impl Core {
             space.note_fingerprint(step.now.monotonic, peer, question.items);
         }
         question.credit(&mut self.waiters, peer, &held);
+        let now = step.now.monotonic;
+        let is_late = |waiter: &Waiter| {
+            waiter.space == question.space
+                && !waiter.holders.contains(&peer)
+                && GOSSIP_LOST.contains(&now.since(waiter.began))
+        };
+        if self.waiters.iter().any(is_late) {
+            self.sessions().repair_soon(now, peer);
+        }
     }
 }
