@@ -37,6 +37,13 @@ impl Timeline {
         Position { store: StoreId(id.to_be_bytes()), commit }
     }
 
+    /// Whether a position lies in this store's past. Scripts rewind by lowering a position's commit number, so a
+    /// commit may carry the ID of its own run or of a later one.
+    pub fn contains(&self, position: Position) -> bool {
+        let later_runs = self.runs.iter().map(|(first, _)| *first).filter(|first| *first > position.commit);
+        later_runs.chain([position.commit]).any(|commit| self.position(commit).store == position.store)
+    }
+
     fn offset(&self, commit: u64) -> u64 {
         self.runs.iter().rfind(|(first, _)| *first <= commit).map_or(0, |(_, offset)| *offset)
     }
@@ -79,6 +86,8 @@ mod tests {
         restored.begin_run(5, 0);
         assert!((0..=5).all(|commit| restored.position(commit) == timeline.position(commit)));
         assert_ne!(restored.position(6), timeline.position(6));
+        assert!(!restored.contains(timeline.position(6)));
+        assert!(restored.contains(Position { commit: 0, ..restored.position(6) }));
         assert!((0..9).map(|commit| restored.position(commit)).is_sorted());
 
         (6..2_000).for_each(|commit| restored.begin_run(commit, 1));

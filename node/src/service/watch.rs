@@ -72,7 +72,7 @@ impl Service {
         let timeline = Timeline::load(node.store())?;
         let began = match since {
             None => now,
-            Some(since) if since != timeline.position(since.commit) || since.commit > now.commit => {
+            Some(since) if !timeline.contains(since) || since.commit > now.commit => {
                 return Err(Problem::new(
                     Code::PositionOfAnotherStore,
                     format!("position {since} does not belong to this node's store, which is at {now}"),
