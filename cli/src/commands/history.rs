@@ -63,12 +63,14 @@ pub(crate) async fn run(global: &Global, args: HistoryArgs, out: &mut Output) ->
         },
     };
     let space = session.space().await?;
-    // An older node does not have this route, and any other error recurs below.
-    let late = session.client.late_changes(&space, &args.late_query()).await.unwrap_or_default();
-    let mut printer = Printer::new(&args, late);
+    let mut printer = Printer::new(&args, LateChanges::default());
     let mut query = args.query();
     while printer.asks(&mut query) {
         let page = session.client.history(&space, args.doc.as_deref(), &query).await?;
+        if printer.seen == 0 && !page.items.is_empty() {
+            // An older node does not have this route.
+            printer.late = session.client.late_changes(&space, &args.late_query()).await.unwrap_or_default();
+        }
         printer.page(page, &mut query, out)?;
     }
     printer.end(out)?;

@@ -66,6 +66,8 @@ const TALKING: &[&[&str]] = &[
     &["peers", "unblock", PEER],
     &["doctor"],
     &["top"],
+    &["ui", "--space", "routes"],
+    &["register", "service", "{}", "--ttl", "1h"],
     &["invite"],
     &["invite", "list"],
     &["invite", "close", "0000"],
@@ -131,11 +133,12 @@ fn every_command_that_talks_to_a_node_uses_a_described_route() {
     for args in TALKING {
         let lines = node.log().lines().count();
         let asked_for = |end: &str| asked(&node, lines).iter().any(|asked| asked.route.ends_with(end));
-        if args[0] == "watch" {
-            let mut watch = node.command(args).stdout(Stdio::null()).spawn().expect("the program was built");
-            until("the watch is asked for", Duration::from_secs(30), || asked_for("/watch"));
-            watch.kill().expect("it still watches");
-            watch.wait().expect("it ends");
+        let endless = [("watch", "/watch"), ("ui", "/{space}"), ("register", "name}")];
+        if let Some((_, route)) = endless.iter().find(|(command, _)| *command == args[0]) {
+            let mut child = node.command(args).stdout(Stdio::null()).spawn().expect("the program was built");
+            until(route, Duration::from_secs(30), || asked_for(route));
+            child.kill().expect("it still runs");
+            child.wait().expect("it ends");
         } else if args[0] == "top" {
             let _terminal = Terminal::start(&node, (80, 24));
             until("the members are asked for", Duration::from_secs(30), || asked_for("/members"));
