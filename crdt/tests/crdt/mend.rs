@@ -100,6 +100,9 @@ fn every_harmed_row_of_a_running_node_is_put_right_while_everybody_writes() {
             let mut found = rows(mesh.nodes[1].store(), table);
             // The other rows of this table are hints that a node can do without.
             found.retain(|(key, _)| table != Table::Meta || key == starling_crdt::store::tables::META_KEY);
+            // The writes during the repair would put these rows right before it looks at them.
+            let is_rewritten = |key: &[u8]| key.ends_with(b"d/1") || key.ends_with(b"d/2");
+            found.retain(|(key, _)| table != Table::Changed || !is_rewritten(key));
             let what = format!("{table:?} {harm:?}");
             let at = found.len().checked_sub(1).unwrap_or_else(|| panic!("{what}: no row")) / 2;
             // Bytes in the order of changes mean nothing; these keys are enough to be found by.
