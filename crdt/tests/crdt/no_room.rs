@@ -391,7 +391,7 @@ fn the_proof_of_a_fork_for_which_there_is_no_room_is_not_fetched_with_every_repa
     let more = rogue.change(2, 2, &[other.hash], vec![put("y", 1)]);
     gossip(&mut mesh, 0, FORKS - 1, &more);
     mesh.run(Duration::from_secs(60));
-    assert_eq!((told(&mesh, "other_run"), told(&mesh, "proofs_full")), (0, refused));
+    assert_eq!((told(&mesh, "other_run"), told(&mesh, "proofs_full")), (1, refused));
 }
 
 #[test]

@@ -11,7 +11,10 @@ const UNSTABLE: [&str; 3] = ["reason", "advice", "position"];
 
 fn ask(directory: &Path, command: &str) -> Value {
     let options = ["--output", "json", "--data-dir", directory.to_str().unwrap()];
-    run(options.into_iter().chain(command.split(' '))).expect(0).json()
+    let ran = run(options.into_iter().chain(command.split(' '))).expect(0);
+    let values = serde_json::Deserializer::from_str(&ran.stdout).into_iter::<Value>();
+    let mut values: Vec<Value> = values.map(Result::unwrap).collect();
+    if values.len() == 1 { values.remove(0) } else { Value::Array(values) }
 }
 
 /// The answer to each inspecting command, by its command line.

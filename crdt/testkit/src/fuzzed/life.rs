@@ -11,12 +11,13 @@ use std::sync::LazyLock;
 
 use starling_crdt::charter::Label;
 use starling_crdt::document::PoisonReason;
-use starling_crdt::exchange::{Request, Response, decode_message};
-use starling_crdt::gossip::ScreenedFrame;
-use starling_crdt::id::{ChangeHash, DocumentName, SpaceId, StatementId, StoreId};
+use starling_crdt::exchange::{Response, decode_message};
+use starling_crdt::gossip::{ScreenedFrame, ScreenedMessage};
+use starling_crdt::id::{AuthorKey, ChangeHash, DocumentName, SpaceId, StatementId, StoreId};
 use starling_crdt::identity::{Identity, remembering};
-use starling_crdt::replica::{Effect, Input, Options, Replica, Reply, Written};
+use starling_crdt::replica::{Effect, Event, Input, Options, Replica, Reply, Written};
 use starling_crdt::seal::EpochKey;
+use starling_crdt::store::tables::{FORKED, NOT_REISSUED, QuarantineRecord, REISSUED, record};
 use starling_crdt::store::{KeyRange, MemoryStore, Store, StoreRead, Table, WriteBatch};
 use starling_crdt::time::{Moment, Now, WallTime};
 use starling_crdt::verify::verify;
@@ -153,15 +154,18 @@ impl<'b> Life<'b> {
     fn effect(&mut self, effect: Effect) {
         match effect {
             Effect::Ask { id, body, .. } => {
-                decode_message::<Request>(&body).expect("a replica's question is readable");
+                question(&self.replica, self.rogue.key(), id, &body);
                 self.asked.push(id);
             }
             Effect::Answer { body, .. } => {
                 decode_message::<Response>(&body).expect("a replica's answer is readable");
             }
             Effect::Publish { topic, payload } => {
-                let (_, frame) = self.replica.screener().screen_gossip(topic, &payload);
-                assert!(!matches!(frame, ScreenedFrame::Refused(_)), "its own gossip is refused: {frame:?}");
+                let (_, frame) = self.replica.screener().screen_message(topic, &payload);
+                assert!(
+                    !matches!(frame, ScreenedMessage::Frame(ScreenedFrame::Refused(_))),
+                    "its own gossip is refused: {frame:?}"
+                );
                 self.payloads.push(payload);
             }
             Effect::Reply { ticket, reply } => {
@@ -208,9 +212,13 @@ impl<'b> Life<'b> {
         self.is_sound();
     }
 
-    /// What was acknowledged is in its document, whatever failed or ended since.
+    /// What was acknowledged is in its document, whatever failed or ended since, unless a fork cut it.
     fn keeps_its_word(&self) {
         for (document, heads) in &self.promised {
+            let heads: Vec<_> = heads.iter().filter(|head| !self.is_cut(document, **head)).collect();
+            if heads.is_empty() {
+                continue;
+            }
             let held = self.reader.view(self.space, document, |view, _| {
                 heads.iter().all(|head| view.document().contains(head))
             });
@@ -218,6 +226,23 @@ impl<'b> Life<'b> {
             assert!(held, "an acknowledged write to {document:?} is gone");
         }
     }
+
+    fn is_cut(&self, document: &DocumentName, change: ChangeHash) -> bool {
+        let key = self.reader.space(self.space).expect("its space").index.quarantined(document, change);
+        let Some(row) = self.store.value(Table::Quarantine, &key).expect("memory") else { return false };
+        let row: QuarantineRecord = record(&row, "quarantine record").expect("written here");
+        matches!(row.code.as_deref(), Some(FORKED | REISSUED | NOT_REISSUED))
+    }
+}
+
+/// Reads what a replica asked: a request or a notice.
+fn question<S: Store>(receiver: &Replica<S>, peer: AuthorKey, id: u64, body: &[u8]) -> Event {
+    let event = Event::asked(&receiver.screener(), peer, id, body);
+    assert!(
+        !matches!(event, Event::Input(Input::Asked { request: Err(_), .. })),
+        "a replica's question is unreadable"
+    );
+    event
 }
 
 /// Every document with a view, deleted ones included, built from the store alone.

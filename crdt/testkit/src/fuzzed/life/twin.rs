@@ -1,12 +1,12 @@
 //! Another member that was away hears of everything by repair, and shows the same.
 
 use starling_crdt::address::Address;
-use starling_crdt::exchange::{Request, Response, decode_message};
-use starling_crdt::replica::{Effect, Input, Replica};
+use starling_crdt::exchange::{Response, decode_message};
+use starling_crdt::replica::{Action, Effect, Event, Input, Replica};
 use starling_crdt::store::{MemoryStore, Store};
 use starling_crdt::verify::verify;
 
-use super::{BEGINNING, Shown, now, open, shown};
+use super::{BEGINNING, Shown, now, open, question, shown};
 
 /// Half a second each: two minutes, longer than repair leaves anything undone.
 const ROUNDS_MAX: u64 = 240;
@@ -19,29 +19,28 @@ fn is_time_to_look(round: u64) -> bool {
 /// One of the two, and what waits for its next step.
 struct Side<'r, S: Store> {
     replica: &'r mut Replica<S>,
-    inputs: Vec<Input>,
+    inputs: Vec<Event>,
 }
 
 impl<S: Store> Side<'_, S> {
     /// One step; what it sends goes to the other side, and whoever else it asks is not there.
     fn step<T: Store>(&mut self, at: u64, other: &mut Side<'_, T>) {
         let (own, peer) = (self.replica.key(), other.replica.key());
-        let effects = self.replica.step(now(at), std::mem::take(&mut self.inputs)).expect("memory");
-        for effect in effects {
+        let actions = self.replica.advance(now(at), std::mem::take(&mut self.inputs)).expect("memory");
+        for action in actions {
+            let Action::Effect(effect) = action else { continue };
             match effect {
                 Effect::Ask { peer: asked, id, body } if asked == peer => {
-                    decode_message::<Request>(&body).expect("a replica's question is readable");
-                    let request = other.replica.screener().screen_request(&body);
-                    other.inputs.push(Input::Asked { peer: own, id, request });
+                    other.inputs.push(question(other.replica, own, id, &body));
                 }
                 Effect::Ask { peer, id, .. } => {
                     let answer = Err("nobody is there".to_owned());
-                    self.inputs.push(Input::Answered { peer, id, answer });
+                    self.inputs.push(Input::Answered { peer, id, answer }.into());
                 }
                 Effect::Answer { peer: asker, id, body } if asker == peer => {
                     decode_message::<Response>(&body).expect("a replica's answer is readable");
                     let answer = other.replica.screener().screen_answer(&body);
-                    other.inputs.push(Input::Answered { peer: own, id, answer: Ok(answer) });
+                    other.inputs.push(Input::Answered { peer: own, id, answer: Ok(answer) }.into());
                 }
                 _ => {}
             }
@@ -59,7 +58,7 @@ pub fn agrees<S: Store>(replica: &mut Replica<S>, mut at: u64) {
     filled.commit(&BEGINNING.twin_rows).expect("memory");
     let mut twin = open(store.clone(), 3, 200, at);
     let address = || Address::new("mem").expect("an address");
-    let up = |peer, inbound| Input::PeerUp { peer, address: address(), inbound };
+    let up = |peer, inbound| Event::from(Input::PeerUp { peer, address: address(), inbound });
     let (own, peer) = (replica.key(), twin.key());
     let mut here = Side { replica, inputs: vec![up(peer, false)] };
     let mut there = Side { replica: &mut twin, inputs: vec![up(own, true)] };
