@@ -23,6 +23,11 @@ impl Charter {
         marks.any(|(_, grant)| self.stands(*grant))
     }
 
+    /// Whether the key of some invite is itself a member.
+    pub(super) fn has_bootstrap_secret(&self) -> bool {
+        self.invites().any(|state| self.is_member(state.invite().invite_key))
+    }
+
     /// The latest join of `member` that was approved with a bootstrap secret's own key.
     pub(crate) fn self_approved_join(&self, member: AuthorKey) -> Option<StatementId> {
         let joins = self.statements().filter(|statement| match &statement.body {

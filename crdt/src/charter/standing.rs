@@ -91,8 +91,9 @@ impl Charter {
     }
 
     /// Whether documents are synced with `peer`. After a removal, a stranger may be a removed host under a new key.
+    /// Bootstrapped hosts show the space's ID to strangers, so there too a greeting proves nothing.
     pub(crate) fn syncs_with(&self, peer: AuthorKey) -> bool {
-        self.revision() == 0 || self.is_member(peer)
+        self.is_member(peer) || (self.revision() == 0 && !self.has_bootstrap_secret())
     }
 
     /// The live titles of `key`. An incarnation must be replaced when they change.

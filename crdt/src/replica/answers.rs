@@ -51,6 +51,7 @@ impl Core {
         }
         match answer {
             Err(_) => {
+                self.repair.introduce_again(key);
                 if let Asked::Fetch { space, .. } = &asked {
                     self.repair.fetch_lost(key, *space);
                 }

@@ -212,6 +212,13 @@ impl Repair {
         }
     }
 
+    /// A request got no answer, so this node's join may not have reached the peer.
+    pub(super) fn introduce_again(&mut self, key: AuthorKey) {
+        if let Some(peer) = self.peers.get_mut(&key) {
+            peer.introduced.clear();
+        }
+    }
+
     /// A fetch got no answer.
     pub(super) fn fetch_lost(&mut self, key: AuthorKey, space: SpaceId) {
         if let Some(peer) = self.peers.get_mut(&key) {
