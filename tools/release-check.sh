@@ -53,10 +53,11 @@ check_semver() {
 }
 
 # The demo passes outside the checkout, installed from git and installed from the packaged crates.
+# STARLING_INSTALL_PROFILE=dev reuses the libraries of the test build.
 check_install() {
-    local repository patches=()
+    local repository patches=() profile=${STARLING_INSTALL_PROFILE:-release}
     repository=$(git rev-parse --path-format=absolute --git-common-dir)
-    cargo install --locked --target-dir "$target" --root "$scratch/git" \
+    cargo install --locked --profile "$profile" --target-dir "$target" --root "$scratch/git" \
         --git "file://$repository" --rev "$(git rev-parse HEAD)" starling-cli
     (cd "$scratch" && git/bin/starling demo)
 
@@ -69,7 +70,7 @@ check_install() {
     for library in "${libraries[@]}"; do
         patches+=(--config "patch.crates-io.$library.path='$scratch/$library'")
     done
-    cargo install --locked --target-dir "$target" --root "$scratch/packaged" --path "$scratch/starling-cli" "${patches[@]}"
+    cargo install --locked --profile "$profile" --target-dir "$target" --root "$scratch/packaged" --path "$scratch/starling-cli" "${patches[@]}"
     (cd "$scratch" && packaged/bin/starling demo)
 }
 

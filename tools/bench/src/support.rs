@@ -93,6 +93,12 @@ pub struct Clock {
     drawn: Arc<AtomicU64>,
 }
 
+impl Default for Clock {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl Clock {
     pub fn new() -> Self {
         Self { began: Instant::now(), skipped: Rc::default(), drawn: Arc::default() }
