@@ -168,7 +168,9 @@ const fn claim(
     within_s: u64,
     check: for<'a> fn(&'a mut super::world::World) -> super::claim::Checking<'a>,
 ) -> Claim {
-    Claim { name, says, within: Duration::from_secs(within_s), check }
+    // The timeouts are for an optimised build.
+    let slowdown = if cfg!(debug_assertions) { 4 } else { 1 };
+    Claim { name, says, within: Duration::from_secs(within_s * slowdown), check }
 }
 
 #[cfg(test)]

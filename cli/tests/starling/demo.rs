@@ -46,7 +46,7 @@ impl Demo {
 
     /// The record of the next claim.
     fn record(&self) -> Option<Value> {
-        let line = self.lines.recv_timeout(DEMO_TIME_MAX).ok()?;
+        let line = self.lines.recv_timeout(DEMO_TIME_MAX * BUSY_FACTOR).ok()?;
         Some(serde_json::from_str(&line).expect("a JSON line"))
     }
 
