@@ -140,7 +140,14 @@ mod tests {
     #[test]
     fn every_example_parses_and_appears_in_its_help() {
         for example in EXAMPLES {
-            let words: Vec<_> = example.split(' ').map(|word| word.trim_matches('\'')).collect();
+            let words: Vec<_> = example
+                .split('\'')
+                .enumerate()
+                .flat_map(|(index, part)| {
+                    let is_quoted = index % 2 == 1;
+                    if is_quoted { vec![part] } else { part.split_whitespace().collect() }
+                })
+                .collect();
             if let Err(error) = command().try_get_matches_from(["starling"].iter().chain(&words)) {
                 panic!("{example}: {error}");
             }

@@ -235,7 +235,10 @@ impl<'a> Converter<'a> {
         if event.is_alias() {
             self.charge(key.len())?;
         } else if event.anchor_id().is_some() {
+            // A key is kept as written, so warnings about its reading as a value do not apply.
+            let warnings = self.warnings.len();
             self.detached(event)?;
+            self.warnings.truncate(warnings);
         }
         Ok(key)
     }
