@@ -84,7 +84,12 @@ fn what_it_cannot_use_it_refuses_with_a_reason() {
     let output = starlingd().env("STARLING_PROFILE", "moon").output().unwrap();
     assert_eq!(output.status.code(), Some(2));
     assert!(String::from_utf8_lossy(&output.stderr).contains("moon"), "{output:?}");
-    let output = starlingd().env("STARLING_LISTEN", "the-moon").output().unwrap();
+    let data = tempfile::tempdir().unwrap();
+    let output = starlingd()
+        .env("STARLING_DATA_DIR", data.path())
+        .env("STARLING_LISTEN", "the-moon")
+        .output()
+        .unwrap();
     assert_eq!(output.status.code(), Some(2));
     assert!(String::from_utf8_lossy(&output.stderr).contains("STARLING_LISTEN: listen:"), "{output:?}");
 }
