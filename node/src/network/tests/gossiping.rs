@@ -107,6 +107,7 @@ fn a_message_travels_on_only_when_accepted() {
 
 #[test]
 fn twenty_nodes_behind_one_address_all_hear_each_of_them() {
+    let _turn = super::node::heavy_load();
     let mut nodes: Vec<Node> = (0..CROWD).map(|n| Node::new(CROWD_SEED + n as u8, TCP)).collect();
     for near in 0..CROWD {
         for step in [1, 2, 5] {
@@ -188,6 +189,7 @@ fn measure(seed: u8, listen: &str) {
 
 #[test]
 fn latency_on_loopback() {
+    let _turn = super::node::heavy_load();
     measure(28, TCP);
     measure(30, QUIC);
 }

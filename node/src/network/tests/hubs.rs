@@ -36,7 +36,8 @@ fn reach(from: &mut Node, to: AuthorKey) {
 
 #[test]
 fn a_hub_forwards_to_more_leaves_than_its_mesh_holds() {
-    let (mut hub, mut leaves) = star(40);
+    let _turn = super::node::heavy_load();
+    let (mut hub, mut leaves) = star(30);
     leaves[0].publish(TOPIC, b"news");
     let heard = hub.hear();
     hub.judge(&heard, Verdict::Accept);

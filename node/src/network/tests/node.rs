@@ -23,6 +23,12 @@ pub(super) const QUIC: &str = "/ip4/127.0.0.1/udp/0/quic-v1";
 /// One runtime for all nodes of the test binary.
 pub(super) static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().expect("a runtime starts"));
 
+/// Held by tests that keep [`RUNTIME`] busy. Together they delay pings until connections time out.
+pub(super) fn heavy_load() -> std::sync::MutexGuard<'static, ()> {
+    static TURN: std::sync::Mutex<()> = std::sync::Mutex::new(());
+    TURN.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+}
+
 /// What a test received as gossip.
 pub(super) struct Heard {
     pub(super) from: AuthorKey,
