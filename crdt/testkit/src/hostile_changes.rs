@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 use automerge::{Change, ExpandedChange};
 use serde_json::{Map, Value, json};
@@ -11,7 +12,8 @@ use sha2::{Digest, Sha256};
 /// What nothing is wrong with, so that the others are refused for what the table says and nothing else.
 pub const TAKEN: &str = "taken";
 
-const TABLE: &str = include_str!("../../tests/hostile_changes/README.md");
+static TABLE: LazyLock<String> =
+    LazyLock::new(|| fs::read_to_string(directory().join("README.md")).expect("the table of cases"));
 
 /// What the honest author wrote first, in one change: the block of JSON above the table.
 pub fn base() -> &'static str {
