@@ -176,7 +176,9 @@ pub const STATEMENTS_STRUCK_MAX: usize = 1_024;
 pub const STATEMENTS_RESERVE: usize = 4_096;
 /// Revocations, closes and successions in one space. Each one makes every node evaluate the charter again.
 pub const REMOVALS_MAX: usize = 2_048;
-/// Rival successions of one key. Two already retire it without a successor.
+/// Struck removals by one removed key past which only members can deliver more.
+pub(crate) const STRUCK_REMOVALS_OF_KEY_MAX: usize = 16;
+/// Rival successions of one key past which only members can deliver more. Two already retire it without a successor.
 pub const SUCCESSIONS_OF_KEY_MAX: usize = 4;
 /// **P** Keys in one title's chain. After that many rotations a member needs a new grant.
 pub const TITLE_KEYS_MAX: usize = 256;

@@ -218,6 +218,13 @@ impl Authority {
         self.outcome.links.contains_key(&at) || self.outcome.removals.contains_key(&at)
     }
 
+    /// Whether all statements of one of the key's titles stand, even if a removal has ended it.
+    pub(super) fn has_standing_admission(&self, key: AuthorKey) -> bool {
+        self.given(key)
+            .iter()
+            .any(|id| self.title(*id).links().all(|link| self.outcome.links.contains_key(&link)))
+    }
+
     /// Roughly how many statements do not stand.
     pub(super) fn struck(&self) -> usize {
         self.statements.len().saturating_sub(self.outcome.links.len() + self.outcome.removals.len())

@@ -4,7 +4,7 @@ use super::{Amendment, Charter, InsertError, Statement, StatementBody, VerifiedS
 use crate::id::AuthorKey;
 use crate::limits::{
     REMOVALS_MAX, STATEMENTS_JOINS_MAX, STATEMENTS_MAX, STATEMENTS_RESERVE, STATEMENTS_STRUCK_MAX,
-    SUCCESSIONS_OF_KEY_MAX,
+    STRUCK_REMOVALS_OF_KEY_MAX, SUCCESSIONS_OF_KEY_MAX,
 };
 
 impl Charter {
@@ -23,6 +23,21 @@ impl Charter {
         }
         self.graph.missing(&statement.tips).is_empty()
             || (statement.is_join_of(from) && !self.graph.awaits_join(from))
+    }
+
+    /// Whether this is a removal that only a member may deliver, so that removed keys cannot use up [`REMOVALS_MAX`].
+    ///
+    /// The bound must not apply between members: two that had reached it with different statements would never converge.
+    pub(crate) fn is_excess_removal(&self, statement: &VerifiedStatement) -> bool {
+        let issuer = statement.issuer;
+        if !is_removal(statement) || !self.is_removed(issuer) {
+            return false;
+        }
+        let is_own_and_struck =
+            |at: &usize| self.graph.statement(*at).issuer == issuer && !self.authority.stands(*at);
+        !self.authority.has_standing_admission(issuer)
+            || self.authority.successions_of(issuer) >= SUCCESSIONS_OF_KEY_MAX
+            || self.authority.removals().filter(is_own_and_struck).count() >= STRUCK_REMOVALS_OF_KEY_MAX
     }
 
     /// Checks that the charter has room for a statement.
@@ -47,14 +62,10 @@ impl Charter {
 
     /// Whether the statement is within `factor` times the ordinary bounds.
     fn fits(&self, statement: &VerifiedStatement, factor: usize) -> bool {
-        let removal_fits = self.authority.removals().len() < factor * REMOVALS_MAX;
-        let kind_fits = match (statement.amendment(), &statement.body) {
-            (Some(Amendment::Succession(_)), _) => {
-                removal_fits
-                    && self.authority.successions_of(statement.issuer) < factor * SUCCESSIONS_OF_KEY_MAX
-            }
-            (Some(Amendment::Revoke(_)), _) | (None, StatementBody::CloseInvite(_)) => removal_fits,
-            _ => self.joins < factor * STATEMENTS_JOINS_MAX || !self.counts_as_join(statement),
+        let kind_fits = if is_removal(statement) {
+            self.authority.removals().len() < factor * REMOVALS_MAX
+        } else {
+            self.joins < factor * STATEMENTS_JOINS_MAX || !self.counts_as_join(statement)
         };
         kind_fits && self.len() < factor * STATEMENTS_MAX
     }
@@ -81,5 +92,12 @@ impl Charter {
             && self.reserve_used.get(&issuer).is_none_or(|used| *used < STATEMENTS_RESERVE)
             && (is_bounded || self.genesis.is_founder(issuer))
             && self.is_admin(issuer)
+    }
+}
+
+fn is_removal(statement: &VerifiedStatement) -> bool {
+    match statement.amendment() {
+        Some(amendment) => !matches!(amendment, Amendment::Frontier(_)),
+        None => matches!(statement.body, StatementBody::CloseInvite(_)),
     }
 }

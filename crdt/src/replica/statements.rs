@@ -181,7 +181,8 @@ impl Core {
                 Ok(statement) if statement.space == space => {
                     let charter = self.spaces.get(&space).map(|held| &held.charter);
                     if charter.is_some_and(|charter| {
-                        !charter.syncs_with(from) && !charter.may_bring(from, &statement)
+                        !charter.syncs_with(from)
+                            && (!charter.may_bring(from, &statement) || charter.is_excess_removal(&statement))
                     }) {
                         continue;
                     }

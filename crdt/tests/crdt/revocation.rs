@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use starling_crdt::admin::{PlanError, Removal, late_runs};
-use starling_crdt::charter::{Amendment, Drafts, Revoke, Role, Ticket};
+use starling_crdt::charter::{Amendment, Drafts, Revoke, Role, Succession, Ticket, VerifiedStatement};
 use starling_crdt::document::Edit;
 use starling_crdt::exchange::Request;
 use starling_crdt::gossip::ScreenedFrame;
-use starling_crdt::id::{DocumentName, SpaceId};
+use starling_crdt::id::{DocumentName, SpaceId, StatementId};
+use starling_crdt::identity::Identity;
+use starling_crdt::limits::SUCCESSIONS_OF_KEY_MAX;
 use starling_crdt::replica::{Command, LocalRequest, Refusal, WRITE_AFTER_REMOVAL};
 use starling_crdt::store::tables::SpaceIndex;
 use starling_testkit::mesh::Mesh;
@@ -293,4 +295,37 @@ fn a_rotated_key_passes_its_rights_on_and_its_copy_is_useless() {
     assert_eq!(mesh.charter(0, space).member(successor).unwrap().name.unwrap().as_str(), "node-1");
     mesh.assert_shown(&[0, 2], space, "old", Some("{}"));
     assert_eq!(readers(&mut mesh, 2, space), [0, 2]);
+}
+
+/// A succession of a node's key that cites only `tips` and accepts no change.
+fn succession(
+    mesh: &Mesh,
+    index: usize,
+    space: SpaceId,
+    tips: &[StatementId],
+    seed: u8,
+) -> VerifiedStatement {
+    let mut drafts = Drafts::new(space, mesh.nodes[index].key, tips.to_vec(), mesh.clock().wall);
+    let successor = Identity::from_seed(&[seed; 32]).key();
+    drafts.amend(Amendment::Succession(Succession { successor, frontier: None }));
+    drafts.finish().remove(0).sign(&mesh.nodes[index].identity()).unwrap()
+}
+
+#[test]
+fn backdated_successions_of_a_revoked_key_are_bounded_and_do_not_split_the_charter() {
+    let (mut mesh, space, _) = fleet(3, 3);
+    let tips = mesh.charter(0, space).tips();
+    mesh.revoke(0, space, 2).unwrap();
+    mesh.run(SETTLE);
+    mesh.partition(&[0], &[1]);
+    let before = mesh.charter(0, space).len();
+    for (index, seeds) in [(0, 100..106), (1, 110..116)] {
+        let statements =
+            seeds.map(|seed| succession(&mesh, 2, space, &tips, seed).to_bytes().into()).collect();
+        mesh.ask_node(index, mesh.nodes[2].key, 1, Request::TakeStatements { space, statements });
+    }
+    heal(&mut mesh);
+    for index in 0..2 {
+        assert_eq!(mesh.charter(index, space).len(), before + 2 * SUCCESSIONS_OF_KEY_MAX);
+    }
 }

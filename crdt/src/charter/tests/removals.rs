@@ -103,3 +103,20 @@ fn a_struck_grant_does_not_mark_a_node_as_offline() {
     charter.insert(revoked).unwrap();
     assert!(!charter.is_offline_key(member));
 }
+
+fn succession(space: SpaceId, tip: StatementId, from: u8, to: u8) -> VerifiedStatement {
+    let mut drafts = Drafts::new(space, who(from).key(), vec![tip], TIME);
+    drafts.amend(Amendment::Succession(Succession { successor: who(to).key(), frontier: None }));
+    drafts.finish().remove(0).sign(&who(from)).unwrap()
+}
+
+#[test]
+fn a_revoked_key_gets_no_more_removals_through_its_successors() {
+    let mut charter = charter();
+    let (space, granted) = (charter.space(), add(&mut charter, 1, grant(2, Role::Writer, "")));
+    charter.insert(revocation(space, vec![granted], 0).remove(0)).unwrap();
+    let first = succession(space, granted, 2, 3);
+    assert!(!charter.is_excess_removal(&first));
+    charter.insert(first.clone()).unwrap();
+    assert!(charter.is_excess_removal(&succession(space, first.id(), 3, 4)));
+}
