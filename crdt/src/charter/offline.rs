@@ -1,8 +1,10 @@
 //! Keys that have rights but never run a node: an offline admin key, or the key in a bootstrap secret.
 //!
-//! Nobody should dial them, wait for them or report them as away. The mark changes no right.
+//! Nobody should dial them, wait for them or report them as away. The mark changes no right, but a bootstrap
+//! secret's key cannot be rotated.
 
-use super::{Charter, Grant, Member, Statement, StatementBody};
+use super::authority::TitleId;
+use super::{Charter, Grant, Member, Role, Statement, StatementBody};
 use crate::id::{AuthorKey, StatementId};
 
 /// A grant on the whole space with this name marks its key as offline. Only an admin can issue one.
@@ -21,6 +23,13 @@ impl Charter {
         let mut marks =
             self.offline_keys.range((key, StatementId([0; 32]))..=(key, StatementId([u8::MAX; 32])));
         marks.any(|(_, grant)| self.stands(*grant))
+    }
+
+    /// Whether a title comes from a grant that marks its key as offline and does not make it an admin.
+    pub(super) fn is_bootstrap_title(&self, title: TitleId) -> bool {
+        let title = self.authority.title(title);
+        title.right.role < Role::Admin
+            && title.links().any(|link| marked_by(self.graph.statement(link)).is_some())
     }
 
     /// Whether the key of some invite is itself a member.

@@ -100,6 +100,8 @@ impl Charter {
                     || self.authority.links_of(to).any(|link| cited.contains(link));
                 support
                     .retain(|title| !is_named && self.authority.title(*title).chain.len() < TITLE_KEYS_MAX);
+                // Every host has a bootstrap secret's key, and retiring it would strike the joins that it approved.
+                support.retain(|title| !self.is_bootstrap_title(*title));
                 Act::Succession { from: issuer, to }
             }
             Amendment::Frontier(part) => {

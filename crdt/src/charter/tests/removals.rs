@@ -120,3 +120,17 @@ fn a_revoked_key_gets_no_more_removals_through_its_successors() {
     charter.insert(first.clone()).unwrap();
     assert!(charter.is_excess_removal(&succession(space, first.id(), 3, 4)));
 }
+
+#[test]
+fn a_holder_of_a_bootstrap_secret_cannot_evict_the_fleet_by_rotating_its_key() {
+    let mut charter = charter();
+    let (member, name) = (who(50).key(), Some(label(OFFLINE_KEY_NAME)));
+    let granted =
+        add(&mut charter, 1, StatementBody::Grant(Grant { member, role: Role::Writer, prefix: None, name }));
+    let id = add(&mut charter, 1, invite(50, Role::Writer, "", None));
+    let host = join(&charter, id, 50, 2);
+    add(&mut charter, 50, host);
+    let backdated = succession(charter.space(), granted, 50, 3);
+    assert_eq!(void_reason(&mut charter, backdated), VoidReason::NotAdmin);
+    assert!(charter.is_member(who(2).key()));
+}
