@@ -67,7 +67,7 @@ pub struct Removal {
 pub struct Plan {
     /// In causal order, frontier parts first.
     pub drafts: Vec<Draft>,
-    /// The keys that lose a right.
+    /// The keys that lose a right, and the retired keys that are revoked with them, sorted.
     pub removed: Vec<AuthorKey>,
     /// The keys that gain a right, or get one back.
     pub granted: Vec<AuthorKey>,
@@ -138,6 +138,8 @@ impl<'a> Planner<'a> {
         let mut invites = removal.invites.clone();
         invites.extend(used.iter().filter(|_| !removal.keep_invites));
         let mut revoked: Vec<_> = removal.members.iter().map(|key| (*key, removal.scope.clone())).collect();
+        let retired = self.retired_keys(removal);
+        revoked.extend(retired.iter().map(|key| (*key, None)));
         for id in &invites {
             let key = base.invite(*id).ok_or(PlanError::UnknownStatement(*id))?.invite().invite_key;
             // The key of a bootstrap secret is itself a member.
@@ -162,7 +164,10 @@ impl<'a> Planner<'a> {
         self.check(removal, &after)?;
         let left_open =
             used.into_iter().filter(|id| after.invite(*id).is_some_and(|state| !state.is_closed()));
-        Ok(Plan { left_open: left_open.collect(), ..self.plan(&after, draft)? })
+        let mut plan = Plan { left_open: left_open.collect(), ..self.plan(&after, draft)? };
+        plan.removed.extend(retired);
+        plan.removed.sort();
+        Ok(plan)
     }
 
     /// Plans the issuer's succession by a new key.
@@ -179,6 +184,16 @@ impl<'a> Planner<'a> {
         };
         let after = self.charter.trial(draft(Vec::new())).map_err(|_| PlanError::NoSuccession)?;
         self.plan(&after, draft)
+    }
+
+    /// The keys from which the members inherited their rights. Unless it is revoked too, such a key can still discard
+    /// accepted work with a rival succession or a fork.
+    fn retired_keys(&self, removal: &Removal) -> BTreeSet<AuthorKey> {
+        // Revoking a predecessor of the issuer would void the rest of the plan.
+        let own = self.charter.lineage(self.issuer);
+        let members = removal.members.iter().filter(|_| removal.scope.is_none());
+        let keys = members.flat_map(|key| self.charter.original_keys(*key));
+        keys.filter(|key| !own.contains(key) && !removal.members.contains(key)).collect()
     }
 
     fn check(&self, removal: &Removal, after: &Charter) -> Result<(), PlanError> {

@@ -58,6 +58,12 @@ impl Charter {
         chains.map(|holder| holder.key).collect()
     }
 
+    /// The retired keys that first held the live titles of `key`.
+    pub(crate) fn original_keys(&self, key: AuthorKey) -> Vec<AuthorKey> {
+        let first = self.authority.live(key).iter().map(|title| self.authority.title(*title).chain[0].key);
+        first.filter(|key| !self.is_member(*key)).collect()
+    }
+
     /// Whom a statement in effect gives a right, if anybody.
     pub(crate) fn admitted_by(&self, statement: StatementId) -> Option<AuthorKey> {
         match &self.statement(statement)?.body {

@@ -329,3 +329,19 @@ fn backdated_successions_of_a_revoked_key_are_bounded_and_do_not_split_the_chart
         assert_eq!(mesh.charter(index, space).len(), before + 2 * SUCCESSIONS_OF_KEY_MAX);
     }
 }
+
+#[test]
+fn a_revoked_host_cannot_discard_accepted_work_with_its_earlier_key() {
+    let (mut mesh, space, _) = fleet(2, 3);
+    mesh.put(1, space, "old", "{}");
+    mesh.run(SETTLE);
+    let (tips, successor) = (mesh.charter(0, space).tips(), mesh.nodes[2].key);
+    mesh.administer(1, space, |planner| planner.rotate(successor)).unwrap();
+    mesh.run(SETTLE);
+    let plan = mesh.revoke(0, space, 2).unwrap();
+    let rival = succession(&mesh, 1, space, &tips, 100);
+    mesh.command(0, space, Command::Submit(vec![rival])).unwrap();
+    mesh.run(SETTLE);
+    mesh.assert_shown(&[0], space, "old", Some("{}"));
+    assert_eq!((plan.removed.len(), plan.changes), (2, 1));
+}
