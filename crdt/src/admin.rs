@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 pub use frontier::{LateRun, late_runs};
 
 use crate::charter::{
-    Accepted, Amendment, Charter, CloseInvite, Draft, Drafts, Grant, InviteState, Prefix, Revoke,
-    StatementBody, Succession,
+    Accepted, Amendment, Charter, CloseInvite, Draft, Drafts, Grant, InviteState, Prefix, Revoke, Right,
+    Role, StatementBody, Succession,
 };
 use crate::id::{AuthorKey, StatementId};
 use crate::store::tables::{SpaceIndex, SpaceRecord};
@@ -59,6 +59,14 @@ pub struct Removal {
     pub keep_invites: bool,
     /// Accept neither this statement nor any that cites it.
     pub reject_from: Option<StatementId>,
+}
+
+impl Removal {
+    /// Whether a right on this prefix lies within the scope.
+    fn covers(&self, prefix: Option<&Prefix>) -> bool {
+        let scope = Right { prefix: self.scope.clone(), ..Right::FOUNDER };
+        scope.covers(Role::Admin, prefix)
+    }
 }
 
 /// Unsigned statements and what they would do.
@@ -134,7 +142,7 @@ impl<'a> Planner<'a> {
     pub fn remove(&self, removal: &Removal) -> Result<Plan, PlanError> {
         let reduced = removal.reject_from.map(|from| self.without(from)).transpose()?;
         let base = reduced.as_ref().unwrap_or(&self.charter);
-        let used = self.reusable_invites(base, &removal.members);
+        let used = self.reusable_invites(base, removal);
         let mut invites = removal.invites.clone();
         invites.extend(used.iter().filter(|_| !removal.keep_invites));
         let mut revoked: Vec<_> = removal.members.iter().map(|key| (*key, removal.scope.clone())).collect();
@@ -142,8 +150,10 @@ impl<'a> Planner<'a> {
         revoked.extend(retired.iter().map(|key| (*key, None)));
         for id in &invites {
             let key = base.invite(*id).ok_or(PlanError::UnknownStatement(*id))?.invite().invite_key;
-            // The key of a bootstrap secret is itself a member.
-            revoked.extend((base.is_member(key) && !removal.members.contains(&key)).then_some((key, None)));
+            // The key of a bootstrap secret is itself a member. An invite can also name anybody else's key.
+            let is_bootstrap_key = base.is_offline_key(key)
+                && base.rights_of(key).iter().map(|right| right.role).max() == Some(Role::Writer);
+            revoked.extend((is_bootstrap_key && !removal.members.contains(&key)).then_some((key, None)));
         }
         invites.retain(|id| base.invite(*id).is_some_and(|state| !state.is_closed()));
         // After revoking itself the issuer can say nothing more.
@@ -197,9 +207,8 @@ impl<'a> Planner<'a> {
     }
 
     fn check(&self, removal: &Removal, after: &Charter) -> Result<(), PlanError> {
-        let scope = crate::charter::Right { prefix: removal.scope.clone(), ..crate::charter::Right::FOUNDER };
         let has_right = |charter: &Charter, key| {
-            charter.rights_of(key).iter().any(|right| scope.covers(right.role, right.prefix.as_ref()))
+            charter.rights_of(key).iter().any(|right| removal.covers(right.prefix.as_ref()))
         };
         for &key in &removal.members {
             // Revoking a removed key again can reject its statements, or bar one that fell with its witness.
@@ -241,15 +250,17 @@ impl<'a> Planner<'a> {
         !state.is_closed() && !state.is_used_up() && !state.is_expired(self.time)
     }
 
-    /// The invites that these members, or their earlier keys, joined by and whose secret is still worth something.
-    fn reusable_invites(&self, base: &Charter, members: &BTreeSet<AuthorKey>) -> Vec<StatementId> {
-        let keys: BTreeSet<AuthorKey> = members.iter().flat_map(|key| self.charter.lineage(*key)).collect();
+    /// The invites within the scope that the members, or their earlier keys, joined by and whose secret still works.
+    fn reusable_invites(&self, base: &Charter, removal: &Removal) -> Vec<StatementId> {
+        let keys: BTreeSet<AuthorKey> =
+            removal.members.iter().flat_map(|key| self.charter.lineage(*key)).collect();
         let invites = self.charter.invites().filter(|state| !state.joined().is_disjoint(&keys));
         let is_live =
             |state: &&InviteState| self.is_usable(state) || base.is_member(state.invite().invite_key);
         invites
             .filter_map(|state| base.invite(state.statement()))
             .filter(is_live)
+            .filter(|state| removal.covers(state.invite().prefix.as_ref()))
             .map(InviteState::statement)
             .collect()
     }

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use starling_crdt::admin::{PlanError, Removal, late_runs};
-use starling_crdt::charter::{Amendment, Drafts, Revoke, Role, Succession, Ticket, VerifiedStatement};
+use starling_crdt::charter::{
+    Amendment, Drafts, Grant, Invite, Prefix, Revoke, Role, StatementBody, Succession, Ticket,
+    VerifiedStatement,
+};
 use starling_crdt::document::Edit;
 use starling_crdt::exchange::Request;
 use starling_crdt::gossip::ScreenedFrame;
@@ -344,4 +347,32 @@ fn a_revoked_host_cannot_discard_accepted_work_with_its_earlier_key() {
     mesh.run(SETTLE);
     mesh.assert_shown(&[0], space, "old", Some("{}"));
     assert_eq!((plan.removed.len(), plan.changes), (2, 1));
+}
+
+#[test]
+fn closing_an_invite_that_names_a_members_key_does_not_revoke_it() {
+    let (mut mesh, space, _) = fleet(2, 2);
+    mesh.grant(0, space, 1, Role::Admin);
+    let invite =
+        Invite { invite_key: mesh.nodes[0].key, role: Role::Writer, prefix: None, uses: None, expires: None };
+    let (junior, body) = (mesh.nodes[1].identity(), StatementBody::Invite(invite));
+    let statement = mesh.charter(0, space).issue(&junior, mesh.clock().wall, body).unwrap();
+    let mut removal = Removal::default();
+    removal.invites.insert(statement.id());
+    mesh.command(0, space, Command::Submit(vec![statement])).unwrap();
+    let plan = mesh.administer(0, space, |planner| planner.remove(&removal)).unwrap();
+    assert_eq!((plan.closed.len(), plan.removed.len()), (1, 0));
+}
+
+#[test]
+fn revoking_within_a_prefix_leaves_a_wider_invite_open() {
+    let (mut mesh, space, _) = fleet(2, 2);
+    let (member, prefix) = (mesh.nodes[1].key, Some(Prefix::new("team/").unwrap()));
+    let grant = Grant { member, role: Role::Admin, prefix: prefix.clone(), name: None };
+    mesh.administer(0, space, |planner| planner.grant(grant)).unwrap();
+    let mut removal = Removal::default();
+    removal.members.insert(member);
+    removal.scope = prefix;
+    let plan = mesh.administer(0, space, |planner| planner.remove(&removal)).unwrap();
+    assert_eq!((plan.closed.len(), plan.removed), (0, vec![member]));
 }
