@@ -8,6 +8,7 @@ use starling_api::space::Role;
 use crate::args::Global;
 use crate::commands::invite::RoleArg;
 use crate::commands::offline::admin_key::{AdminKeyArgs, Intent};
+use crate::commands::revoke::outdated_line;
 use crate::connect::Session;
 use crate::failure::Outcome;
 use crate::output::{Output, hint};
@@ -31,6 +32,9 @@ pub(crate) struct GrantArgs {
     /// Only show the effect.
     #[arg(long)]
     dry_run: bool,
+    /// Proceed although members on an older release will stall until they are upgraded.
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     key: AdminKeyArgs,
 }
@@ -43,6 +47,7 @@ pub(crate) async fn run(global: &Global, args: GrantArgs, out: &mut Output) -> O
     (request.member, request.role, request.prefix, request.name) =
         (args.member, Some(role), args.prefix, args.name);
     (request.dry_run, request.issuer) = (args.dry_run, key.as_ref().map(|key| key.public()));
+    request.force = args.force;
     let mut change = session.client.grant(&space, &request).await?;
     if let Some(key) = key.filter(|_| !args.dry_run) {
         key.submit(&session, &space, &mut change, Intent::Grant(&request)).await?;
@@ -64,6 +69,9 @@ pub(crate) async fn run(global: &Global, args: GrantArgs, out: &mut Output) -> O
                 if change.applied { "granted" } else { "would grant" }
             ))?;
         }
+    }
+    if let Some(line) = outdated_line(&change) {
+        out.line(&line)?;
     }
     Ok(Exit::Done)
 }

@@ -115,8 +115,6 @@ pub(crate) async fn remove(
 
 fn lines(change: &CharterChange, out: &Output) -> Vec<String> {
     let who = |member: &Holder| format!("{} ({})", member.name, out.id(&member.key));
-    let names =
-        |members: &[Holder]| Vec::from_iter(members.iter().map(|member| member.name.as_str())).join(", ");
     if change.statements.is_empty() {
         let revoked = change.members.iter().map(|member| format!("{} is already revoked", who(member)));
         return revoked
@@ -150,12 +148,19 @@ fn lines(change: &CharterChange, out: &Output) -> Vec<String> {
     if !change.admitted.is_empty() {
         lines.push(format!("admitted by a revoked member, and staying: {}", names(&change.admitted)));
     }
-    if !change.outdated.is_empty() {
-        let force = if change.applied { "" } else { " (needs --force)" };
-        lines
-            .push(format!("these members stall until they are upgraded{force}: {}", names(&change.outdated)));
-    }
+    lines.extend(outdated_line(change));
     lines
+}
+
+/// Names the members on an older release, if there are any.
+pub(crate) fn outdated_line(change: &CharterChange) -> Option<String> {
+    let force = if change.applied { "" } else { " (needs --force)" };
+    (!change.outdated.is_empty())
+        .then(|| format!("these members stall until they are upgraded{force}: {}", names(&change.outdated)))
+}
+
+fn names(members: &[Holder]) -> String {
+    Vec::from_iter(members.iter().map(|member| member.name.as_str())).join(", ")
 }
 
 async fn report_late_changes(session: &Session, space: &str, member: &Holder) -> Result<(), Failure> {

@@ -58,6 +58,9 @@ pub struct Grant {
     /// A name for a new member.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub name: Option<String>,
+    /// Proceed although live members run a release that would stall.
+    #[serde(default)]
+    pub force: bool,
     /// Only report the effect.
     #[serde(default)]
     pub dry_run: bool,

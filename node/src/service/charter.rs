@@ -56,7 +56,15 @@ impl Service {
         let plan = move |planner: &Planner<'_>, roster: &Roster| {
             let member = find_member(planner.charter(), roster, &asked.member)?;
             let plan = planner.grant(charter::Grant { member, role, prefix, name })?;
-            Ok((describe(&plan, roster, [member]), plan.drafts))
+            let mut change = describe(&plan, roster, [member]);
+            // Older releases understand a grant, unless it cites a revocation or a rotation.
+            let would_wait = !plan.drafts.is_empty()
+                && planner.charter().statements().any(|statement| statement.amendment().is_some());
+            change.outdated = roster.holders(roster.outdated().filter(|_| would_wait));
+            if change.outdated.is_empty() || asked.force || asked.dry_run {
+                return Ok((change, plan.drafts));
+            }
+            Err(would_stall(change.outdated.into_iter().map(|holder| holder.name)))
         };
         signing.run(node, space, plan).await
     }

@@ -32,7 +32,7 @@ pub(super) fn write(to: &mut Writer) {
     let operation = Operation::new("grant", "Give a key a right.")
         .body(to.schema::<Grant>())
         .answers(200, "The effect.", to.schema::<CharterChange>())
-        .refuses(&[SPACE, BODY, INBOX, ISSUE, MEMBER]);
+        .refuses(&[SPACE, BODY, INBOX, ISSUE, MEMBER, &[Code::PreconditionFailed]]);
     to.operation(route::GRANTS, "post", operation);
     let operation = Operation::new("submit_statements", "Submit statements that were signed elsewhere.")
         .body(to.schema::<Statements>())
