@@ -88,7 +88,7 @@ pub(crate) async fn remove(
     if request.dry_run && !args.dry_run && !change.statements.is_empty() {
         lines(&change, out).iter().for_each(|line| note(line));
         confirm()?;
-        // Exactly the keys that were shown, whoever has changed its name or gone away since.
+        // Exactly the keys that were shown, even if a member has changed its name or gone away since.
         request.members = change.members.into_iter().map(|member| member.key).collect();
         (request.away_for_s, request.dry_run) = (None, false);
         change = session.client.revoke(&space, &request).await?;
@@ -141,7 +141,7 @@ fn lines(change: &CharterChange, out: &Output) -> Vec<String> {
     }
     for id in &change.open_invites {
         lines.push(format!(
-            "invite {} stays open: whoever has its ticket can join under a new key",
+            "invite {} stays open: anyone with its ticket can join under a new key",
             out.id(id)
         ));
     }
