@@ -34,9 +34,9 @@ mod diff;
 mod digest;
 mod edit;
 mod file;
-mod first;
 mod index;
 mod json;
+mod linear;
 mod merge;
 mod patch;
 mod plain;
@@ -54,7 +54,9 @@ mod write;
 use automerge::Automerge;
 
 pub use crate::chunk::{DELETION_MESSAGE, is_deletion};
+use crate::history::{Frontier, Held};
 use crate::id::ChangeHash;
+use crate::store::tables::FrontierRecord;
 
 pub use apply::{Poison, PoisonReason, RULES};
 pub use blame::{BlamePage, BlameRange, Blamed, TextPart};
@@ -64,15 +66,15 @@ pub use compare::{Difference, compare};
 pub use conflicts::{Conflict, ConflictValue};
 pub use edit::{Commit, Deletion, Edit, EditError, Edited, LocalChange};
 pub use file::{AutomergeFileError, read_automerge_file};
-pub(crate) use first::first_value;
 pub(crate) use index::OP_BYTES;
 pub use json::{Json, JsonError, JsonErrorKind};
+pub(crate) use linear::linear_value;
 pub use patch::{Patch, PatchError, PatchStep};
 pub use plain::PlainDocument;
 pub use pointer::{Pointer, PointerError};
 pub use read::ReadError;
-pub(crate) use room::{has_room, percent_used};
-pub(crate) use snapshot::{Age, Snapshot};
+pub(crate) use room::{fits, has_room, live_percent_used, percent_used};
+pub(crate) use snapshot::{Compactor, Extent, Snapshot};
 pub use timeline::{HeadsFault, PastChange};
 pub use told::{Deed, TOLD_OPS_MAX, Telling, Told};
 
@@ -123,6 +125,15 @@ impl Document {
         self.index.held().changes as usize
     }
 
+    pub(crate) fn held(&self) -> &Held {
+        self.index.held()
+    }
+
+    pub(crate) fn tips(&self) -> Frontier {
+        let tips = self.index.all_actors().filter_map(|actor| Some((actor, self.index.tip(actor)?)));
+        tips.map(|(actor, tip)| (actor, FrontierRecord { seq: tip.seq, hash: tip.hash })).collect()
+    }
+
     /// Whether every head is a deletion: at the given heads, or now. A document without changes is
     /// not deleted but absent.
     pub fn is_deleted(&self, at: Option<&[ChangeHash]>) -> bool {
@@ -147,6 +158,11 @@ impl Document {
     /// be built anew from its changes. Until then reads and edits are refused.
     pub fn is_damaged(&self) -> bool {
         self.damaged
+    }
+
+    /// Whether local edits may take the history past its limits, as long as the live size is within them.
+    pub(crate) fn limit_live_size(&mut self, is_live: bool) {
+        self.room.is_live = is_live;
     }
 
     /// The document as an automerge file, which any automerge program reads.

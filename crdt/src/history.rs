@@ -6,15 +6,22 @@
 //! content of changes, which the view judges.
 
 mod document_history;
+mod growth;
 mod held;
 mod items;
 mod load;
+mod recent;
 mod reissue;
+mod source;
+mod stream;
 
-pub(crate) use document_history::saved_totals;
+pub(crate) use document_history::Summary;
 pub use document_history::{DocumentHistory, Misfit};
+pub(crate) use growth::Growth;
 pub(crate) use held::{Counted, Held};
 pub use items::{Item, ItemKey, Items, item_fingerprint};
-pub(crate) use load::{Load, is_disputed, load_recent};
 pub use load::{Pending, StoredChange, changes_up_to, chunks_up_to, frontier, load_verified, stored_delta};
+pub(crate) use recent::{Loaded, Start};
 pub(crate) use reissue::reissue_message;
+pub(crate) use source::{Floor, Frontier, Source};
+pub(crate) use stream::Stream;

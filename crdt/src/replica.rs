@@ -29,6 +29,7 @@ mod forks;
 mod gather;
 mod input;
 mod leave;
+mod loads;
 mod membership;
 mod mend;
 mod notices;
@@ -61,6 +62,7 @@ pub use effect::*;
 pub use event::{Action, Event};
 pub use input::*;
 pub use leave::finish_leaving;
+pub use loads::job::{Load, LoadResult};
 pub use options::Options;
 pub use write::WRITE_AFTER_REMOVAL;
 
@@ -336,6 +338,12 @@ impl<S: Store> Replica<S> {
     pub fn begin_run(&mut self, nonce: u32) {
         let last_commit = self.core.last_commit();
         self.core.timeline.begin_run(last_commit, nonce);
+    }
+
+    /// Slow loads of documents, to run on other threads. A shell that calls this once must call it after every step.
+    /// Without it, steps load documents themselves.
+    pub fn take_loads(&mut self) -> Vec<Load> {
+        self.core.loads.take()
     }
 
     /// Documents that exist and changes held, in all spaces together.

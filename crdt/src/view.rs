@@ -13,18 +13,19 @@ mod kept_out;
 mod large;
 mod peek;
 mod reader;
+mod replay;
 mod snapshots;
 mod witness;
 mod writer;
 
 pub use built::BuiltView;
+pub(crate) use built::{Effort, Refreshed, Size};
 pub use cache::{Built, ViewCache};
 pub use kept_out::{ForkPlace, KeptFork, KeptOut, KeptOutCounts, KeptOutDocument, KeptOutWriter};
 pub use large::LargeDocuments;
 pub use peek::peek;
-pub use reader::{ChangedPage, DocumentPage, ReadFault, Reader};
+pub use reader::{ChangedPage, DocumentPage, ExportedHistory, LongDocument, ReadFault, Reader};
 pub use snapshots::SnapshotOffer;
-pub(crate) use snapshots::Source;
 pub use witness::{SignedChange, Witness};
 pub use writer::WriterView;
 

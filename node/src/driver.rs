@@ -65,6 +65,7 @@ impl<S: Store> Driver<S> {
         self.metrics.held(documents, changes);
         let mut drop_idle_at = Instant::now() + DROP_IDLE_EVERY;
         loop {
+            self.replica.take_loads().into_iter().for_each(|load| self.outlet.load(load));
             let now = Instant::now();
             if now >= drop_idle_at {
                 // After a long wait one pass is due, not all that were missed.

@@ -24,6 +24,7 @@ use starling_crdt::{
     presence::State,
     replica::{LastWord, MemberReport, SpaceReport, Status},
     time::WallTime,
+    view::LongDocument,
     view::{Built, KeptOutCounts},
 };
 
@@ -54,7 +55,7 @@ const AWAY_AFTER: Duration = Duration::from_secs(5 * 60);
 const SPACE_RESERVE: u64 = 10;
 
 /// How much of a history limit a document has used when it is warned of.
-pub(crate) const DOCUMENT_FILLING_PERCENT: u64 = 50;
+const DOCUMENT_FILLING_PERCENT: u64 = 50;
 
 /// Names in one warning.
 const NAMES_MAX: usize = 3;
@@ -70,8 +71,7 @@ pub(crate) struct SpacePicture {
     pub(crate) unsafe_names: Vec<(DocumentName, AuthorKey)>,
     /// Documents with open conflicts.
     pub(crate) conflicted: usize,
-    /// Documents that near a history limit, each with the percentage used, fullest first.
-    pub(crate) filling: Vec<(DocumentName, u64)>,
+    pub(crate) long: Vec<LongDocument>,
 }
 
 /// Everything that warnings are judged by.
@@ -372,8 +372,12 @@ fn clocks(space: &SpacePicture) -> Option<Warning> {
 }
 
 fn filling_documents(space: &SpacePicture) -> Option<Warning> {
-    let names = listed(space.filling.iter().map(|(name, used)| format!("{:?} ({used}%)", name.as_str())))?;
-    Some(DOCUMENT_FILLING.warn(format!("nearing the history limit in {:?}: {names}", space.report.name)))
+    let mut filling =
+        Vec::from_iter(space.long.iter().filter(|long| long.percent_used >= DOCUMENT_FILLING_PERCENT));
+    filling.sort_by_key(|long| std::cmp::Reverse(long.percent_used));
+    let names =
+        listed(filling.iter().map(|long| format!("{:?} ({}%)", long.name.as_str(), long.percent_used)))?;
+    Some(DOCUMENT_FILLING.warn(format!("nearing a size limit in {:?}: {names}", space.report.name)))
 }
 
 fn conflicts(space: &SpacePicture) -> Option<Warning> {

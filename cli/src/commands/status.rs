@@ -7,7 +7,7 @@ use serde::Serialize;
 use starling_api::ExitCode as Exit;
 use starling_api::member::Member;
 use starling_api::space::Space;
-use starling_api::status::{Distance, Status, StoreStatus};
+use starling_api::status::{Distance, FullStatus, Status, StoreStatus};
 
 use crate::args::Global;
 use crate::commands::offline::{self, read::StoppedStatus};
@@ -43,13 +43,13 @@ pub(crate) async fn run(global: &Global, args: StatusArgs, out: &mut Output) -> 
             None => return Err(failure),
         },
     };
-    let status = session.client.status().await?;
+    let status = session.client.full_status().await?;
     if !args.all {
         print(&status, out)?;
         return Ok(Exit::Done);
     }
-    let mut fleet = Vec::with_capacity(status.spaces.len());
-    for space in &status.spaces {
+    let mut fleet = Vec::with_capacity(status.status.spaces.len());
+    for space in &status.status.spaces {
         let members = session.client.members(&space.id).await?.items;
         fleet.push(Fleet { space: space.id.clone(), name: space.name.clone(), members });
     }
@@ -70,10 +70,11 @@ pub(crate) async fn run(global: &Global, args: StatusArgs, out: &mut Output) -> 
     Ok(Exit::Done)
 }
 
-pub(crate) fn print(status: &Status, out: &mut Output) -> io::Result<()> {
+pub(crate) fn print(full: &FullStatus, out: &mut Output) -> io::Result<()> {
     if out.is_json() {
-        return out.json(status);
+        return out.json(full);
     }
+    let status = &full.status;
     out.fields([
         ("name", Some(status.name.clone())),
         ("version", Some(status.version.clone())),
@@ -87,6 +88,15 @@ pub(crate) fn print(status: &Status, out: &mut Output) -> io::Result<()> {
     ])?;
     print_spaces(&status.spaces, out)?;
     print_lag(status, out)?;
+    for growing in &full.growing {
+        let space =
+            status.spaces.iter().find(|space| space.id == growing.space).map_or("", |space| &space.name);
+        let (rate, total) = (bytes(growing.bytes_per_day), bytes(growing.bytes));
+        out.fields([(
+            "growing",
+            Some(format!("{:?} in {space}: {rate} a day, {total} of history", growing.doc)),
+        )])?;
+    }
     for warning in &status.warnings {
         let told = format!("{}: {}", warning.code, warning.message);
         if !out.is_terminal() {

@@ -209,7 +209,7 @@ impl Document {
         if self.index.contains(&hash) {
             return Ok(None);
         }
-        if !self.room.takes(self.index.held(), &chunk) {
+        if !self.room.takes(self.index.working(), &chunk) {
             return Err(Poison { hash, reason: PoisonReason::NoRoom });
         }
         let Ok(Ok(change)) = catch_unwind(AssertUnwindSafe(|| Change::try_from(bytes))) else {

@@ -13,11 +13,11 @@ mod trimmed;
 pub use past::PastChange;
 pub(super) use races::Place;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use super::digest;
-use super::tag::{Intent, Tag};
+use super::tag::{Intent, Settlement, Tag};
 use crate::history::{Counted, Held};
 use crate::id::{Actor, ChangeHash};
 use races::Races;
@@ -149,6 +149,11 @@ impl Clock {
         Self(self.0.into_iter().zip(other.0).map(|(mine, theirs)| mine.min(theirs)).collect())
     }
 
+    /// Whether it covers everything that the other one does.
+    pub(super) fn includes(&self, other: &Self) -> bool {
+        other.0.iter().enumerate().all(|(actor, seq)| *seq <= self.0.get(actor).copied().unwrap_or(0))
+    }
+
     fn raise(&mut self, actor: ActorRef, seq: u64) {
         let place = actor as usize;
         if self.0.len() <= place {
@@ -198,13 +203,11 @@ pub(super) struct Index {
     ops: Vec<Op>,
     names: BTreeMap<Arc<str>, u32>,
     spellings: Vec<Arc<str>>,
-    /// Objects and counters that the change being added names as predecessors, each with the operation that does.
+    /// The values that the newest change names as predecessors, each with the operation that does.
     new_targets: Vec<(OpRef, OpRef)>,
     races: Races,
-    base: Option<trimmed::Base>,
+    base: Option<Box<trimmed::Base>>,
     name_bytes: usize,
-    /// Bytes of the changes, and of the values of a snapshot.
-    value_bytes: usize,
     objects: Vec<Object>,
     /// The object each make operation made.
     made: BTreeMap<OpRef, ObjectRef>,
@@ -215,6 +218,8 @@ pub(super) struct Index {
     /// Those of the clocks that are kept because the way to them was long, the oldest first.
     far_clocks: VecDeque<NodeRef>,
     held: Held,
+    /// The same without what a snapshot dropped.
+    working: Held,
 }
 
 impl Index {
@@ -230,7 +235,6 @@ impl Index {
             races: Races::default(),
             base: None,
             name_bytes: 0,
-            value_bytes: 0,
             objects: vec![Object { kind: Kind::Map, depth: 0, maker: NONE }],
             made: BTreeMap::new(),
             nodes: Vec::new(),
@@ -239,6 +243,7 @@ impl Index {
             clocks: BTreeMap::new(),
             far_clocks: VecDeque::new(),
             held: Held::default(),
+            working: Held::default(),
         }
     }
 
@@ -272,15 +277,17 @@ impl Index {
         &self.held
     }
 
+    pub(super) fn working(&self) -> &Held {
+        &self.working
+    }
+
     /// Names of members that ever were in the document.
     pub(super) fn names(&self) -> usize {
         self.names.len()
     }
 
     pub(super) fn approximate_bytes(&self) -> usize {
-        DOCUMENT_BYTES
-            + self.changes_bytes()
-            + self.base().map_or_else(|| self.held.graph_bytes() as usize, |_| 0)
+        DOCUMENT_BYTES + self.changes_bytes() + self.working.graph_bytes() as usize
     }
 
     /// Estimated bytes of the changes, in automerge and here.
@@ -288,7 +295,11 @@ impl Index {
         let clocks = self.clocks.len() * self.runs.len() * size_of::<u32>();
         let graph = self.nodes.len() * CHANGE_BYTES + clocks;
         let names = self.names.len() * NAME_BYTES + self.name_bytes;
-        graph + self.ops.len() * OP_BYTES + names + self.races.approximate_bytes() + self.value_bytes
+        graph
+            + self.ops.len() * OP_BYTES
+            + names
+            + self.races.approximate_bytes()
+            + self.working.bytes as usize
     }
 
     /// Whether there are heads and each of them is a known deletion.
@@ -350,6 +361,9 @@ impl Index {
 
     /// Whether the document was absent or deleted for the author of a change.
     pub(super) fn creates(&self, change: NodeRef) -> bool {
+        if let Some(creates) = self.base().and_then(|base| base.creates.get(change as usize)) {
+            return *creates;
+        }
         let dependencies = self.node(change).dependencies.iter().copied();
         let (deletions, others): (Vec<_>, Vec<_>) = dependencies.partition(|node| self.node(*node).deletion);
         // The author's previous change is a dependency even if it was not a head.
@@ -450,7 +464,12 @@ impl Index {
         self.ops.len() as OpRef
     }
 
-    /// Notes that the next operation names an object or counter as a predecessor.
+    /// Each value that the newest change names as a predecessor, with the operation that does.
+    pub(super) fn last_targets(&self) -> &[(OpRef, OpRef)] {
+        &self.new_targets
+    }
+
+    /// Notes that the next operation names a value as a predecessor.
     pub(super) fn push_target(&mut self, value: OpRef) {
         self.new_targets.push((value, self.next_op()));
     }
@@ -477,15 +496,14 @@ impl Index {
     }
 
     /// Adds the change whose operations were pushed since `mark`, and whose past is `clock`.
-    pub(super) fn commit(&mut self, change: &NewChange<'_>, mark: Mark, mut clock: Clock) {
+    pub(super) fn commit(&mut self, change: &NewChange<'_>, mark: Mark, clock: Clock) {
         let actor = self.enter_actor(change.actor);
-        let node = self.nodes.len() as NodeRef;
         let length = (self.ops.len() - mark.ops) as u32;
         let max_op = change.start_op + length - 1;
         let dependencies: Box<[NodeRef]> =
             change.dependencies.iter().filter_map(|hash| self.by_hash.get(hash).copied()).collect();
         let before = dependencies.iter().map(|node| self.nodes[*node as usize].step).max();
-        self.nodes.push(Node {
+        let node = Node {
             hash: change.hash,
             intent: change.tag.intent,
             first_op: mark.ops as OpRef,
@@ -497,27 +515,35 @@ impl Index {
             time: change.time,
             step: before.unwrap_or(0) + 1,
             dependencies,
-        });
+        };
         if length > 0 {
             self.runs[actor as usize].push(Run { start: change.start_op, length, first: mark.ops as OpRef });
         }
-        for dependency in change.dependencies {
-            self.heads.remove(dependency);
-        }
-        self.heads.insert(change.hash, node);
-        self.by_hash.insert(change.hash, node);
-        self.authors[actor as usize].1.push(node);
-        self.value_bytes += change.bytes as usize;
-        self.held.add(&Counted {
+        let counted = Counted {
             hash: &change.hash,
             seq: change.seq,
             dependencies: change.dependencies.len(),
             deletes: change.deletion,
             ops: u64::from(length),
             bytes: change.bytes,
-        });
-        clock.raise(actor, change.seq);
-        self.record(node, &clock, &change.tag.settlements);
+        };
+        self.held.add(&counted);
+        self.working.add(&counted);
+        self.link(node, clock, &change.tag.settlements);
+    }
+
+    /// Puts a change into the graph, given the clock of its past.
+    fn link(&mut self, change: Node, mut clock: Clock, settlements: &BTreeSet<Settlement>) {
+        let node = self.nodes.len() as NodeRef;
+        for dependency in &change.dependencies {
+            self.heads.remove(&self.nodes[*dependency as usize].hash);
+        }
+        self.heads.insert(change.hash, node);
+        self.by_hash.insert(change.hash, node);
+        self.authors[change.actor as usize].1.push(node);
+        clock.raise(change.actor, change.seq);
+        self.nodes.push(change);
+        self.record(node, &clock, settlements);
         self.clocks.insert(node, clock);
         self.forget_clock(node);
     }

@@ -9,7 +9,7 @@ mod place;
 mod replay;
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use automerge::ObjId;
@@ -74,6 +74,17 @@ impl<'a> Scope<'a> {
         other <= change
             && (self.index.node(change).actor == self.index.node(other).actor
                 || self.index.covers(&self.clock(change), other))
+    }
+
+    /// Those of the changes that none of the others has seen.
+    pub(super) fn latest(&self, changes: BTreeSet<NodeRef>) -> Vec<NodeRef> {
+        let mut latest: Vec<NodeRef> = Vec::new();
+        for change in changes.into_iter().rev() {
+            if !latest.iter().any(|later| self.knows(*later, change)) {
+                latest.push(change);
+            }
+        }
+        latest
     }
 
     /// Whether the author of an operation had seen another one.

@@ -13,14 +13,13 @@ use std::collections::BTreeMap;
 
 use automerge::legacy::{ObjectId, OpId};
 
-use super::bridge;
 use super::edit::{self, MERGED_HEADS_MAX};
 use super::index::Index;
 use super::json::Json;
 use super::pointer::Pointer;
 use super::read::{Entry, Node, View};
 use super::room::Room;
-use super::snapshot::{Age, Live, Snapshot};
+use super::snapshot::Extent;
 use super::tag::{Intent, Tag};
 use super::{Commit, Deletion, Document, Edit, EditError, Edited};
 use crate::id::ChangeHash;
@@ -85,30 +84,13 @@ impl PlainDocument {
         self.index.held().changes as usize
     }
 
-    pub(crate) fn age(&self) -> Age<'_> {
-        Age(&self.index)
+    pub(crate) fn extent(&self) -> Extent {
+        self.index.extent()
     }
 
-    /// As [`Document::snapshot`]; none where that takes the whole document.
-    pub(crate) fn snapshot(&self) -> Option<Snapshot> {
-        let (mut live, mut maps) = (Live::default(), vec![&self.members]);
-        while let Some(members) = maps.pop() {
-            for Member { id, value } in members.values() {
-                let op = self.index.op_named((id.0, bridge::actor(&id.1)?))?;
-                match value {
-                    Value::Sequence => return None,
-                    Value::Map(inner) => maps.push(inner),
-                    Value::Scalar(Json::Counter(count)) => {
-                        let carried = count.wrapping_sub(self.index.op(op).content.cast_signed());
-                        live.carried.insert(op, self.index.is_only_incremented(op).then_some(carried)?);
-                    }
-                    Value::Scalar(_) => {}
-                }
-                live.values
-                    .insert(op, if let Value::Scalar(value) = value { Some(value.clone()) } else { None });
-            }
-        }
-        live.snapshot(&self.index).filter(|_| !self.index.has_races())
+    /// As [`Document::limit_live_size`].
+    pub(crate) fn limit_live_size(&mut self, is_live: bool) {
+        self.room.is_live = is_live;
     }
 
     /// As [`Document::objects`].
@@ -181,7 +163,7 @@ impl PlainDocument {
         if operations.is_empty() && exists != matches!(edit, Edit::Remove) {
             return Some(Edited::default());
         }
-        if operations.len().max(1) as u64 > self.room.left(self.index.held(), matches!(edit, Edit::Remove)) {
+        if operations.len().max(1) as u64 > self.room.left_in(&self.index, matches!(edit, Edit::Remove)) {
             // The whole document refuses it, as it is.
             return None;
         }

@@ -366,10 +366,9 @@ impl Document {
 
     /// Checks that each head is a change of this document.
     pub(super) fn known_heads(&self, heads: &[ChangeHash]) -> Result<(), ReadError> {
-        match heads
-            .iter()
-            .find(|hash| self.index.node_of(hash).is_none_or(|change| self.index.is_trimmed(change)))
-        {
+        let changes = heads.iter().filter_map(|hash| self.index.node_of(hash));
+        let is_trimmed = self.index.base().is_some_and(|base| !self.index.clock(changes).includes(&base.end));
+        match heads.iter().find(|hash| !self.index.contains(hash)).or(heads.first().filter(|_| is_trimmed)) {
             Some(unknown) => Err(ReadError::UnknownHead(*unknown)),
             None => Ok(()),
         }

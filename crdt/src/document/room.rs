@@ -4,6 +4,7 @@
 //! on every node; where it has not, the changes that came first decide what is left out, so nothing here is a rule that
 //! nodes share. Leaves out the limits of one change (`chunk`), and how long building takes.
 
+use super::index::Index;
 use crate::chunk::ChangeChunk;
 use crate::history::Held;
 use crate::limits::{
@@ -13,8 +14,13 @@ use crate::limits::{
 
 /// Only changes that delete the document may use this much more: one that filled up in years of use can still be
 /// deleted. Whoever fills one on purpose can fill this, too.
-const RESERVE: Room =
-    Room { ops: 100_000, zero_hashes: 64, bytes: 16 * 1024 * 1024, graph_bytes: 16 * 1024 * 1024 };
+const RESERVE: Room = Room {
+    ops: 100_000,
+    zero_hashes: 64,
+    bytes: 16 * 1024 * 1024,
+    graph_bytes: 16 * 1024 * 1024,
+    is_live: false,
+};
 
 /// What one document may hold.
 #[derive(Debug, Clone, Copy)]
@@ -27,6 +33,8 @@ pub(super) struct Room {
     pub(super) bytes: u64,
     /// Bytes that automerge keeps of its graph ([`Held::graph_bytes`]).
     pub(super) graph_bytes: u64,
+    /// Whether local edits count only what snapshots keep.
+    pub(super) is_live: bool,
 }
 
 impl Room {
@@ -37,6 +45,7 @@ impl Room {
             zero_hashes: DOCUMENT_ZERO_HASHES_MAX,
             bytes: DOCUMENT_BYTES_MAX,
             graph_bytes: DOCUMENT_GRAPH_BYTES_MAX,
+            is_live: false,
         }
     }
 
@@ -49,6 +58,7 @@ impl Room {
             zero_hashes: RESERVE.zero_hashes.min(held.deleting_zero_hashes),
             bytes: 0,
             graph_bytes: 0,
+            ..self
         };
         let more = if deletes { RESERVE } else { used };
         Self {
@@ -56,6 +66,7 @@ impl Room {
             zero_hashes: self.zero_hashes + more.zero_hashes,
             bytes: self.bytes + more.bytes,
             graph_bytes: self.graph_bytes + more.graph_bytes,
+            ..self
         }
     }
 
@@ -81,6 +92,23 @@ impl Room {
         if room.fits(&next) { room.ops - held.ops } else { 0 }
     }
 
+    /// As [`Room::left`], of the history or the live size.
+    pub(super) fn left_in(self, index: &Index, deletes: bool) -> u64 {
+        let live = if self.is_live { self.for_live_size().left(index.working(), deletes) } else { 0 };
+        self.left(index.held(), deletes).max(live)
+    }
+
+    /// Nodes take snapshots at different moments, so a writer leaves half of the room unused.
+    fn for_live_size(self) -> Self {
+        Self {
+            ops: self.ops / 2,
+            zero_hashes: self.zero_hashes / 2,
+            bytes: self.bytes / 2,
+            graph_bytes: self.graph_bytes / 2,
+            ..self
+        }
+    }
+
     /// Whether there is room for a change.
     pub(super) fn takes(self, held: &Held, chunk: &ChangeChunk) -> bool {
         let mut next = *held;
@@ -96,7 +124,20 @@ pub(crate) fn has_room(held: &Held) -> bool {
 
 /// How much of its nearest limit a document has used.
 pub(crate) fn percent_used(held: &Held) -> u64 {
-    let room = Room::new();
+    percent_of(Room::new(), held)
+}
+
+/// The same, given what its snapshot keeps and what came since.
+pub(crate) fn live_percent_used(working: &Held) -> u64 {
+    percent_of(Room::new().for_live_size(), working)
+}
+
+/// Whether a node builds this much at once.
+pub(crate) fn fits(held: &Held) -> bool {
+    Room::new().with_reserve(held, false).fits(held)
+}
+
+fn percent_of(room: Room, held: &Held) -> u64 {
     let shares = [
         (held.ops, room.ops),
         (held.zero_hashes, room.zero_hashes),

@@ -1,39 +1,47 @@
-//! Snapshots: the live operations of a document after one change, the *cut*, with their original ids.
+//! Snapshots: a history without the changes and operations that can no longer affect the document.
 //!
-//! A document restored from one is *trimmed*. It accepts only changes that descend from the cut and name nothing that
-//! was dropped. For those it gives the values, conflicts and local changes that the whole history would. What it refuses
-//! is no verdict: the caller goes back to an older snapshot, or to the whole history.
+//! What is kept has its original ids and causal order, so the validator and the merge rules work on it unchanged. A
+//! document restored from a snapshot is *trimmed*. It accepts only changes that have seen the snapshot's *horizon* and
+//! name nothing that was dropped. What it refuses is no verdict: the caller goes back to an older snapshot.
 //! See `docs/decisions/0061-snapshots.md`.
 
+mod compactor;
 mod extract;
+mod prune;
 mod restore;
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 
 use super::index::{Index, Kind};
-use super::tag::Intent;
+use super::tag::{Intent, Settlement};
 use super::{Document, RULES};
-use crate::history::Held;
+use crate::history::{Counted, Floor, Held};
 use crate::id::{Actor, ChangeHash};
-pub(super) use extract::Live;
+use crate::store::tables::FrontierRecord;
+pub(crate) use compactor::Compactor;
 pub(super) use restore::Aliases;
+
+/// Estimated bytes of a change and of an operation as they are stored, without names and values.
+const CHANGE_BYTES: usize = 64;
+const OP_BYTES: usize = 4;
 
 /// See the module. Operations and changes are named by their positions in it.
 #[derive(Debug, Clone, Encode, Decode)]
 pub(crate) struct Snapshot {
     #[n(0)]
     pub(super) rules: u32,
+    /// Totals of the history that it stands for.
     #[n(1)]
-    pub(super) held: Held,
+    pub(crate) held: Held,
     /// The latest time that any change claims.
     #[n(2)]
     pub(super) latest_time: i64,
-    /// Each actor's last change and those that values are attributed to, in causal order. The cut is last.
+    /// In causal order. Each actor's last change is among them.
     #[n(3)]
     pub(super) changes: Vec<KeptChange>,
-    /// In causal order.
-    #[n(4)]
-    pub(super) ops: Vec<KeptOp>,
 }
 
 #[derive(Debug, Clone, Encode, Decode)]
@@ -45,74 +53,124 @@ pub(super) struct KeptChange {
     #[n(2)]
     pub(super) seq: u64,
     #[n(3)]
-    pub(super) max_op: u32,
+    pub(super) start_op: u32,
     #[n(4)]
-    pub(super) time: i64,
+    pub(super) max_op: u32,
     #[n(5)]
-    pub(super) step: u32,
+    pub(super) time: i64,
     #[n(6)]
-    pub(super) intent: Intent,
+    pub(super) step: u32,
     #[n(7)]
+    pub(super) intent: Intent,
+    #[n(8)]
     pub(super) deletion: bool,
+    /// As [`Index::creates`].
+    #[n(9)]
+    pub(super) creates: bool,
+    #[n(10)]
+    pub(super) in_horizon: bool,
+    /// Its nearest kept ancestors.
+    #[n(11)]
+    pub(super) dependencies: Vec<u32>,
+    #[n(12)]
+    pub(super) settlements: BTreeSet<Settlement>,
+    #[n(13)]
+    pub(super) ops: Vec<KeptOp>,
 }
 
 #[derive(Debug, Clone, Encode, Decode)]
 pub(super) struct KeptOp {
     #[n(0)]
-    pub(super) change: u32,
-    #[n(1)]
     pub(super) counter: u32,
     /// The operation that made its object; none for the root.
-    #[n(2)]
+    #[n(1)]
     pub(super) holder: Option<u32>,
-    #[n(3)]
+    #[n(2)]
     pub(super) key: KeptKey,
-    #[n(4)]
-    pub(super) value: KeptValue,
+    #[n(3)]
+    pub(super) action: KeptAction,
     /// As [`super::index::Op::content`].
-    #[n(5)]
+    #[n(4)]
     pub(super) content: u64,
+    #[n(5)]
+    pub(super) predecessors: Vec<u32>,
+    /// As [`super::index::Op::link`].
+    #[n(6)]
+    pub(super) link: Option<u32>,
+    #[n(7)]
+    pub(super) races: Option<Box<KeptRaces>>,
 }
 
 #[derive(Debug, Clone, Encode, Decode)]
 pub(super) enum KeptKey {
     #[n(0)]
     Member(#[n(0)] String),
-    /// An insertion behind this element, or at the start.
+    /// An insertion behind the operation's link, or at the start.
     #[n(1)]
-    Behind(#[n(0)] Option<u32>),
-    /// An overwrite of this element.
+    Insert,
     #[n(2)]
     Element(#[n(0)] u32),
 }
 
+/// The amount of a counter or an increment is the operation's content.
 #[derive(Debug, Clone, Encode, Decode)]
-pub(super) enum KeptValue {
-    /// As JSON text.
+pub(super) enum KeptAction {
     #[n(0)]
-    Scalar(#[n(0)] String),
+    Make(#[n(0)] Kind),
     #[n(1)]
-    Counter {
-        /// Automerge's value.
-        #[n(0)]
-        value: i64,
-        /// The sum of the dropped increments at its place, for one of the counters there.
-        #[n(1)]
-        carried: i64,
-    },
+    Delete,
     #[n(2)]
-    Object {
-        #[n(0)]
-        kind: Kind,
-        /// Whether it had a declarative write.
-        #[n(1)]
-        rewritten: bool,
-        /// Whether it had concurrent edits.
-        #[n(2)]
-        shared: bool,
-        #[n(3)]
-        last_edit: Option<u32>,
-    },
+    Increment,
+    #[n(3)]
+    Counter,
+    #[n(4)]
+    Null,
+    #[n(5)]
+    Bool(#[n(0)] bool),
+    #[n(6)]
+    Unsigned(#[n(0)] u64),
+    #[n(7)]
+    Integer(#[n(0)] i64),
+    #[n(8)]
+    Float(#[n(0)] f64),
+    #[n(9)]
+    Text(#[n(0)] String),
+    #[n(10)]
+    Bytes(#[n(0)] ByteVec),
+    #[n(11)]
+    Time(#[n(0)] i64),
+}
+
+/// What the index recorded about an object or counter, some of it from operations that were dropped.
+#[derive(Debug, Clone, Encode, Decode)]
+pub(super) struct KeptRaces {
+    #[n(0)]
+    pub(super) rewritten: bool,
+    #[n(1)]
+    pub(super) shared: bool,
+    #[n(2)]
+    pub(super) raced: bool,
+    /// Each actor's last edit.
+    #[n(3)]
+    pub(super) edits: Vec<u32>,
+}
+
+impl KeptChange {
+    fn counted(&self) -> Counted<'_> {
+        let bytes = self.ops.iter().map(|op| match &op.action {
+            KeptAction::Text(text) => OP_BYTES + text.len(),
+            KeptAction::Bytes(bytes) => OP_BYTES + bytes.len(),
+            _ => OP_BYTES,
+        });
+        Counted {
+            hash: &self.hash,
+            seq: self.seq,
+            dependencies: self.dependencies.len(),
+            deletes: self.deletion,
+            ops: self.ops.len() as u64,
+            bytes: (CHANGE_BYTES + bytes.sum::<usize>()) as u32,
+        }
+    }
 }
 
 impl Snapshot {
@@ -121,71 +179,63 @@ impl Snapshot {
         self.rules == RULES
     }
 
-    /// Each kept change's actor, sequence number and hash, in causal order.
-    pub(crate) fn changes(&self) -> impl Iterator<Item = (Actor, u64, ChangeHash)> {
-        self.changes.iter().map(|change| (change.actor, change.seq, change.hash))
+    pub(super) fn ops(&self) -> impl Iterator<Item = &KeptOp> {
+        self.changes.iter().flat_map(|change| &change.ops)
+    }
+
+    /// Totals of what it keeps.
+    pub(crate) fn working(&self) -> Held {
+        let mut held = Held::default();
+        self.changes.iter().for_each(|change| held.add(&change.counted()));
+        Held { actors: self.held.actors, ..held }
+    }
+
+    pub(crate) fn extent(&self) -> Extent {
+        let settled = self.changes.iter().filter(|change| change.in_horizon);
+        let kept_bytes = settled.map(|change| u64::from(change.counted().bytes)).sum();
+        Extent { changes: self.held.changes, bytes: self.held.bytes, kept_bytes }
+    }
+
+    /// Where it ends.
+    pub(crate) fn floor(&self) -> Floor {
+        let below: BTreeSet<_> = self.changes.iter().flat_map(|change| &change.dependencies).collect();
+        let (mut tips, mut heads) = (BTreeMap::new(), Vec::new());
+        for (position, change) in (0..).zip(&self.changes) {
+            tips.insert(change.actor, FrontierRecord { seq: change.seq, hash: change.hash });
+            heads.extend((!below.contains(&position)).then_some(change.hash));
+        }
+        Floor { tips, heads, held: self.held }
     }
 }
 
-/// How a document relates to its snapshots.
-#[derive(Clone, Copy)]
-pub(crate) struct Age<'a>(pub(super) &'a Index);
-
-impl Age<'_> {
-    pub(crate) fn changes(self) -> u64 {
-        self.0.held().changes
-    }
-
-    /// How many of them are in the snapshot that it was restored from.
-    pub(crate) fn trimmed(self) -> u64 {
-        self.0.base().map_or(0, |base| base.changes)
-    }
-
-    /// The head, if there is only one.
-    pub(crate) fn head(self) -> Option<ChangeHash> {
-        (self.0.heads_count() == 1).then(|| self.0.heads()[0])
-    }
-
-    /// Whether no change is concurrent with this one.
-    pub(crate) fn is_cut(self, hash: &ChangeHash) -> bool {
-        let index = self.0;
-        let Some(cut) = index.node_of(hash).filter(|cut| !index.is_trimmed(*cut)) else { return false };
-        let past = index.clock([cut]);
-        let mut firsts = index
-            .changes_by_actor()
-            .filter_map(|own| own.get(own.partition_point(|change| index.covers(&past, *change))));
-        firsts.all(|first| index.covers(&index.clock([*first]), cut))
-    }
+/// How much history a snapshot stands for. The default stands for none.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Extent {
+    pub(crate) changes: u64,
+    pub(crate) bytes: u64,
+    /// Estimated bytes that it keeps within its horizon, which the next snapshot probably keeps too.
+    pub(crate) kept_bytes: u64,
 }
 
 impl Document {
-    pub(crate) fn age(&self) -> Age<'_> {
-        Age(&self.index)
+    /// Of the snapshot that it was restored from.
+    pub(crate) fn extent(&self) -> Extent {
+        self.index.extent()
     }
 
     /// For a document that was built from a snapshot, the latest time that a change in the snapshot claims. Such a
     /// document knows only later versions and changes, and its automerge file is not the document's history.
     pub fn trimmed_until(&self) -> Option<i64> {
-        self.index.base().map(|base| base.latest_time)
+        self.index.base().map(|_| self.index.latest_unlisted_time())
     }
 
-    /// Whether a trimmed document can no longer stand for the whole history.
-    pub(crate) fn needs_history(&self) -> bool {
-        self.damaged || self.index.has_trimmed_copies()
-    }
-
-    /// None where the merge rules still need history, or there are several heads.
-    pub(crate) fn snapshot(&self) -> Option<Snapshot> {
-        self.viewed(None, |view| Ok(Live::of(view)?.and_then(|live| live.snapshot(&self.index)))).ok()?
-    }
-
-    /// None for a snapshot of other rules, or one that makes no sense.
+    /// None for a snapshot that makes no sense.
     pub(crate) fn restore(snapshot: &Snapshot) -> Option<Self> {
         let restore = || {
             let (automerge, aliases) = restore::automerge(snapshot)?;
             Some(Self { automerge, index: Index::restore(snapshot, aliases)?, ..Self::new() })
         };
-        snapshot.is_current().then(|| std::panic::catch_unwind(restore).ok()?)?
+        std::panic::catch_unwind(restore).ok()?
     }
 }
 

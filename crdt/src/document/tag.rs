@@ -61,9 +61,11 @@ impl Intent {
 }
 
 /// Names an operation by its counter and the first four bytes of its actor.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, minicbor::Encode, minicbor::Decode)]
 pub(super) struct ShortId {
+    #[n(0)]
     counter: u64,
+    #[n(1)]
     actor: u32,
 }
 
@@ -80,14 +82,17 @@ impl ShortId {
 }
 
 /// A decision about a conflict. It covers only what is in the causal past of the change that carries it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, minicbor::Encode, minicbor::Decode)]
 pub(super) enum Settlement {
     /// The document stays, although it was deleted concurrently with an edit.
+    #[n(0)]
     Document,
     /// The list or text stays as it is shown.
-    Sequence(ShortId),
+    #[n(1)]
+    Sequence(#[n(0)] ShortId),
     /// The hidden value is discarded, with the edits in it.
-    Discard(ShortId),
+    #[n(2)]
+    Discard(#[n(0)] ShortId),
 }
 
 impl Settlement {

@@ -24,9 +24,9 @@ pub(super) fn admit(index: &mut Index, chunk: &ChangeChunk, bytes: &[u8]) -> Res
     let start_op = check_place(index, chunk)?;
     let mut operations = chunk.operations(bytes).map_err(malformed)?;
     let clock = index.past(dependencies);
-    if let Some(base) = index.base().filter(|base| !index.covers(&clock, base.cut)) {
-        // Not a verdict: the whole history decides about a change that is concurrent with a snapshot.
-        return Err(PoisonReason::Dependency(index.node(base.cut).hash));
+    if index.base().is_some_and(|base| !clock.includes(&base.horizon)) {
+        // Not a verdict: an older snapshot, or the whole history, decides.
+        return Err(PoisonReason::Dependency(index.node(0).hash));
     }
     let mark = index.mark();
     let actor = index.enter_actor(chunk.actor);
@@ -139,7 +139,7 @@ impl Checker<'_> {
     fn object(&self, object: Option<OpId>) -> Result<ObjectRef, PoisonReason> {
         let Some(id) = object else { return Ok(ROOT) };
         let op = self.resolve(id).ok_or(PoisonReason::UnknownObject)?;
-        self.index.made(op).ok_or(PoisonReason::UnknownObject)
+        self.index.made(op).filter(|_| !self.index.is_stub(op)).ok_or(PoisonReason::UnknownObject)
     }
 
     /// The key as the index names it.
@@ -188,15 +188,17 @@ impl Checker<'_> {
             last = Some(id);
             let value = self.resolve(*id).ok_or(PoisonReason::Predecessor)?;
             let found = self.index.op(value);
-            if found.object != object || found.key != key || !found.effect.is_value() {
+            if found.object != object
+                || found.key != key
+                || !found.effect.is_value()
+                || self.index.is_stub(value)
+            {
                 return Err(PoisonReason::Predecessor);
             }
             counters += usize::from(found.effect == Effect::Counter);
             let is_own = self.first.is_some_and(|first| value >= first);
             replaced = if is_own && !found.insert { found.link } else { value };
-            if found.effect != Effect::Scalar {
-                self.index.push_target(value);
-            }
+            self.index.push_target(value);
         }
         if effect == Effect::Increment && counters == 0 {
             return Err(PoisonReason::NoCounter);

@@ -5,12 +5,12 @@ mod archive;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Counted, Held};
+use super::{Counted, Floor, Growth, Held};
 use crate::chunk::ChangeChunk;
 use crate::id::{Actor, ChangeHash};
 use crate::planted::is_planted;
 use archive::Archive;
-pub(crate) use archive::saved_totals;
+pub(crate) use archive::Summary;
 
 /// What is kept of an admitted change.
 #[derive(Clone, Debug, minicbor::Encode, minicbor::Decode)]
@@ -122,6 +122,9 @@ pub struct DocumentHistory {
     /// Including those that are only in the archive.
     changes: u64,
     archive: Archive,
+    /// Of a partial history: every change above it is in memory.
+    floor: Option<Box<Floor>>,
+    growth: Growth,
 }
 
 impl DocumentHistory {
@@ -174,6 +177,7 @@ impl DocumentHistory {
     /// Takes a change in that [`DocumentHistory::check`] found to fit. Returns whether it is in the view.
     pub fn insert(&mut self, chunk: &ChangeChunk) -> bool {
         self.remember(chunk.hash, Node::of(chunk));
+        self.growth.note(chunk.time, self.change_bytes);
         self.changes += 1;
         self.change_bytes += u64::from(chunk.bytes);
         self.ops += chunk.charged_ops();
@@ -196,14 +200,15 @@ impl DocumentHistory {
 
     fn remember(&mut self, hash: ChangeHash, node: Node) {
         // Two map entries of about 100 bytes each, and the dependencies.
-        self.bytes += 200 + ChangeHash::LEN * node.dependencies.len();
-        self.by_actor.insert((node.actor, node.seq), hash);
+        if self.by_actor.insert((node.actor, node.seq), hash).is_none() {
+            self.bytes += 200 + ChangeHash::LEN * node.dependencies.len();
+        }
         self.nodes.insert(hash, node);
     }
 
     /// Keeps changes out of the view, and everything that rests on them. Returns what left the view.
     pub fn exclude(&mut self, hashes: impl IntoIterator<Item = ChangeHash>) -> Vec<ChangeHash> {
-        debug_assert!(self.is_whole(), "descendants may be in the archive");
+        debug_assert!(self.is_whole() || self.floor.is_some(), "descendants may be in the archive");
         let hashes = hashes.into_iter().filter(|hash| self.nodes.contains_key(hash));
         let mut left: Vec<ChangeHash> = hashes.filter(|hash| self.excluded.insert(*hash)).collect();
         if left.is_empty() {
@@ -222,9 +227,15 @@ impl DocumentHistory {
 
     /// Finds the heads of the view and what it holds.
     fn look_over_view(&mut self) {
-        let shown = || self.nodes.iter().filter(|(hash, _)| !self.excluded.contains(*hash));
+        let floor = self.floor().cloned().unwrap_or_default();
+        let shown = || {
+            self.nodes
+                .iter()
+                .filter(|(hash, node)| node.seq > floor.seq(node.actor) && !self.excluded.contains(*hash))
+        };
         let mut heads: BTreeSet<ChangeHash> = shown().map(|(hash, _)| *hash).collect();
-        let mut held = Held::default();
+        heads.extend(&floor.heads);
+        let mut held = floor.held;
         for (hash, node) in shown() {
             node.dependencies.iter().for_each(|hash| {
                 heads.remove(hash);
@@ -314,7 +325,7 @@ impl DocumentHistory {
 
     /// Estimated memory, in bytes.
     pub fn approximate_bytes(&self) -> usize {
-        self.bytes + self.archive.approximate_bytes()
+        self.bytes + 2 * ChangeHash::LEN * self.excluded.len()
     }
 }
 

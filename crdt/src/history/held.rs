@@ -79,6 +79,19 @@ impl Held {
         }
     }
 
+    /// What was added since the earlier totals. All actors count.
+    pub(crate) fn without(&self, earlier: &Self) -> Self {
+        Self {
+            ops: self.ops.saturating_sub(earlier.ops),
+            zero_hashes: self.zero_hashes.saturating_sub(earlier.zero_hashes),
+            changes: self.changes.saturating_sub(earlier.changes),
+            merges: self.merges.saturating_sub(earlier.merges),
+            bytes: self.bytes.saturating_sub(earlier.bytes),
+            actors: self.actors,
+            ..Self::default()
+        }
+    }
+
     /// Estimated clocks that automerge keeps: of every 16th change, of those from which it went on while it filled
     /// these, and of each whose hash begins with a zero byte (`cache_clock` and `cache_fragment` in `change_graph.rs` of
     /// automerge 0.12). Which ones it goes on from depends on the order of the changes, and this does not. It is four times

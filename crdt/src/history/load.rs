@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{DocumentHistory, Misfit};
+use super::{DocumentHistory, Misfit, Source};
 use crate::chunk::ChangeChunk;
 use crate::delta::{Delta, VerifiedDelta};
 use crate::id::{Actor, ChangeHash, DocumentName, SpaceId};
@@ -37,12 +37,13 @@ pub fn frontier(
 ) -> Result<BTreeMap<Actor, FrontierRecord>, StoreError> {
     let mut frontier = BTreeMap::new();
     let prefix = space.document_rows(document);
-    walk_prefix(store, Table::Frontiers, &prefix, |key, value| {
+    let end = after_prefix(&prefix).unwrap_or_default();
+    // One read, so that all rows are of one commit.
+    for (key, value) in store.rows(Table::Frontiers, KeyRange::between(&prefix, &end), usize::MAX)? {
         let actor = key.get(prefix.len()..).and_then(Actor::from_slice);
         let actor = actor.ok_or_else(|| corrupt(document, "a frontier key is malformed"))?;
-        frontier.insert(actor, record(value, "frontier record")?);
-        Ok(())
-    })?;
+        frontier.insert(actor, record(&value, "frontier record")?);
+    }
     Ok(frontier)
 }
 
@@ -94,10 +95,10 @@ fn gathered(
 ) -> Result<Vec<StoredChange>, StoreError> {
     let mut changes = Vec::new();
     for (actor, tip) in frontier {
-        let after = known.get(actor).copied().unwrap_or(0);
-        if tip.seq > after {
+        let mut next = known.get(actor).map_or(1, |seq| seq + 1);
+        while next <= tip.seq {
             let mut each = |change| changes.push(kept(change));
-            actor_changes(store, space, document, *actor, after, *tip, &mut each)?;
+            next = delta_changes(Source { store, space, name: document }, *actor, next, *tip, &mut each)?;
         }
     }
     changes.sort_by_key(|change: &StoredChange| change.arrival);
@@ -107,7 +108,10 @@ fn gathered(
 /// Orders changes so that each follows what it rests on, keeping the given order otherwise, and
 /// leaves out those that rest on what is neither among them nor `held`. The given order is nearly
 /// causal: only the late part of a delta may have been admitted after deltas that arrived later.
-fn causal_order(changes: Vec<StoredChange>, held: &dyn Fn(&ChangeHash) -> bool) -> Vec<StoredChange> {
+pub(super) fn causal_order(
+    changes: Vec<StoredChange>,
+    held: &dyn Fn(&ChangeHash) -> bool,
+) -> Vec<StoredChange> {
     let mut placed = BTreeSet::new();
     let mut waiting: BTreeMap<ChangeHash, Vec<StoredChange>> = BTreeMap::new();
     let mut ordered = Vec::with_capacity(changes.len());
@@ -129,34 +133,29 @@ fn causal_order(changes: Vec<StoredChange>, held: &dyn Fn(&ChangeHash) -> bool) 
     ordered
 }
 
-fn actor_changes(
-    store: &dyn StoreRead,
-    space: SpaceIndex,
-    document: &DocumentName,
+/// Reads an actor's changes from number `next` to the end of that one's delta. Returns the number after them.
+pub(super) fn delta_changes(
+    Source { store, space, name: document }: Source<'_>,
     actor: Actor,
-    after: u64,
+    next: u64,
     tip: FrontierRecord,
     each: &mut dyn FnMut(StoredChange),
-) -> Result<(), StoreError> {
-    let mut next = after + 1;
-    while next <= tip.seq {
-        let (first_seq, delta) = stored_delta(store, space, document, actor, next)?
-            .ok_or_else(|| corrupt(document, "a delta listed in the frontier is missing"))?;
-        let last = delta.last_admitted(first_seq).min(tip.seq);
-        for (seq, bytes) in (first_seq..=last).zip(delta.changes) {
-            if seq < next {
-                continue;
-            }
-            let chunk =
-                ChangeChunk::parse_stored(&bytes).map_err(|error| corrupt(document, &error.to_string()))?;
-            if chunk.actor != actor || chunk.seq != seq || (seq == tip.seq && chunk.hash != tip.hash) {
-                return Err(corrupt(document, "a delta does not match its frontier"));
-            }
-            each(StoredChange { chunk, bytes: bytes.into(), arrival: (delta.arrival, seq) });
-            next = seq + 1;
+) -> Result<u64, StoreError> {
+    let (first_seq, delta) = stored_delta(store, space, document, actor, next)?
+        .ok_or_else(|| corrupt(document, "a delta listed in the frontier is missing"))?;
+    let last = delta.last_admitted(first_seq).min(tip.seq);
+    for (seq, bytes) in (first_seq..=last).zip(delta.changes) {
+        if seq < next {
+            continue;
         }
+        let chunk =
+            ChangeChunk::parse_stored(&bytes).map_err(|error| corrupt(document, &error.to_string()))?;
+        if chunk.actor != actor || chunk.seq != seq || (seq == tip.seq && chunk.hash != tip.hash) {
+            return Err(corrupt(document, "a delta does not match its frontier"));
+        }
+        each(StoredChange { chunk, bytes: bytes.into(), arrival: (delta.arrival, seq) });
     }
-    Ok(())
+    Ok(last + 1)
 }
 
 /// The stored delta by which change `seq` of `actor` is in history, with its first sequence number.
@@ -211,72 +210,8 @@ impl DeltaRecord {
     }
 }
 
-/// [`load_verified`] or [`load_recent`].
-pub(crate) type Load = fn(
-    &dyn StoreRead,
-    SpaceIndex,
-    SpaceId,
-    &DocumentName,
-    &dyn Fn(Actor) -> Result<Option<VerifiedIncarnation>, StoreError>,
-) -> Result<(DocumentHistory, Vec<Pending>), StoreError>;
-
-/// Whether a document has quarantined changes or forks. Its cached rows are not used then.
-pub(crate) fn is_disputed(
-    store: &dyn StoreRead,
-    space: SpaceIndex,
-    document: &DocumentName,
-) -> Result<bool, StoreError> {
-    let start = space.document_rows(document);
-    let end = after_prefix(&start).unwrap_or_default();
-    let has_rows = |table| store.rows(table, KeyRange::between(&start, &end), 1).map(|rows| !rows.is_empty());
-    Ok(has_rows(Table::Quarantine)? || has_rows(Table::Forks)?)
-}
-
-/// As [`load_verified`], but where a saved summary fits, only the changes after it are read and verified.
-pub(crate) fn load_recent(
-    store: &dyn StoreRead,
-    space: SpaceIndex,
-    id: SpaceId,
-    document: &DocumentName,
-    incarnation: &dyn Fn(Actor) -> Result<Option<VerifiedIncarnation>, StoreError>,
-) -> Result<(DocumentHistory, Vec<Pending>), StoreError> {
-    if let Some(mut history) = DocumentHistory::saved(store, space, document)?
-        && !is_disputed(store, space, document)?
-    {
-        let (tips, saved) = (frontier(store, space, document)?, history.actors().collect::<BTreeMap<_, _>>());
-        if history.catch_up(store, (space, document), &tips)? {
-            let mut pending = Vec::new();
-            for (actor, tip) in &tips {
-                let mut next = saved.get(actor).map_or(1, |seq| seq + 1);
-                while next <= tip.seq
-                    && let Some((first_seq, stored)) = stored_delta(store, space, document, *actor, next)?
-                {
-                    next = stored.last_admitted(first_seq) + 1;
-                    verify_delta(
-                        id,
-                        document,
-                        (*actor, first_seq),
-                        stored,
-                        incarnation,
-                        &mut |delta, bytes| pending.push((delta, bytes)),
-                    )?;
-                }
-            }
-            let chunks: Vec<_> = pending.iter().flat_map(|(delta, _)| delta.chunks()).cloned().collect();
-            if history.recall(store, (space, document), &chunks, &[])? {
-                let pending = pending
-                    .into_iter()
-                    .filter_map(|(delta, bytes)| waiting(&mut history, delta, bytes))
-                    .collect();
-                return Ok((history, pending));
-            }
-        }
-    }
-    load_verified(store, space, id, document, incarnation)
-}
-
 /// Notes a delta whose end is not in history, and returns it if that end may still fit.
-fn waiting(history: &mut DocumentHistory, delta: VerifiedDelta, bytes: u64) -> Option<Pending> {
+pub(super) fn waiting(history: &mut DocumentHistory, delta: VerifiedDelta, bytes: u64) -> Option<Pending> {
     history.set_pending((delta.delta().actor, delta.delta().first_seq), bytes);
     // The first change that is not in history decides; one that does not fit never will.
     let mut checked = delta.chunks().iter().map(|chunk| history.check(chunk));
@@ -311,6 +246,13 @@ pub fn load_verified(
     verify_deltas(store, space, id, document, incarnation, &mut |delta, bytes| {
         pending.extend(waiting(&mut history, delta, bytes));
     })?;
+    history.exclude(quarantined(Source { store, space, name: document })?);
+    Ok((history, pending))
+}
+
+pub(super) fn quarantined(
+    Source { store, space, name: document }: Source<'_>,
+) -> Result<Vec<ChangeHash>, StoreError> {
     let prefix = space.document_rows(document);
     let mut quarantined = Vec::new();
     walk_prefix(store, Table::Quarantine, &prefix, |key, _| {
@@ -318,8 +260,7 @@ pub fn load_verified(
         quarantined.push(hash.ok_or_else(|| corrupt(document, "a quarantine key is malformed"))?);
         Ok(())
     })?;
-    history.exclude(quarantined);
-    Ok((history, pending))
+    Ok(quarantined)
 }
 
 fn verify_deltas(
@@ -344,7 +285,7 @@ fn verify_deltas(
     })
 }
 
-fn verify_delta(
+pub(super) fn verify_delta(
     id: SpaceId,
     document: &DocumentName,
     (actor, first_seq): (Actor, u64),

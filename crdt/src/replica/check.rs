@@ -9,16 +9,17 @@
 
 use super::core::Core;
 use super::effect::{Effect, Note, Refusal};
+use super::loads::LOADING;
 use super::step::Step;
 use crate::document::{OP_BYTES, Poison};
-use crate::history::DocumentHistory;
+use crate::history::{DocumentHistory, Source};
 use crate::id::{DocumentName, SpaceId};
 use crate::limits::{
     BUILD_BYTES_MAX, CHECK_BYTES_MAX, CHECK_GRAPH_BYTES_MAX, CHECK_GRAPH_WORK_MAX, CHECK_OPS_MAX,
     DOCUMENT_OPS_MAX,
 };
 use crate::store::StoreError;
-use crate::view::{DocumentKey, Source};
+use crate::view::DocumentKey;
 
 /// Documents looked at in one step.
 const CHECK_DOCUMENTS: usize = 32;
@@ -28,6 +29,8 @@ const CHECK_CHANGES: u64 = 2_000;
 /// A document of more changes stays built for a while after it was looked at, since building it again at
 /// each change would cost more than keeping it.
 const CHEAP_CHANGES: u64 = 4;
+/// A large history of changes that take no more memory than this is probably one of rewrites, with a small snapshot.
+const SMALL_CHANGE_BYTES: u64 = 16 * 1024;
 
 /// What became of a document whose turn it was.
 enum Looked {
@@ -73,19 +76,26 @@ impl Core {
     /// Builds one document, unless it takes long.
     fn check(&mut self, step: &mut Step<'_>, document: &DocumentKey) -> Result<Looked, StoreError> {
         let Some(space) = self.space_of(document) else { return Ok(Looked::Done { changes: 0 }) };
+        if !self.has_history(step, space, &document.1)? {
+            // It is queued again when it is loaded.
+            return Ok(Looked::Done { changes: 0 });
+        }
         let before = self.documents.loaded(document);
         self.load_history(step, space, &document.1)?;
         if let Some(history) = self.documents.history(document).filter(|history| takes_long(history)) {
-            let is_clean = history.excluded().is_empty();
+            let may_shrink = building_bytes(history) / history.changes() <= SMALL_CHANGE_BYTES;
             // Half of what all built ones should take is the writer's.
             let is_too_large = building_bytes(history) / 2 > self.documents.budget() as u64;
             let source = Source { store: &step.transaction, space: document.0, name: &document.1 };
-            let is_too_large = is_too_large && (!is_clean || !source.has_snapshot()?);
+            let is_too_large = is_too_large && !may_shrink && !source.has_snapshot()?;
             // Reading its history may have taken long enough for one step.
             let done = Looked::Done { changes: CHECK_CHANGES };
             return Ok(if is_too_large { done } else { Looked::TakesLong });
         }
-        self.load(step, space, &document.1).map_err(store_error)?;
+        match self.load(step, space, &document.1) {
+            Err(refusal) if refusal == LOADING => return Ok(Looked::TakesLong),
+            loaded => loaded.map_err(store_error)?,
+        }
         let changes = self.documents.history(document).map_or(0, |history| history.changes());
         // A document that this step touched is saved at its end.
         if !step.touched.contains_key(&(space, document.1.clone())) {
@@ -139,7 +149,7 @@ pub(super) fn store_error(refusal: Refusal) -> StoreError {
 }
 
 /// Whether building a document takes long, or much memory.
-fn takes_long(history: &DocumentHistory) -> bool {
+pub(super) fn takes_long(history: &DocumentHistory) -> bool {
     history.ops() > CHECK_OPS_MAX
         || history.change_bytes() > CHECK_BYTES_MAX
         || history.shown().graph_bytes() > CHECK_GRAPH_BYTES_MAX

@@ -90,7 +90,7 @@ impl Core {
     ) -> Result<(), Refusal> {
         self.check_writer(id, &document)?;
         self.fullness(id).map_or(Ok(()), Err)?;
-        self.load_history(step, id, &document)?;
+        self.load_history_for(step, (id, &document), &[], &[change])?;
         self.review_if_due(step, id, &document)?;
         let row = step
             .transaction

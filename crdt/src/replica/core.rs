@@ -11,6 +11,7 @@ use super::documents::Documents;
 use super::effect::{Effect, Note, Refusal};
 use super::entries::state::Entries;
 use super::fetches::state::Fetches;
+use super::loads::state::Loads;
 use super::notices::outbox::Outbox;
 use super::options::Options;
 use super::repair::{Context, Repair, Sessions};
@@ -50,6 +51,7 @@ pub(super) struct Core {
     pub(super) screener: Screener,
     pub(super) spaces: BTreeMap<SpaceId, Space>,
     pub(super) documents: Documents,
+    pub(super) loads: Loads,
     pub(super) entries: BTreeMap<SpaceId, Entries>,
     pub(super) repair: Repair,
     /// Peers' questions for deltas that wait for their turn.
@@ -97,6 +99,7 @@ impl Core {
             screener: Screener::default(),
             spaces: BTreeMap::new(),
             documents: Documents::new(),
+            loads: Loads::default(),
             entries: BTreeMap::new(),
             repair: Repair::default(),
             fetches: Fetches::default(),
@@ -167,6 +170,11 @@ impl Core {
         (self.commit, self.arrival) = (meta.commit, meta.arrival);
         self.now = now.monotonic;
         self.documents.reload(store, self.spaces.values().map(|space| space.index), &meta, self.now)?;
+        for space in self.spaces.values_mut() {
+            for name in std::mem::take(&mut space.uncached) {
+                self.documents.unchecked().note(self.now, meta.commit + 1, (space.index, name));
+            }
+        }
         self.compaction.reload(store)?;
         self.members_changed = true;
         Ok(())

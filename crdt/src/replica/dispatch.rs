@@ -28,7 +28,8 @@ impl Core {
                 };
                 step.effects.push(Effect::Verdict { token, verdict });
             }
-            Event::Snapshot(offer) => self.store_snapshot(step, offer),
+            Event::Snapshot(offer) => self.store_snapshot(step, Some(offer)),
+            Event::Loaded(result) => self.loaded(step, result),
             Event::Command { ticket, space, command } => {
                 let reply = self.command(step, space, command);
                 step.reply(ticket, reply);

@@ -27,6 +27,8 @@ pub enum Event {
     },
     /// A snapshot from [`crate::view::Reader::take_snapshots`].
     Snapshot(crate::view::SnapshotOffer),
+    /// Made by [`super::Load::run`].
+    Loaded(super::LoadResult),
     /// A gossip message of a later kind. Made by [`Event::gossip`].
     #[non_exhaustive]
     Gossip {
@@ -81,7 +83,7 @@ impl Event {
         match self {
             Self::Input(input) => input.space(),
             Self::Command { space, .. } => Some(*space),
-            Self::Snapshot(_) => None,
+            Self::Snapshot(_) | Self::Loaded(_) => None,
             Self::Gossip { space, .. } => *space,
             Self::Notice { notice, .. } => notice.space(),
         }

@@ -2,14 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use super::check::takes_long;
 use super::core::Core;
 use super::effect::{Counted, Note, Refusal};
+use super::loads::LOADING;
+use super::loads::job::{Load, Part};
 use super::step::{Step, Touch};
 use crate::document::{Poison, PoisonReason, RULES};
+use crate::history::Source;
 use crate::id::{ChangeHash, DocumentName, SpaceId};
 use crate::store::tables::{QuarantineRecord, document_record, record, walk_prefix};
-use crate::store::{StoreRead, Table, cache};
-use crate::view::{BuiltView, Source, WriterView};
+use crate::store::{StoreRead, Table};
+use crate::view::{BuiltView, Effort, Size, WriterView};
 
 impl Core {
     /// Puts changes that cannot be applied, and what rests on them, out of the view.
@@ -20,13 +24,21 @@ impl Core {
         document: &DocumentName,
         poison: &[Poison],
     ) -> Result<(), Refusal> {
-        self.load_whole_history(step, space_id, document)?;
+        self.load_for_review(
+            step,
+            space_id,
+            document,
+            &Vec::from_iter(poison.iter().map(|poison| poison.hash)),
+        )?;
         // The view will be built anew from what is stored, so the own open run must be.
         self.sign_run(step, space_id, document)?;
         let index = self.space(space_id)?.index;
         let reasons: BTreeMap<ChangeHash, PoisonReason> =
             poison.iter().map(|poison| (poison.hash, poison.reason)).collect();
         let history = self.loaded_history(space_id, document)?;
+        if !reasons.keys().any(|hash| history.contains(hash)) {
+            return Ok(());
+        }
         for hash in history.exclude(reasons.keys().copied()) {
             let key = index.quarantined(document, hash);
             let since = step.kept_out_since.get(&key).copied().or(Some(step.now.wall));
@@ -144,18 +156,21 @@ impl Core {
         Err(Refusal::Internal)
     }
 
-    /// Builds a document for an edit that takes all of it, from a snapshot of fewer than `before` changes if there is one.
+    /// Builds a document for an edit that takes all of it, or for one that reaches back; see [`BuiltView::before`].
     pub(super) fn build(
         &mut self,
         step: &mut Step<'_>,
         space: SpaceId,
         document: &DocumentName,
-        before: u64,
+        before: Option<u64>,
     ) -> Result<(), Refusal> {
         // It is built from what is stored, so the own open run must be.
         self.sign_run(step, space, document)?;
         let key = self.document_key(space, document)?;
-        self.documents.start_view(key, WriterView::Built(Box::new(BuiltView::before(before))));
+        self.documents.start_view(
+            key,
+            WriterView::Built(Box::new(before.map_or_else(BuiltView::empty, BuiltView::before))),
+        );
         self.load(step, space, document)
     }
 
@@ -166,26 +181,32 @@ impl Core {
         document: &DocumentName,
     ) -> Result<Vec<Poison>, Refusal> {
         let key = self.document_key(space, document)?;
-        let (heads, changes) =
-            self.documents.history(&key).map(|history| (history.view_heads(), history.changes())).unzip();
-        let long = changes.filter(|changes| *changes >= cache::interval());
+        let history = self.documents.history(&key).ok_or(Refusal::Internal)?;
+        let is_long = Size { changes: history.changes(), bytes: history.change_bytes() }.is_long();
+        let (heads, is_slow, effort) = (history.view_heads(), takes_long(history), self.loads.effort(&key));
         if self.documents.view(&key).is_none() {
             self.documents.start_view(key.clone(), WriterView::new());
         }
-        let Some(view) = self.documents.view(&key) else { return Ok(Vec::new()) };
-        let mut poison = Vec::new();
-        if heads != Some(view.heads()) {
-            if view.starts_anew() || long.is_some() {
+        let (view, mut poison) = (self.documents.view(&key).ok_or(Refusal::Internal)?, Vec::new());
+        if heads != view.heads() {
+            let is_new = view.starts_anew() || view.heads().is_empty();
+            if is_new || is_long {
                 self.sign_run(step, space, document)?;
             }
-            let Some(view) = self.documents.view(&key) else { return Ok(Vec::new()) };
-            poison = match long {
-                Some(changes) => view.refresh_recent(
-                    Source { store: &step.transaction, space: key.0, name: document },
-                    changes,
-                )?,
-                None => view.refresh(&step.transaction, key.0, document)?,
-            };
+            let view = self.documents.view(&key).ok_or(Refusal::Internal)?;
+            let source = Source { store: &step.transaction, space: key.0, name: document };
+            let waits = effort == Effort::Brief && is_slow && is_new && !source.has_snapshot()?;
+            if !waits && !is_long {
+                poison = view.refresh(source.store, key.0, document)?;
+            } else if !waits && let Some(refreshed) = view.refresh_recent(source, effort)? {
+                poison = refreshed.poison;
+                self.store_snapshot(step, refreshed.offer);
+            } else {
+                let part = if is_long { Part::View(view.reach()) } else { Part::WholeView };
+                self.documents.invalidate_view(&key);
+                self.loads.start(Load { id: space, key, part });
+                return Err(LOADING);
+            }
         }
         self.documents.measure_view(&key);
         Ok(poison)

@@ -40,7 +40,7 @@ pub(super) enum Taken {
     AuthorsFault,
     /// This node cannot tell: it lacks what it needs to judge.
     Unknown,
-    /// The space holds as much as this node keeps of one: wanted again once it may.
+    /// The space holds as much as this node keeps of one, or the history is loading: wanted again later.
     NoRoom,
 }
 
@@ -248,6 +248,9 @@ impl Core {
         if !writer.may_write(&document) && !is_planted("accept-foreign-actor") {
             self.refuse(step, from, Some(Offence::NotAllowed), NOT_ALLOWED);
             return Ok(Taken::Refused(NOT_ALLOWED));
+        }
+        if !self.has_history(step, space, &document)? {
+            return Ok(Taken::NoRoom);
         }
         if self.fullness(space).is_some() {
             return self.judge_without_room(step, from, &delta);

@@ -87,7 +87,7 @@ impl Core {
         id: SpaceId,
         document: &DocumentName,
     ) -> Result<(), Refusal> {
-        self.load_for_review(step, id, document)?;
+        self.load_for_review(step, id, document, &[])?;
         let is_forked = self.space(id)?.forks.affects(document);
         if is_forked {
             // Items must not run ahead of what is stored.

@@ -21,6 +21,7 @@ use crate::exchange::{
 };
 use crate::gossip::ScreenedRequest;
 use crate::history::ItemKey;
+use crate::history::Source;
 use crate::id::{AuthorKey, ChangeHash, DocumentName, SpaceId, StatementId};
 use crate::limits::{COMPARED_ITEMS_MAX, EXCHANGE_CHUNK_BYTES, SPACES_MAX, STATEMENT_TIPS_TOLD_MAX};
 use crate::store::tables::document_record;
@@ -303,12 +304,20 @@ impl Core {
             if heads.iter().all(|head| known.heads.binary_search(head).is_ok()) {
                 return Ok(Ok(true));
             }
-            let usage = Usage::HistoryRead(known.bytes.unwrap_or(0));
+            let unread =
+                Source { store: &step.transaction, space: space.index, name: document }.unsummarised()?;
+            let usage = Usage::HistoryRead(known.bytes.unwrap_or(0).div_ceil(known.changes.max(1)) * unread);
             if let Err(over) = self.budget.charge(step.now.monotonic, peer, usage) {
                 return Ok(Err(over));
             }
         }
-        self.load_history_for(step, (id, document), &[], heads)?;
+        if !self.has_history(step, id, document)? {
+            return Ok(Ok(false));
+        }
+        self.load_history(step, id, document)?;
+        if self.loaded_history(id, document).is_ok_and(|history| history.missed_before(heads)) {
+            self.load_history_for(step, (id, document), &[], heads)?;
+        }
         let history = self.loaded_history(id, document);
         Ok(Ok(history.is_ok_and(|history| heads.iter().all(|head| history.contains(head)))))
     }

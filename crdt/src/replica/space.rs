@@ -11,10 +11,12 @@ use super::review::state::Review;
 use crate::charter::{Charter, Genesis, Right, Role, Ticket};
 use crate::codec;
 use crate::history::Items;
+use crate::history::{Source, Summary};
 use crate::id::{Actor, AuthorKey, DocumentName, SpaceId, Topic};
 use crate::incarnation::{Incarnation, VerifiedIncarnation};
 use crate::presence::{Presence, Progress};
 use crate::seal::{self, EpochKey};
+use crate::store::cache;
 use crate::store::tables::LEAVING_PREFIX;
 use crate::store::tables::{
     DocumentRecord, SpaceIndex, SpaceRecord, delta_key, document_record, frontier_key, named_key, record,
@@ -60,6 +62,8 @@ pub(super) struct Space {
     pub(super) own: Option<OwnIncarnation>,
     /// Records that could not be read when the space was loaded, the first few.
     pub(super) faults: Vec<StoreError>,
+    /// Long histories that had no summary when the space was loaded, until they are queued.
+    pub(super) uncached: Vec<DocumentName>,
     writers: BTreeMap<Actor, Writer>,
 }
 
@@ -90,6 +94,24 @@ impl Writer {
     /// Whether it may write a document.
     pub(super) fn may_write(&self, document: &DocumentName) -> bool {
         self.rights.iter().any(|right| right.allows(Role::Writer, document))
+    }
+}
+
+pub(super) fn stored_incarnation(
+    store: &dyn StoreRead,
+    index: SpaceIndex,
+    actor: Actor,
+) -> Result<Option<VerifiedIncarnation>, StoreError> {
+    let Some(value) = store.value(Table::Incarnations, &index.incarnation(actor))? else {
+        return Ok(None);
+    };
+    let incarnation: Incarnation = record(&value, "incarnation")?;
+    let verified = VerifiedIncarnation::verify(incarnation)
+        .map_err(|error| StoreError::Corrupt(format!("a stored incarnation: {error}")))?;
+    if verified.actor() == actor {
+        Ok(Some(verified))
+    } else {
+        Err(StoreError::Corrupt("a stored incarnation belongs to another actor".into()))
     }
 }
 
@@ -127,6 +149,7 @@ impl Space {
             join_refused: None,
             own: None,
             faults: Vec::new(),
+            uncached: Vec::new(),
             writers: BTreeMap::new(),
         };
         space.members_changed(now.monotonic);
@@ -156,9 +179,14 @@ impl Space {
                 .ok()
                 .and_then(|name| DocumentName::new(name).ok())
                 .ok_or_else(|| StoreError::Corrupt("a document's key is malformed".into()))
-                .and_then(|name| document_record(&name, value));
+                .and_then(|name| Ok((document_record(&name, value)?, name)));
             match known {
-                Ok(known) => {
+                Ok((known, name)) => {
+                    if known.changes >= cache::interval()
+                        && Summary::of(Source { store, space: space.index, name: &name })?.is_none()
+                    {
+                        space.uncached.push(name);
+                    }
                     space.changes = space.changes.saturating_add(known.changes);
                     space.bytes = space.bytes.saturating_add(known.stored_bytes());
                     space.documents += u64::from(!known.deleted);
@@ -282,17 +310,7 @@ impl Space {
         store: &dyn StoreRead,
         actor: Actor,
     ) -> Result<Option<VerifiedIncarnation>, StoreError> {
-        let Some(value) = store.value(Table::Incarnations, &self.index.incarnation(actor))? else {
-            return Ok(None);
-        };
-        let incarnation: Incarnation = record(&value, "incarnation")?;
-        let verified = VerifiedIncarnation::verify(incarnation)
-            .map_err(|error| StoreError::Corrupt(format!("a stored incarnation: {error}")))?;
-        if verified.actor() == actor {
-            Ok(Some(verified))
-        } else {
-            Err(StoreError::Corrupt("a stored incarnation belongs to another actor".into()))
-        }
+        stored_incarnation(store, self.index, actor)
     }
 
     /// What is remembered of an actor's rights.

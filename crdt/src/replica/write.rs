@@ -3,11 +3,12 @@
 use super::core::Core;
 use super::effect::{Counted, Refusal, Reply, Written};
 use super::input::{Condition, EntityTag, RequestTicket, Write};
+use super::loads::LOADING;
 use super::request;
 use super::space::OwnIncarnation;
 use super::step::{Run, Step, Touch};
 use crate::codec;
-use crate::document::{Commit, Deletion, Edit, EditError, Edited, LocalChange, has_room};
+use crate::document::{Commit, Deletion, Edit, EditError, Edited, LocalChange, fits, has_room, percent_used};
 use crate::feature::Feature;
 use crate::id::{Actor, DocumentName, Position, SpaceId};
 use crate::incarnation::VerifiedIncarnation;
@@ -16,6 +17,7 @@ use crate::planted::is_planted;
 use crate::store::tables::{RequestRecord, record};
 use crate::store::{StoreRead, Table};
 use crate::time::WallTime;
+use crate::view::Size;
 
 /// The action in [`Refusal::NotAllowed`] when a removed node tries to write.
 pub const WRITE_AFTER_REMOVAL: &str = "write: its membership in this space was revoked";
@@ -24,7 +26,13 @@ impl Core {
     /// Handles one write: it is refused as a whole, or becomes one change.
     pub(super) fn write(&mut self, step: &mut Step<'_>, ticket: RequestTicket, write: &Write) {
         let reply = self.try_write(step, write);
-        step.reply(ticket, reply.map(Reply::Written));
+        let waits = reply.as_ref().is_err_and(|refusal| *refusal == LOADING)
+            && self
+                .document_key(write.space, &write.document)
+                .is_ok_and(|key| self.loads.hold(&key, ticket, write));
+        if !waits {
+            step.reply(ticket, reply.map(Reply::Written));
+        }
     }
 
     pub(super) fn try_write(&mut self, step: &mut Step<'_>, write: &Write) -> Result<Written, Refusal> {
@@ -37,6 +45,11 @@ impl Core {
         }
         if let Some(full) = self.fullness(write.space) {
             return Err(full);
+        }
+        if self.loads.is_loading(&self.document_key(write.space, &write.document)?)
+            || !self.has_history(step, write.space, &write.document)?
+        {
+            return Err(LOADING);
         }
         self.check_room(step, write)?;
         self.load(step, write.space, &write.document)?;
@@ -100,10 +113,22 @@ impl Core {
     fn check_room(&mut self, step: &Step<'_>, write: &Write) -> Result<(), Refusal> {
         self.load_history(step, write.space, &write.document)?;
         let history = self.loaded_history(write.space, &write.document)?;
-        if !matches!(write.edit, Edit::Remove) && !has_room(history.shown()) {
+        if !matches!(write.edit, Edit::Remove)
+            && !has_room(history.shown())
+            && !self.limits_live_size(write)?
+        {
             return Err(Refusal::Edit(EditError::Exhausted));
         }
         Ok(())
+    }
+
+    /// Whether a document's history may grow past the limits that release 0.1.0 has.
+    fn limits_live_size(&mut self, write: &Write) -> Result<bool, Refusal> {
+        let held = *self.loaded_history(write.space, &write.document)?.shown();
+        // Once it is past them, a member whose version is not known yet must not stop its writers.
+        Ok(Size { changes: held.changes, bytes: held.bytes }.is_long()
+            && percent_used(&held) >= 50
+            && (!fits(&held) || self.space(write.space)?.presence.lacking(Feature::ALL).next().is_none()))
     }
 
     fn check_condition(&mut self, write: &Write) -> Result<(), Refusal> {
@@ -162,23 +187,26 @@ impl Core {
             && self.space(write.space)?.presence.lacking(Feature::ALL).next().is_none()
             && !is_planted("delete-by-clearing");
         let deletion = if may_mark { Deletion::Mark } else { Deletion::Clear };
+        let is_live = self.limits_live_size(write)?;
         loop {
             // Building can find poison among the own changes, and this process then goes on as another actor.
             let actor = self.own_actor(step, write.space)?;
             let commit = Commit { actor, time_seconds: step.now.wall.0.div_euclid(1_000), message: None };
             let view = self.loaded_view(write.space, &write.document)?;
+            view.limit_live_size(is_live);
+            let trimmed = view.extent().changes;
+            let can_go_back = trimmed > 0 && view.reach().is_none_or(|reach| trimmed < reach);
             match view.edit_with(commit, &write.edit, deletion).transpose() {
-                Some(Err(EditError::UnknownBase(base))) if view.trimmed() > 0 => {
-                    let before = view.trimmed();
+                Some(Err(EditError::UnknownBase(base))) if can_go_back => {
                     self.load_history_for(step, (write.space, &write.document), &[], &[base])?;
                     if !self.loaded_history(write.space, &write.document)?.contains(&base) {
                         return Ok((actor, Err(EditError::UnknownBase(base))));
                     }
-                    self.build(step, write.space, &write.document, before)?;
+                    self.build(step, write.space, &write.document, Some(trimmed))?;
                 }
                 Some(edited) => return Ok((actor, edited)),
                 // Once built it says so no more.
-                None => self.build(step, write.space, &write.document, u64::MAX)?,
+                None => self.build(step, write.space, &write.document, None)?,
             }
         }
     }
@@ -186,7 +214,10 @@ impl Core {
     /// A document that automerge failed on is built anew next time; what was written stays.
     fn edit_failed(&mut self, step: &mut Step<'_>, write: &Write, error: EditError) -> Refusal {
         let damaged = self.loaded_view(write.space, &write.document).is_ok_and(|view| view.is_damaged());
-        if !damaged {
+        // A view that reaches back holds more than the live size, and may have failed to reach further.
+        let reaches_back =
+            self.loaded_view(write.space, &write.document).is_ok_and(|view| view.reach().is_some());
+        if !damaged && !reaches_back {
             return Refusal::Edit(error);
         }
         if let Err(refusal) = self.sign_run(step, write.space, &write.document) {

@@ -15,7 +15,7 @@ use crate::planted::is_planted;
 /// Start of every key.
 pub(crate) const PREFIX: &[u8] = b"cache/";
 /// Raise it when a format, a digest or a merge rule changes. Rows of other versions are ignored.
-const VERSION: u8 = 1;
+const VERSION: u8 = 2;
 const CHECKSUM_BYTES: usize = 16;
 
 /// Changes of a document between two saves. A shorter history has no cache rows.
@@ -29,7 +29,7 @@ pub(crate) enum Cache {
     Summary = 1,
     /// Hash prefixes of a run of one actor's changes.
     Hashes = 2,
-    /// The live values after one change.
+    /// What is left of a beginning of the history.
     Snapshot = 3,
 }
 

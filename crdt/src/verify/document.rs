@@ -7,7 +7,7 @@ use super::{Finding, Loss, Wrong};
 use crate::admission::screen_stored_delta;
 use crate::chunk::ChangeChunk;
 use crate::delta::VerifiedDelta;
-use crate::history::{DocumentHistory, Misfit};
+use crate::history::{DocumentHistory, Misfit, Source};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName};
 use crate::store::cache::{self, Cache};
 use crate::store::tables::{
@@ -16,6 +16,7 @@ use crate::store::tables::{
 };
 use crate::store::{StoreError, StoreRead, Table};
 use crate::time::WallTime;
+use crate::view::Size;
 
 /// What the check of one document gives.
 #[derive(Default)]
@@ -90,8 +91,15 @@ impl<'c> DocumentCheck<'c> {
 
     /// A stale row is no damage: whether one fits the history is checked whenever it is used.
     fn caches(&mut self, store: &dyn StoreRead) -> Result<(), StoreError> {
-        if self.history.changes() < cache::interval() {
+        if !(Size { changes: self.history.changes(), bytes: self.history.change_bytes() }).is_long() {
             return Ok(());
+        }
+        // A damaged history is no measure.
+        if self.done.wrong.findings.is_empty() {
+            for key in (Source { store, space: self.space.index, name: &self.name }).wrong_snapshots()? {
+                self.found("cache", "a cached snapshot differs from history; it will be rebuilt");
+                self.done.wrong.mend.batch.remove(Table::Meta, key);
+            }
         }
         for kind in Cache::ALL {
             for (key, value) in kind.rows(store, self.space.index, &self.name)? {

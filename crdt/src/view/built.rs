@@ -2,6 +2,8 @@
 
 mod recent;
 
+pub(crate) use recent::{Effort, Refreshed, Size};
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::document::{Document, Poison};
@@ -18,7 +20,8 @@ pub struct BuiltView {
     quarantined: BTreeSet<ChangeHash>,
     /// Whose latest changes may not be in the store yet: the writer's own.
     writer: Option<Actor>,
-    schedule: recent::Schedule,
+    /// See [`BuiltView::before`].
+    before: Option<u64>,
 }
 
 impl BuiltView {
@@ -29,7 +32,7 @@ impl BuiltView {
             known: BTreeMap::new(),
             quarantined: BTreeSet::new(),
             writer: None,
-            schedule: recent::Schedule::default(),
+            before: None,
         }
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::BuiltView;
-use crate::document::{Json, first_value};
+use crate::document::{Json, linear_value};
 use crate::history::{changes_up_to, frontier};
 use crate::id::DocumentName;
 use crate::store::StoreRead;
@@ -21,12 +21,12 @@ pub fn peek(
     record: &DocumentRecord,
 ) -> Option<Json> {
     record.bytes.filter(|bytes| *bytes <= HISTORY_BYTES_MAX)?;
-    if record.changes == 1 {
+    if let [head] = record.heads[..] {
         let tips = frontier(store, space, name).ok()?;
-        if let [only] =
-            changes_up_to(store, space, name, &tips, &BTreeMap::new(), &|_| false).ok()?.as_slice()
-            && record.heads == [only.chunk.hash]
-            && let Some(value) = first_value(&only.chunk, &only.bytes)
+        let changes = changes_up_to(store, space, name, &tips, &BTreeMap::new(), &|_| false).ok()?;
+        if changes.last().is_some_and(|last| last.chunk.hash == head)
+            && let Some(value) =
+                linear_value(changes.iter().map(|change| (&change.chunk, change.bytes.as_slice())))
         {
             return Some(value);
         }

@@ -3,15 +3,17 @@
 //! A [`Reader`] sees the store's last commit. It builds a document when somebody asks for it, keeps
 //! it within a budget, and brings it up to date by what was added since.
 
+mod long;
 mod views;
+
+pub use long::{ExportedHistory, LongDocument};
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::{Built, BuiltView, DocumentKey, LargeDocuments, SnapshotOffer, ViewCache, Witness};
-use crate::document::percent_used;
-use crate::history::{frontier, saved_totals};
+use crate::history::{Source, frontier};
 use crate::id::{DocumentName, SpaceId};
 use crate::limits::DOCUMENTS_SPARED_BYTES;
 use crate::store::tables::{
@@ -123,7 +125,7 @@ impl Reader {
     /// Whether a document is in the cache or has a snapshot, so that reading it is quick. Asking does not keep it there.
     pub fn is_at_hand(&self, key: &DocumentKey) -> bool {
         self.views.lock().unwrap_or_else(PoisonError::into_inner).holds(key)
-            || super::Source { store: self.store(), space: key.0, name: &key.1 }.has_snapshot() == Ok(true)
+            || Source { store: self.store(), space: key.0, name: &key.1 }.has_snapshot() == Ok(true)
     }
 
     /// How much is built, and what the budget has cost so far.
@@ -151,30 +153,6 @@ impl Reader {
         // What cannot be looked up is no reason to say nothing of the others.
         large.retain(|name, _| self.document(space, name).is_ok_and(|known| !known.deleted));
         Ok(large)
-    }
-
-    /// Documents with long histories that have used at least so many percent of a limit, with that share, fullest first.
-    ///
-    /// # Errors
-    /// [`ReadFault`].
-    pub fn filling_documents(
-        &self,
-        space: SpaceId,
-        percent_min: u64,
-    ) -> Result<Vec<(DocumentName, u64)>, ReadFault> {
-        let totals = saved_totals(self.store(), self.space(space)?.index)?;
-        let mut found: Vec<_> = totals.into_iter().map(|(name, held)| (name, percent_used(&held))).collect();
-        found.retain(|(name, used)| {
-            *used >= percent_min && self.document(space, name).is_ok_and(|known| !known.deleted)
-        });
-        found.sort_by_key(|(_, used)| std::cmp::Reverse(*used));
-        Ok(found)
-    }
-
-    fn has_fork(&self, index: SpaceIndex, name: &DocumentName) -> Result<bool, StoreError> {
-        let first = index.document_rows(name);
-        let past = after_prefix(&first).unwrap_or_default();
-        Ok(self.store.last_row(Table::Forks, KeyRange::between(&first, &past))?.is_some())
     }
 
     /// Up to `limit` documents whose names start with `prefix` and follow `after`; deleted ones only

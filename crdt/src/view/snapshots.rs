@@ -1,105 +1,131 @@
-//! The stored snapshots of one document: when another one is due, and which ones are kept.
+//! The stored snapshots of one document, and which ones are kept.
 
-use crate::document::{Age, Snapshot};
-use crate::id::{ChangeHash, DocumentName};
+use std::collections::BTreeMap;
+
+use crate::document::Snapshot;
+use crate::history::{Floor, Frontier, Source};
 use crate::store::cache::{self, Cache};
 use crate::store::tables::{SpaceIndex, Transaction};
-use crate::store::{KeyRange, Row, StoreError, StoreRead, Table};
+use crate::store::{KeyRange, Row, StoreError, Table};
 
-/// Largest snapshot that is stored.
-const BYTES_MAX: usize = 2 * 1024 * 1024;
-/// A large snapshot is renewed after one change for so many of its bytes, which bounds the extra writing.
-const BYTES_PER_CHANGE: u64 = 64;
+/// Most bytes of snapshots that are stored at once.
+const BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// A new snapshot of a document, for the replica to store.
+/// New snapshots of a document, for the replica to store.
 #[derive(Debug)]
 pub struct SnapshotOffer {
     pub(crate) space: SpaceIndex,
-    row: Row,
+    /// By their number of changes.
+    rows: BTreeMap<u64, Row>,
     obsolete: Vec<Vec<u8>>,
 }
 
 impl SnapshotOffer {
+    pub(super) fn new(space: SpaceIndex) -> Self {
+        Self { space, rows: BTreeMap::new(), obsolete: Vec::new() }
+    }
+
+    pub(super) fn discard(&mut self, stored: Stored) {
+        self.obsolete.push(stored.row.0);
+    }
+
+    /// Adds a snapshot in place of any later ones, unless it saves too little to be worth its space.
+    pub(super) fn add(&mut self, source: Source<'_>, snapshot: &Snapshot) {
+        let (now, working) = (snapshot.held.changes, snapshot.working());
+        if working.bytes > snapshot.held.bytes / 2 && working.ops > snapshot.held.ops / 2 {
+            return;
+        }
+        let kept = thinned(&Vec::from_iter(self.rows.range(..now).map(|(changes, _)| *changes)), now);
+        self.rows.retain(|changes, _| kept.contains(changes));
+        self.rows.insert(now, cache::seal(source.snapshot_key(now), snapshot));
+        while self.rows.values().map(|(_, value)| value.len()).sum::<usize>() > BYTES_MAX {
+            self.rows.pop_first();
+        }
+    }
+
+    /// Thins out the stored snapshots. None if there is nothing to do.
+    pub(super) fn finish(mut self, source: Source<'_>) -> Result<Option<Self>, StoreError> {
+        if let (Some(&first), Some(&now)) = (self.rows.keys().next(), self.rows.keys().next_back()) {
+            let mut all = source
+                .snapshots_before(first)
+                .map(|stored| Ok(stored?.changes))
+                .collect::<Result<Vec<_>, StoreError>>()?;
+            all.reverse();
+            all.extend(self.rows.range(..now).map(|(changes, _)| changes));
+            let kept = thinned(&all, now);
+            self.obsolete.extend(
+                all.into_iter()
+                    .filter(|changes| !kept.contains(changes))
+                    .map(|changes| source.snapshot_key(changes)),
+            );
+        }
+        Ok((!self.rows.is_empty() || !self.obsolete.is_empty()).then_some(self))
+    }
+
     pub(crate) fn store(self, transaction: &mut Transaction<'_>) {
         self.obsolete.into_iter().for_each(|key| transaction.remove(Table::Meta, key));
-        transaction.put_bytes(Table::Meta, self.row.0, self.row.1);
+        self.rows.into_values().for_each(|(key, value)| transaction.put_bytes(Table::Meta, key, value));
     }
 }
 
 pub(super) struct Stored {
-    /// Changes up to its cut.
     pub(super) changes: u64,
-    cut: ChangeHash,
-    row: Row,
+    pub(super) row: Row,
 }
 
 impl Stored {
-    fn of(row: Row) -> Option<Self> {
-        let (rest, cut) = row.0.split_last_chunk()?;
-        Some(Self { changes: u64::from_be_bytes(*rest.last_chunk()?), cut: ChangeHash(*cut), row })
+    /// None unless it is intact and the history up to `shown` starts with it.
+    pub(super) fn open(&self, source: Source<'_>, shown: &Frontier) -> Result<Option<Snapshot>, StoreError> {
+        let Some(snapshot) = cache::open(&self.row.0, &self.row.1).filter(Snapshot::is_current) else {
+            return Ok(None);
+        };
+        Ok(source.starts_with(shown, &snapshot.floor().tips)?.then_some(snapshot))
     }
-
-    pub(super) fn open(&self) -> Option<Snapshot> {
-        cache::open(&self.row.0, &self.row.1)
-    }
-}
-
-/// A document's rows in a store.
-#[derive(Clone, Copy)]
-pub(crate) struct Source<'a> {
-    pub(crate) store: &'a dyn StoreRead,
-    pub(crate) space: SpaceIndex,
-    pub(crate) name: &'a DocumentName,
 }
 
 impl Source<'_> {
-    /// The newest snapshot of fewer than so many changes.
-    pub(super) fn snapshot_before(self, changes: u64) -> Result<Option<Stored>, StoreError> {
-        let [start, end] =
-            [0, changes].map(|changes| Cache::Snapshot.key(self.space, self.name, &changes.to_be_bytes()));
-        if changes == 0 {
-            return Ok(None);
-        }
-        let row = self.store.last_row(Table::Meta, KeyRange::between(&start, &end))?;
-        Ok(row.and_then(Stored::of).filter(|stored| stored.changes < changes))
+    fn snapshot_key(self, changes: u64) -> Vec<u8> {
+        Cache::Snapshot.key(self.space, self.name, &changes.to_be_bytes())
+    }
+
+    /// The snapshots of fewer than so many changes, newest first.
+    pub(super) fn snapshots_before(self, changes: u64) -> impl Iterator<Item = Result<Stored, StoreError>> {
+        let [start, mut end] = [0, changes].map(|changes| self.snapshot_key(changes));
+        std::iter::from_fn(move || {
+            let row =
+                (start < end).then(|| self.store.last_row(Table::Meta, KeyRange::between(&start, &end)))?;
+            Some(row.transpose()?.map(|row| {
+                end.clone_from(&row.0);
+                let changes = row.0.get(start.len() - size_of::<u64>()..).and_then(<[u8]>::first_chunk);
+                Stored { changes: changes.copied().map_or(0, u64::from_be_bytes), row }
+            }))
+        })
     }
 
     pub(crate) fn has_snapshot(self) -> Result<bool, StoreError> {
-        Ok(self.snapshot_before(u64::MAX)?.is_some())
+        Ok(self.snapshots_before(u64::MAX).next().transpose()?.is_some())
     }
 
-    /// Takes a snapshot if one is due and possible. Also returns at how many changes to ask again.
-    pub(super) fn offer(
+    /// The newest usable snapshot that is wanted.
+    pub(super) fn snapshot(
         self,
-        age: Age<'_>,
-        take: impl FnOnce() -> Option<Snapshot>,
-    ) -> Result<(Option<SnapshotOffer>, u64), StoreError> {
-        let now = age.changes();
-        let Some(head) = age.head() else { return Ok((None, now + 1)) };
-        let stored =
-            Cache::Snapshot.rows(self.store, self.space, self.name)?.into_iter().filter_map(Stored::of);
-        let (usable, mut obsolete): (Vec<_>, Vec<_>) = stored.partition(|stored| {
-            stored.changes <= age.trimmed()
-                || (age.is_cut(&stored.cut) && stored.open().is_some_and(|snapshot| snapshot.is_current()))
-        });
-        let due = usable.last().map_or(0, |last| {
-            last.changes + cache::interval().max(last.row.1.len() as u64 / BYTES_PER_CHANGE)
-        });
-        if now < due {
-            return Ok((None, due));
+        is_wanted: impl Fn(&Snapshot) -> bool,
+    ) -> Result<Option<Snapshot>, StoreError> {
+        let shown = self.shown_frontier()?;
+        for stored in self.snapshots_before(u64::MAX) {
+            if let Some(snapshot) = stored?.open(self, &shown)?.filter(&is_wanted) {
+                return Ok(Some(snapshot));
+            }
         }
-        let key =
-            Cache::Snapshot.key(self.space, self.name, &[now.to_be_bytes().as_slice(), &head.0].concat());
-        let Some(row) =
-            take().map(|snapshot| cache::seal(key, &snapshot)).filter(|(_, value)| value.len() <= BYTES_MAX)
-        else {
-            // Trying takes as long as the untrimmed history is.
-            return Ok((None, now + cache::interval().max((now - age.trimmed()) / 8)));
-        };
-        let kept = thinned(&usable.iter().map(|stored| stored.changes).collect::<Vec<_>>(), now);
-        obsolete.extend(usable.into_iter().filter(|stored| !kept.contains(&stored.changes)));
-        let obsolete = obsolete.into_iter().map(|stored| stored.row.0).collect();
-        Ok((Some(SnapshotOffer { space: self.space, row, obsolete }), now + cache::interval()))
+        Ok(None)
+    }
+
+    /// The highest acceptable floor at which a snapshot ends, or the empty one.
+    pub(crate) fn floor(self, accepts: impl Fn(&Floor) -> bool) -> Result<Floor, StoreError> {
+        Ok(self
+            .snapshot(|snapshot| accepts(&snapshot.floor()))?
+            .map(|snapshot| snapshot.floor())
+            .unwrap_or_default())
     }
 }
 

@@ -1,10 +1,11 @@
 //! A document as this node writes it.
 
-use super::{BuiltView, SnapshotOffer, Source};
-use crate::document::{Commit, Deletion, Edit, EditError, Edited, PlainDocument, Poison};
+use super::{BuiltView, Effort, Refreshed};
+use crate::document::{Commit, Deletion, Edit, EditError, Edited, Extent, PlainDocument, Poison};
+use crate::history::Source;
 use crate::id::{Actor, ChangeHash, DocumentName};
 use crate::store::tables::SpaceIndex;
-use crate::store::{StoreError, StoreRead, cache};
+use crate::store::{StoreError, StoreRead};
 
 /// Plain as long as that is enough. What turned out to take the whole document stays built, so that its history is
 /// gone through once more at most, however edits and others' changes alternate.
@@ -47,69 +48,59 @@ impl WriterView {
         space: SpaceIndex,
         name: &DocumentName,
     ) -> Result<Vec<Poison>, StoreError> {
-        self.refresh_with(|view| view.refresh(store, space, name))
+        let refreshed = self.refresh_with(|view| {
+            Ok(Some(Refreshed { poison: view.refresh(store, space, name)?, offer: None }))
+        })?;
+        Ok(refreshed.unwrap_or_default().poison)
     }
 
-    /// As [`WriterView::refresh`], but from a snapshot if one fits. `changes` are stored, all own ones among them.
+    /// As [`BuiltView::refresh_recent`].
     pub(crate) fn refresh_recent(
         &mut self,
         source: Source<'_>,
-        changes: u64,
-    ) -> Result<Vec<Poison>, StoreError> {
-        self.refresh_with(|view| {
-            view.trim(source, changes)?;
-            view.refresh_recent(source)
-        })
+        effort: Effort,
+    ) -> Result<Option<Refreshed>, StoreError> {
+        self.refresh_with(|view| view.refresh_recent(source, effort))
     }
 
-    /// Changes in the snapshot that it was built from.
-    pub(crate) fn trimmed(&self) -> u64 {
+    /// Of the snapshot that it was built from.
+    pub(crate) fn extent(&self) -> Extent {
         match self {
-            Self::Plain(plain) => plain.age().trimmed(),
-            Self::Built(view) => view.trimmed(),
+            Self::Plain(plain) => plain.extent(),
+            Self::Built(view) => view.document().extent(),
         }
     }
 
-    /// Returns a snapshot to store if one is due, and drops old changes. All changes must be stored.
-    pub(crate) fn renew(&mut self, source: Source<'_>) -> Result<Option<SnapshotOffer>, StoreError> {
+    /// As [`BuiltView::reach`].
+    pub(crate) fn reach(&self) -> Option<u64> {
+        if let Self::Built(view) = self { view.reach() } else { None }
+    }
+
+    /// As [`crate::document::Document::limit_live_size`].
+    pub(crate) fn limit_live_size(&mut self, is_live: bool) {
         match self {
-            Self::Built(view) => {
-                let offer = view.offer(source)?;
-                view.trim(source, view.document().age().changes())?;
-                Ok(offer)
-            }
-            Self::Plain(plain) if plain.age().changes() < plain.age().trimmed() + cache::interval() => {
-                Ok(None)
-            }
-            Self::Plain(plain) => {
-                let (mut offer, mut view) =
-                    (source.offer(plain.age(), || plain.snapshot())?.0, BuiltView::empty());
-                let is_valid = offer.is_some() || view.refresh_recent(source)?.is_empty();
-                offer = offer.or(view.offer(source)?);
-                // The next write starts from the snapshot. Without one the built view waits for a better moment.
-                *self = if offer.is_some() || !is_valid { Self::new() } else { Self::Built(Box::new(view)) };
-                Ok(offer)
-            }
+            Self::Plain(plain) => plain.limit_live_size(is_live),
+            Self::Built(view) => view.document_mut().limit_live_size(is_live),
         }
     }
 
     fn refresh_with(
         &mut self,
-        refresh: impl FnOnce(&mut BuiltView) -> Result<Vec<Poison>, StoreError>,
-    ) -> Result<Vec<Poison>, StoreError> {
+        refresh: impl FnOnce(&mut BuiltView) -> Result<Option<Refreshed>, StoreError>,
+    ) -> Result<Option<Refreshed>, StoreError> {
         let stays_built = !matches!(self, Self::Plain(plain) if plain.changes() == 0);
         if let Self::Plain(_) = self {
             *self = Self::to_build();
         }
-        let Self::Built(view) = self else { return Ok(Vec::new()) };
-        let poison = refresh(view)?;
+        let Self::Built(view) = self else { return Ok(None) };
+        let refreshed = refresh(view)?;
         if !stays_built
-            && poison.is_empty()
+            && refreshed.as_ref().is_some_and(|refreshed| refreshed.poison.is_empty())
             && let Some(plain) = PlainDocument::take(view.document_mut())
         {
             *self = Self::Plain(Box::new(plain));
         }
-        Ok(poison)
+        Ok(refreshed)
     }
 
     /// Makes an edit; none when the document must be built for it.

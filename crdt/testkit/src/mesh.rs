@@ -254,7 +254,10 @@ impl Mesh {
                 }
             }
             Effect::Build { space, document } => {
-                let built = self.nodes[index].reader.view(space, &document, |_, _| ());
+                let built = self.nodes[index].reader.recent(space, &document, |_, _| (), |()| true);
+                for offer in self.nodes[index].reader.take_snapshots() {
+                    self.send(index, Event::Snapshot(offer));
+                }
                 let poison = built.map(|((), poison)| poison).unwrap_or_default();
                 self.send(index, Input::Built { space, document, poison });
             }

@@ -38,7 +38,7 @@ use crate::{
     peer::{AddPeer, BlockPeer, PeerAdded, PeerList},
     route,
     space::{CreateInvite, CreateSpace, Invite, Join, Joined, LeaveQuery, Space, SpaceLeft, SpaceList},
-    status::{Health, LogLevel, Status},
+    status::{FullStatus, Health, LogLevel, Status},
 };
 use connection::{Connections, RequestBody};
 
@@ -122,6 +122,14 @@ impl Client {
     /// # Errors
     /// See [`ClientError`].
     pub async fn status(&self) -> Result<Status, ClientError> {
+        self.read_json(route::STATUS).await
+    }
+
+    /// As [`Client::status`], with the members that were added after 0.1.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn full_status(&self) -> Result<FullStatus, ClientError> {
         self.read_json(route::STATUS).await
     }
 

@@ -64,7 +64,41 @@ pub struct Distance {
     pub age_ms: u64,
 }
 
+/// A document whose history grows quickly.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct GrowingDocument {
+    /// Id of its space.
+    pub space: String,
+    /// Its name.
+    pub doc: String,
+    /// Bytes of its changes.
+    pub bytes: u64,
+    /// Growth of that figure over the last day or two.
+    pub bytes_per_day: u64,
+}
+
 /// Answer of `GET /v1/status`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Status"))]
+#[non_exhaustive]
+pub struct FullStatus {
+    /// The members that every release has.
+    #[serde(flatten)]
+    pub status: Status,
+    /// The fastest-growing documents with long histories, fastest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub growing: Vec<GrowingDocument>,
+}
+
+impl From<Status> for FullStatus {
+    fn from(status: Status) -> Self {
+        Self { status, growing: Vec::new() }
+    }
+}
+
+/// Most of the answer of `GET /v1/status`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Status {

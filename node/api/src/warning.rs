@@ -171,8 +171,8 @@ warnings! {
         "Different versions replicate using the features they share. Upgrade the older nodes.",
         "starling members";
     DOCUMENT_FILLING "document-filling"
-        "A document has used half of its history limit.",
-        "At the limit it refuses writes. Copy its value to a new name, move its clients there, and delete it.",
+        "A document has used half of a size limit.",
+        "At the limit it refuses writes. Upgrade or revoke any 0.1.0 members; otherwise split it, or copy its value to a new name.",
         "starling get DOC";
     CONFLICTS "conflicts"
         "Some documents have open conflicts.",

@@ -10,7 +10,7 @@ use starling_crdt::address::Address;
 use starling_crdt::budget::Offence;
 use starling_crdt::connect::{AddressSource, DialTarget};
 use starling_crdt::id::{AuthorKey, DocumentName, SpaceId};
-use starling_crdt::replica::{Action, Effect, Input, MessageToken, Note, Verdict};
+use starling_crdt::replica::{Action, Effect, Input, Load, MessageToken, Note, Verdict};
 
 use super::screening::Raw;
 use super::tell::tell;
@@ -164,6 +164,20 @@ impl Outlet {
             Verdict::Reject => network::Verdict::Reject,
         };
         self.send(Command::Verdict { message, verdict });
+    }
+
+    /// Runs a load on a thread of its own, or here if the system gives none.
+    pub(super) fn load(&self, load: Load) {
+        let (reader, inbox) = (self.handle.reader().clone(), self.inbox.clone());
+        let run = move || inbox.put(load.run(reader.store()));
+        if thread::Builder::new()
+            .name("load".into())
+            .stack_size(BUILDING_STACK_BYTES)
+            .spawn(run.clone())
+            .is_err()
+        {
+            run();
+        }
     }
 
     /// Builds a document on a thread of its own. Whatever comes of it, the replica hears that it has ended.

@@ -194,7 +194,8 @@ impl Inbox {
 
     /// Puts in something small: what came from the network after [`Inbox::has_room`], or what the
     /// release of an effect brought about, which is at most one input for each.
-    pub(crate) fn put(&self, input: Input) {
+    pub(crate) fn put(&self, input: impl Into<Event>) {
+        let input = input.into();
         let space = input.space();
         let mut state = self.state();
         state.remote.push(space, input, 0, Instant::now());

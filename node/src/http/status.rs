@@ -5,7 +5,7 @@ use axum::{
     http::header,
     response::{IntoResponse as _, Response},
 };
-use starling_api::status::{Health, Status};
+use starling_api::status::{FullStatus, Health};
 
 use super::answer::{Answer, Answered, ok};
 use crate::{
@@ -13,7 +13,7 @@ use crate::{
     service::{Service, ServiceError},
 };
 
-pub(super) async fn status(service: Service) -> Answered<Status> {
+pub(super) async fn status(service: Service) -> Answered<FullStatus> {
     service.status().await.map(ok)
 }
 

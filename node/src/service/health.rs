@@ -2,7 +2,7 @@
 
 use starling_api::{
     space::Role,
-    status::{Status, StoreStatus},
+    status::{FullStatus, GrowingDocument, Status, StoreStatus},
 };
 
 use super::{
@@ -13,10 +13,27 @@ use super::{
     monitor, readiness, report,
 };
 use crate::driver::reachable;
+use crate::warnings::SpacePicture;
+
+/// Documents that the status lists as growing.
+const GROWING_MAX: usize = 3;
+
+fn growing(spaces: &[SpacePicture]) -> Vec<GrowingDocument> {
+    let mut all =
+        Vec::from_iter(spaces.iter().flat_map(|space| space.long.iter().map(|long| (space.report.id, long))));
+    all.sort_by_key(|(_, long)| std::cmp::Reverse(long.bytes_per_day));
+    let fastest = all.into_iter().take(GROWING_MAX).map(|(space, long)| {
+        let mut growing = GrowingDocument::default();
+        (growing.space, growing.doc) = (space.to_string(), long.name.as_str().to_owned());
+        (growing.bytes, growing.bytes_per_day) = (long.bytes, long.bytes_per_day);
+        growing
+    });
+    fastest.collect()
+}
 
 impl Service {
     /// The node's identity, spaces, store and warnings.
-    pub async fn status(&self) -> Result<Status, ServiceError> {
+    pub async fn status(&self) -> Result<FullStatus, ServiceError> {
         let node = self.authorize(Role::Reader, Target::Node)?;
         let picture = monitor::within(STATUS_TIME_MAX, monitor::picture(node)).await?;
         let (core, bytes) = (&picture.status, node.host.store_bytes());
@@ -47,6 +64,8 @@ impl Service {
             started: report::time(node.host.clock.started_wall()).unwrap_or_default(),
             uptime_ms: u64::try_from(node.host.clock.uptime().as_millis()).unwrap_or(u64::MAX),
         };
+        let mut answer = FullStatus::from(answer);
+        answer.growing = growing(&picture.spaces);
         Ok(answer)
     }
 

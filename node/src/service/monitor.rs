@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use starling_api::{Code, Problem, status::Warning, warning};
+use starling_crdt::feature::Feature;
 
 use super::{
     ServiceError,
@@ -17,7 +18,7 @@ use super::{
 };
 use crate::{
     shutdown::Shutdown,
-    warnings::{DOCUMENT_FILLING_PERCENT, Picture, SpacePicture},
+    warnings::{Picture, SpacePicture},
 };
 
 /// The node as warnings are judged by.
@@ -30,9 +31,6 @@ pub(super) async fn picture(node: &Backend) -> Result<Picture, ServiceError> {
         let scanner = node.unsafe_names.clone();
         // A damaged document record must not hide the node's status.
         let unsafe_names = node.aside(move |reader| scanner.scan(reader, id).unwrap_or_default()).await?;
-        let filling = node
-            .aside(move |reader| reader.filling_documents(id, DOCUMENT_FILLING_PERCENT).unwrap_or_default())
-            .await?;
         match tokio::try_join!(node.members(id), node.kept_out_counts(id), large) {
             Ok((members, mut kept_out, large)) => {
                 if kept_out.forks > 0
@@ -42,13 +40,26 @@ pub(super) async fn picture(node: &Backend) -> Result<Picture, ServiceError> {
                     let is_member = |key| members.iter().any(|report| report.member.key == key);
                     kept_out.forks = forks.iter().filter(|kept| is_member(kept.fork.author)).count() as u64;
                 }
+                let (now, has_old) = (
+                    node.host.clock.now().wall,
+                    members.iter().any(|member| {
+                        !member.this_node
+                            && !member
+                                .last_word
+                                .as_ref()
+                                .is_some_and(|word| Feature::ALL.is_supported_by(&word.version))
+                    }),
+                );
+                let long = node
+                    .aside(move |reader| reader.long_documents(id, now, has_old).unwrap_or_default())
+                    .await?;
                 Ok(Some(SpacePicture {
                     report,
                     members,
                     kept_out,
                     large,
                     unsafe_names,
-                    filling,
+                    long,
                     conflicted: node.conflicts.of(id),
                 }))
             }

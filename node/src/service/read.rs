@@ -128,12 +128,18 @@ pub fn automerge_file(
     space: SpaceId,
     name: &DocumentName,
 ) -> Result<(AutomergeFile, Vec<Poison>), ServiceError> {
-    let (file, poison) = reader.view(space, name, |view, known| {
-        let document = view.document();
-        (!known.deleted)
-            .then(|| AutomergeFile { bytes: document.to_automerge_file(), heads: document.heads() })
-    })?;
-    Ok((file.ok_or_else(|| deleted(name))?, poison))
+    let (exported, poison) = reader.export_history(space, name)?;
+    if exported.deleted {
+        return Err(deleted(name));
+    }
+    let too_long = || {
+        Problem::new(
+            Code::LimitReached,
+            format!("the history of {name:?} is too large for one automerge file"),
+        )
+        .with_hint("export its value as JSON; `starling backup` keeps its history")
+    };
+    Ok((AutomergeFile { bytes: exported.bytes.ok_or_else(too_long)?, heads: exported.heads }, poison))
 }
 
 fn deleted(name: &DocumentName) -> ServiceError {

@@ -62,7 +62,7 @@ fn space(members: Vec<MemberReport>) -> SpacePicture {
         large: BTreeMap::new(),
         unsafe_names: Vec::new(),
         conflicted: 0,
-        filling: Vec::new(),
+        long: Vec::new(),
     }
 }
 

@@ -34,11 +34,18 @@ fn handle<S: Store>(
     entries: &mut ShownEntries,
 ) -> Result<Vec<Effect>, StoreError> {
     replica.ready(at)?;
+    run_loads(replica, inbox);
     let count = inbox.len().min(STEP_INPUTS_MAX);
     let actions = replica.advance(at, inbox.drain(..count).collect())?;
+    run_loads(replica, inbox);
     actions.iter().for_each(|action| entries.note(action));
     // Every simulated peer is a member, and relays are not modelled.
     Ok(actions.into_iter().filter_map(Action::into_effect).collect())
+}
+
+/// A load takes no time here, but its result queues behind what has arrived.
+fn run_loads<S: Store>(replica: &mut Replica<S>, inbox: &mut VecDeque<replica::Event>) {
+    inbox.extend(replica.take_loads().into_iter().map(|load| load.run(replica.store())));
 }
 
 impl World {
@@ -93,12 +100,13 @@ impl World {
         let failing = self.disk_fails(node);
         let sync = self.nodes[node].sync;
         let Some(process) = self.nodes[node].process.as_mut() else { return };
+        process.inbox.extend(process.reader.take_snapshots().into_iter().map(replica::Event::Snapshot));
         let waiting = process.inbox.len();
         let signatures = std::mem::take(&mut process.unchecked);
         let before = process.commits.load(Ordering::Relaxed);
         let (replica, inbox) = (&mut process.replica, &mut process.inbox);
         let done = catch_unwind(AssertUnwindSafe(|| handle(replica, at, inbox, &mut process.entries)));
-        let count = waiting - process.inbox.len();
+        let count = waiting.saturating_sub(process.inbox.len());
         process.most.note(0, process.replica.memory().orphans);
         let committed = process.commits.load(Ordering::Relaxed) > before;
         if failing {
@@ -209,7 +217,8 @@ impl World {
     /// Builds a document as the product does beside its replica; it takes no time here.
     fn build(&mut self, node: usize, space: SpaceId, document: DocumentName) {
         let Some(reader) = self.nodes[node].reader() else { return };
-        let built = catch_unwind(AssertUnwindSafe(|| reader.view(space, &document, |_, _| ()).ok()));
+        let built =
+            catch_unwind(AssertUnwindSafe(|| reader.recent(space, &document, |_, _| (), |()| true).ok()));
         let poison = built.map(|built| built.map(|((), poison)| poison).unwrap_or_default());
         let poison = poison.unwrap_or_else(|panic| {
             self.observe(Observation::Panicked { node, words: words(&*panic) });

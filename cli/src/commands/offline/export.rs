@@ -21,23 +21,29 @@ pub(crate) fn run(global: &Global, directory: &Path, args: &ExportArgs, out: &mu
         let page = read::list(&node.reader, space, &query)?;
         for item in page.items {
             let name = read::document_name(&item.document.name)?;
-            let wanted = sink.wanted();
-            let look = |view: &starling_crdt::view::BuiltView, _: &_| match wanted {
-                Wanted::Value => view.document().read(None, None).map(|value| Found::Text(value.to_text())),
-                Wanted::Automerge => Ok(Found::File(view.document().to_automerge_file())),
+            let (found, poison) = match sink.wanted() {
+                Wanted::Value => {
+                    let seen = node.reader.recent(
+                        space,
+                        &name,
+                        |view, _| view.document().read(None, None),
+                        |_| true,
+                    );
+                    let (value, poison) = seen.map_err(fault)?;
+                    (Found::Text(value.map_err(|error| unreadable(&error))?.to_text()), poison)
+                }
+                Wanted::Automerge => {
+                    let (file, poison) = read::automerge_file(&node.reader, space, &name)?;
+                    (Found::File(file.bytes), poison)
+                }
             };
-            let seen = match wanted {
-                Wanted::Value => node.reader.recent(space, &name, look, |_| true),
-                Wanted::Automerge => node.reader.view(space, &name, look),
-            };
-            let (found, poison) = seen.map_err(fault)?;
             if !poison.is_empty() {
                 hint(&format!(
                     "{} changes of {name} could not be applied and are not exported",
                     poison.len()
                 ));
             }
-            sink.document(name.as_str(), found.map_err(|error| unreadable(&error))?.content()?)?;
+            sink.document(name.as_str(), found.content()?)?;
         }
         query.after = page.next;
         if query.after.is_none() {

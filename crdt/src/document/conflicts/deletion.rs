@@ -20,22 +20,43 @@ pub(in crate::document) struct Revival {
     is_cleared: bool,
 }
 
+/// Of each actor's changes that the deletions had not seen: the first, and the last that had seen no deletion either.
+fn after_deletions(scope: &Scope<'_>, deletions: &[NodeRef]) -> Vec<[Option<NodeRef>; 2]> {
+    let (index, deleted) = (scope.index, scope.index.clock(deletions.iter().copied()));
+    let is_unaware = |change: &NodeRef| !deletions.iter().any(|deletion| scope.knows(*change, *deletion));
+    let ends = |changes: &[NodeRef]| {
+        let later = &changes[changes.partition_point(|change| index.covers(&deleted, *change))..];
+        [later.first().copied(), later[..later.partition_point(is_unaware)].last().copied()]
+    };
+    index.changes_by_actor().filter(|_| !deletions.is_empty()).map(ends).collect()
+}
+
 impl Revival {
+    /// The changes, other than deletions and settlements, that decide whether the conflict is open.
+    pub(in crate::document) fn evidence(scope: &Scope<'_>) -> impl Iterator<Item = NodeRef> {
+        after_deletions(scope, &scope.latest(scope.index.deletions().collect()))
+            .into_iter()
+            .flatten()
+            .flatten()
+    }
+
+    /// The changes whose versions the conflict may list.
+    pub(in crate::document) fn into_edits(self) -> Vec<NodeRef> {
+        self.edits
+    }
+
     /// None unless the conflict is open.
     pub(in crate::document) fn find(scope: &Scope<'_>) -> Option<Self> {
         let index = scope.index;
-        let is_latest =
-            |one: &NodeRef| !index.deletions().any(|other| other != *one && scope.knows(other, *one));
-        let mut deletions: Vec<NodeRef> = index.deletions().filter(is_latest).collect();
+        let mut deletions = scope.latest(index.deletions().collect());
         if deletions.is_empty() || index.is_deleted() {
             return None;
         }
-        let (deleted, heads) = (index.clock(deletions.iter().copied()), index.heads());
+        let heads = index.heads();
         let mut is_cleared = deletions.iter().any(|deletion| !index.node(*deletion).is_empty());
         // Release 0.1.0 settles this conflict with any write, and does not tag the change.
         let lasts =
             !is_cleared || deletions.iter().any(|deletion| heads.contains(&index.node(*deletion).hash));
-        let is_unaware = |change: &NodeRef| !deletions.iter().any(|deletion| scope.knows(*change, *deletion));
         let is_open = |edit: &NodeRef| {
             (lasts || index.node(*edit).intent != Intent::Explicit)
                 && !deletions
@@ -43,10 +64,9 @@ impl Revival {
                     .any(|deletion| scope.is_settled(Settlement::Document, &[*edit, *deletion]))
         };
         let mut edits = Vec::new();
-        for changes in index.changes_by_actor() {
-            let later = &changes[changes.partition_point(|change| index.covers(&deleted, *change))..];
-            is_cleared |= later.first().is_some_and(|first| index.creates(*first));
-            edits.extend(later[..later.partition_point(is_unaware)].last().copied().filter(is_open));
+        for [first, unaware] in after_deletions(scope, &deletions) {
+            is_cleared |= first.is_some_and(|first| index.creates(first));
+            edits.extend(unaware.filter(is_open));
         }
         for changes in [&mut deletions, &mut edits] {
             changes.sort_by_key(|change| Reverse(index.rank(*change)));

@@ -229,13 +229,7 @@ impl<R: ReadDoc> View<'_, R> {
         shown: &Json,
     ) -> Result<Option<[NodeRef; 2]>, Crashed> {
         let (scope, index) = (self.scope, self.scope.index);
-        let edits: BTreeSet<NodeRef> = makers.iter().flat_map(|maker| scope.last_edits(*maker)).collect();
-        let mut tips: Vec<NodeRef> = Vec::new();
-        for edit in edits.into_iter().rev() {
-            if !tips.iter().any(|tip| scope.knows(*tip, edit)) {
-                tips.push(edit);
-            }
-        }
+        let mut tips = scope.latest(makers.iter().flat_map(|maker| scope.last_edits(*maker)).collect());
         tips.sort_by_key(|tip| index.rank(*tip));
         let Some(ends) = tips.last().zip(tips.first()).map(|(last, first)| [*last, *first]) else {
             return Ok(None);

@@ -51,7 +51,7 @@ impl Document {
     ) -> Result<Option<Outcome>, EditError> {
         let exists = self.index.heads_count() > 0 && !self.is_deleted(None);
         let counters_left = self.counters_left();
-        let room = self.room.left(self.index.held(), matches!(edit, Edit::Remove));
+        let room = self.room.left_in(&self.index, matches!(edit, Edit::Remove));
         self.automerge.set_actor(bridge::actor_id(commit.actor));
         let mut tx = self.automerge.transaction();
         let mut scope = Scope::new(&self.index, None);
@@ -167,7 +167,7 @@ impl Document {
         let mut merges = Vec::new();
         while self.index.heads_count() > MERGED_HEADS_MAX {
             // A full document has room for nothing but its deletion, of which they are part then.
-            let deletes = matches!(edit, Edit::Remove) && self.room.left(self.index.held(), false) == 0;
+            let deletes = matches!(edit, Edit::Remove) && self.room.left_in(&self.index, false) == 0;
             let tip = self.index.tip(commit.actor);
             let mut dependencies: BTreeSet<ChangeHash> =
                 self.heads().into_iter().take(MERGED_HEADS_MAX).collect();

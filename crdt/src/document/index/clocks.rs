@@ -102,7 +102,6 @@ impl Index {
     pub(super) fn forget_clock(&mut self, newest: NodeRef) {
         if let Some(old) = newest.checked_sub(VALIDATOR_CLOCKS_MAX as NodeRef)
             && !(old as usize).is_multiple_of(CLOCK_STEP)
-            && self.base().is_none_or(|base| base.cut != old)
         {
             self.clocks.remove(&old);
         }

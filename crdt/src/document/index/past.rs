@@ -41,11 +41,9 @@ impl Index {
     /// The changes that are in, or below, the given ones; all without any given. In no useful order.
     pub(in crate::document) fn past_changes(&self, at: Option<&[ChangeHash]>) -> Vec<PastChange> {
         let below = at.map(|heads| self.below(heads));
+        let unlisted = self.unlisted_step();
         let kept = |node: &NodeRef| below.as_ref().is_none_or(|below| below.contains(node));
-        let nodes = self
-            .by_hash
-            .iter()
-            .filter(|(_, node)| kept(node) && self.base().is_none_or(|base| **node > base.cut));
+        let nodes = self.by_hash.iter().filter(|(_, node)| kept(node) && self.node(**node).step > unlisted);
         nodes
             .map(|(hash, place)| {
                 let node = &self.nodes[*place as usize];

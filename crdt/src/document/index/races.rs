@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ActorRef, Clock, Effect, Index, Kind, NONE, NodeRef, ObjectRef, OpRef};
-use crate::document::snapshot::KeptValue;
+use crate::document::snapshot::KeptRaces;
 use crate::document::tag::{Intent, Settlement};
 
 /// A member of a map or an element of a list: an object and an [`super::Op::key`].
@@ -65,7 +65,11 @@ impl Index {
                 self.record_edit(holder.maker, change, clock);
             }
         }
-        for (value, op) in std::mem::take(&mut self.new_targets) {
+        for target in 0..self.new_targets.len() {
+            let (value, op) = self.new_targets[target];
+            if self.op(value).effect == Effect::Scalar {
+                continue;
+            }
             if self.op(op).effect == Effect::Increment && self.op(value).effect == Effect::Counter {
                 self.record_edit(value, change, clock);
                 continue;
@@ -77,7 +81,7 @@ impl Index {
         }
     }
 
-    pub(super) fn record_write(&mut self, op: OpRef, actor: ActorRef, clock: &Clock) {
+    fn record_write(&mut self, op: OpRef, actor: ActorRef, clock: &Clock) {
         let found = self.op(op);
         let has_no_place = found.insert || self.object(found.object).kind == Kind::Text;
         let place = (found.object, if has_no_place { NONE } else { found.key });
@@ -143,39 +147,40 @@ impl Index {
         })
     }
 
-    /// Whether any operations were concurrent, or the document was ever deleted.
-    pub(in crate::document) fn has_races(&self) -> bool {
-        let Races { contested, raced, deletions, settlements, .. } = &self.races;
-        !(contested.is_empty() && raced.is_empty() && deletions.is_empty() && settlements.is_empty())
+    pub(in crate::document) fn is_raced(&self, value: OpRef) -> bool {
+        self.races.raced.contains(&(self.place(value), value))
     }
 
-    /// Whether a list or text of a snapshot may hold copies by now. Finding them takes its removed elements.
-    pub(in crate::document) fn has_trimmed_copies(&self) -> bool {
-        let is_kept = |object: &&ObjectRef| {
-            self.base().is_some_and(|base| self.op(self.object(**object).maker).change <= base.cut)
-        };
-        self.races.rewritten.iter().take_while(is_kept).any(|object| self.may_hold_copies(*object))
+    pub(in crate::document) fn settlements(&self) -> impl Iterator<Item = (Settlement, NodeRef)> {
+        self.races.settlements.iter().copied()
     }
 
-    pub(in crate::document) fn kept_object(&self, object: ObjectRef, last_edit: Option<u32>) -> KeptValue {
-        let found = self.object(object);
-        KeptValue::Object {
-            kind: found.kind,
-            rewritten: self.races.rewritten.contains(&object),
-            shared: self.races.shared.contains(&found.maker),
-            last_edit,
+    /// Without the edits.
+    pub(in crate::document) fn kept_races(&self, value: OpRef) -> KeptRaces {
+        KeptRaces {
+            rewritten: self.made(value).is_some_and(|object| self.races.rewritten.contains(&object)),
+            shared: self.races.shared.contains(&value),
+            raced: self.is_raced(value),
+            edits: Vec::new(),
         }
     }
 
-    pub(super) fn restore_object(&mut self, maker: OpRef, kept: &KeptValue) {
-        if let KeptValue::Object { rewritten, shared, last_edit, .. } = *kept {
-            self.races.rewritten.extend(self.made(maker).filter(|_| rewritten));
-            self.races.shared.extend(shared.then_some(maker));
-            self.races.edits.extend(last_edit.map(|edit| ((maker, self.node(edit).actor), vec![edit])));
+    /// Corrects what the kept operations alone say about an object or counter.
+    pub(super) fn restore_races(&mut self, value: OpRef, kept: Option<&KeptRaces>) {
+        self.races.raced.remove(&(self.place(value), value));
+        let Some(kept) = kept else { return };
+        self.races.raced.extend(kept.raced.then_some((self.place(value), value)));
+        self.races.rewritten.extend(self.made(value).filter(|_| kept.rewritten));
+        self.races.shared.extend(kept.shared.then_some(value));
+        for edit in &kept.edits {
+            let edits = self.races.edits.entry((value, self.nodes[*edit as usize].actor)).or_default();
+            if edits.last() != Some(edit) {
+                edits.push(*edit);
+            }
         }
     }
 
-    /// Every operation directly in a list or text, in no useful order.
+    /// Every operation directly in an object, in no useful order.
     pub(in crate::document) fn ops_in(&self, object: ObjectRef) -> impl Iterator<Item = OpRef> {
         self.races
             .last

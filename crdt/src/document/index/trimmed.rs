@@ -1,148 +1,167 @@
-//! An index that starts from a snapshot.
-//!
-//! The kept changes come first and have no dependencies, except the cut, which depends on all of them. So live values
-//! at one place are concurrent, as they were, and every later change knows them all.
+//! An index that starts from a snapshot. The kept changes come first, each depending on its nearest kept ancestors.
 
-use super::{Clock, Effect, Index, NONE, Node, NodeRef, Object, Op, ROOT, Run};
-use crate::document::snapshot::{Aliases, KeptChange, KeptKey, KeptOp, KeptValue, Snapshot};
+use std::collections::BTreeSet;
+use std::ops::Range;
 
-#[derive(Debug, Clone)]
+use super::{Clock, Effect, Index, NONE, Node, NodeRef, Object, Op, OpRef, ROOT, Run};
+use crate::document::snapshot::{Aliases, Extent, KeptAction, KeptChange, KeptKey, KeptOp, Snapshot};
+
+#[derive(Debug, Clone, Default)]
 pub(in crate::document) struct Base {
-    pub(in crate::document) cut: NodeRef,
-    /// Changes up to the cut, dropped ones included.
-    pub(in crate::document) changes: u64,
-    pub(in crate::document) latest_time: i64,
+    /// What a later change must have seen.
+    pub(in crate::document) horizon: Clock,
+    /// All of the snapshot. Only versions that include it can be read.
+    pub(in crate::document) end: Clock,
     pub(in crate::document) aliases: Aliases,
+    pub(super) latest_time: i64,
     /// Counters of the kept operations, which are not consecutive.
     pub(super) counters: Vec<u32>,
+    /// [`Index::creates`] of each kept change.
+    pub(super) creates: Vec<bool>,
+    /// Removed objects and counters whose contents were dropped.
+    stubs: BTreeSet<OpRef>,
+    extent: Extent,
 }
 
 impl Index {
     pub(in crate::document) fn base(&self) -> Option<&Base> {
-        self.base.as_ref()
+        self.base.as_deref()
+    }
+
+    pub(in crate::document) fn extent(&self) -> Extent {
+        self.base().map(|base| base.extent).unwrap_or_default()
     }
 
     pub(in crate::document) fn aliases_mut(&mut self) -> Option<&mut Aliases> {
         self.base.as_mut().map(|base| &mut base.aliases)
     }
 
-    /// Whether a change is before the cut, so that its version is gone.
-    pub(in crate::document) fn is_trimmed(&self, change: NodeRef) -> bool {
-        self.base().is_some_and(|base| change < base.cut)
+    pub(in crate::document) fn is_stub(&self, op: OpRef) -> bool {
+        self.base().is_some_and(|base| base.stubs.contains(&op))
     }
 
     pub(in crate::document) fn latest_time(&self) -> i64 {
-        self.nodes
-            .iter()
-            .map(|node| node.time)
-            .chain(self.base().map(|base| base.latest_time))
-            .max()
-            .unwrap_or(0)
+        self.latest_time_up_to(u32::MAX)
     }
 
+    /// The highest step in the snapshot. A timeline can list only higher ones without gaps.
+    pub(super) fn unlisted_step(&self) -> u32 {
+        let kept = &self.nodes[..self.base().map_or(0, |base| base.creates.len())];
+        kept.iter().map(|node| node.step).max().unwrap_or(0)
+    }
+
+    pub(in crate::document) fn latest_unlisted_time(&self) -> i64 {
+        self.latest_time_up_to(self.unlisted_step())
+    }
+
+    fn latest_time_up_to(&self, step: u32) -> i64 {
+        let times = self.nodes.iter().filter(|node| node.step <= step).map(|node| node.time);
+        times.chain(self.base().map(|base| base.latest_time)).max().unwrap_or(0)
+    }
+
+    pub(in crate::document) fn dependencies(&self, change: NodeRef) -> &[NodeRef] {
+        &self.node(change).dependencies
+    }
+
+    pub(in crate::document) fn ops_of(&self, change: NodeRef) -> Range<OpRef> {
+        self.node(change).first_op
+            ..self.nodes.get(change as usize + 1).map_or(self.next_op(), |next| next.first_op)
+    }
+
+    /// What a change says of itself.
     pub(in crate::document) fn kept_change(&self, change: NodeRef) -> KeptChange {
-        let Node { hash, seq, max_op, time, step, intent, deletion, .. } = *self.node(change);
-        KeptChange { hash, actor: self.actor_of(change), seq, max_op, time, step, intent, deletion }
+        let Node { hash, seq, start_op, max_op, time, step, intent, deletion, .. } = *self.node(change);
+        KeptChange {
+            hash,
+            actor: self.actor_of(change),
+            seq,
+            start_op,
+            max_op,
+            time,
+            step,
+            intent,
+            deletion,
+            creates: self.creates(change),
+            in_horizon: false,
+            dependencies: Vec::new(),
+            settlements: BTreeSet::new(),
+            ops: Vec::new(),
+        }
     }
 
     pub(in crate::document) fn restore(snapshot: &Snapshot, aliases: Aliases) -> Option<Self> {
-        let mut index = Self { held: snapshot.held, ..Self::new() };
-        let cut = NodeRef::try_from(snapshot.changes.len().checked_sub(1)?).ok()?;
-        for (change, kept) in (0..).zip(&snapshot.changes) {
-            let KeptChange { hash, actor, seq, max_op, time, step, intent, deletion } = *kept;
-            let actor = index.enter_actor(actor);
-            let dependencies = if change == cut { (0..cut).collect() } else { Box::default() };
-            index.nodes.push(Node {
-                hash,
-                actor,
-                intent,
-                first_op: 0,
-                start_op: 0,
-                seq,
-                max_op,
-                deletion,
-                time,
-                step,
-                dependencies,
-            });
-            index.by_hash.insert(hash, change);
-            index.authors[actor as usize].1.push(change);
+        let mut index = Self { held: snapshot.held, working: snapshot.working(), ..Self::new() };
+        let mut base =
+            Base { aliases, latest_time: snapshot.latest_time, extent: snapshot.extent(), ..Base::default() };
+        for kept in &snapshot.changes {
+            index.restore_change(kept, &mut base)?;
         }
-        index.heads.insert(index.node(cut).hash, cut);
-        index.clocks.insert(cut, index.clock([cut]));
-        snapshot.ops.iter().try_for_each(|op| index.restore_op(op))?;
-        let mut counters: Vec<u32> = snapshot.ops.iter().map(|op| op.counter).collect();
-        for (counter, kept) in (0..).zip(&snapshot.ops) {
-            // One increment of the cut stands for all dropped ones. No change can name it.
-            if let KeptValue::Counter { value, carried } = kept.value
-                && (carried != 0 || value != kept.content.cast_signed())
-            {
-                let link =
-                    if kept.content.cast_signed().wrapping_add(carried) == value { counter } else { NONE };
-                let content = carried.cast_unsigned();
-                index.append(Op {
-                    effect: Effect::Increment,
-                    insert: false,
-                    change: cut,
-                    link,
-                    content,
-                    ..index.op(counter)
-                });
-                counters.push(0);
+        for (op, kept) in (0..).zip(snapshot.ops()) {
+            base.counters.push(kept.counter);
+            if matches!(index.op(op).effect, Effect::Make | Effect::Counter) {
+                base.stubs.extend(kept.races.is_none().then_some(op));
+                index.restore_races(op, kept.races.as_deref());
             }
         }
-        index.base = Some(Base {
-            cut,
-            changes: snapshot.held.changes,
-            latest_time: snapshot.latest_time,
-            aliases,
-            counters,
-        });
+        index.base = Some(Box::new(base));
         Some(index)
     }
 
+    fn restore_change(&mut self, kept: &KeptChange, base: &mut Base) -> Option<()> {
+        let KeptChange { hash, actor, seq, start_op, max_op, time, step, intent, deletion, .. } = *kept;
+        let (actor, first_op) = (self.enter_actor(actor), self.mark().ops as OpRef);
+        for op in &kept.ops {
+            let run = Run { start: op.counter, length: 1, first: self.next_op() };
+            self.runs[actor as usize].push(run);
+            self.restore_op(op)?;
+        }
+        let hashes: Vec<_> = kept.dependencies.iter().map(|change| self.node(*change).hash).collect();
+        let (past, dependencies) = (self.past(&hashes), kept.dependencies.as_slice().into());
+        let node =
+            Node { hash, actor, intent, first_op, start_op, seq, max_op, deletion, time, step, dependencies };
+        self.link(node, past, &kept.settlements);
+        base.creates.push(kept.creates);
+        base.end.raise(actor, seq);
+        if kept.in_horizon {
+            base.horizon.raise(actor, seq);
+        }
+        Some(())
+    }
+
     fn restore_op(&mut self, kept: &KeptOp) -> Option<()> {
-        let (own, actor) = (self.next_op(), self.nodes.get(kept.change as usize)?.actor);
+        let own = self.next_op();
         let object = kept.holder.map_or(Some(ROOT), |holder| self.made(holder))?;
-        let (key, link) = match &kept.key {
-            KeptKey::Member(name) => (self.intern(name), NONE),
-            KeptKey::Behind(anchor) => (own, anchor.unwrap_or(NONE)),
-            KeptKey::Element(element) => (*element, NONE),
+        let key = match &kept.key {
+            KeptKey::Member(name) => self.intern(name),
+            KeptKey::Insert => own,
+            KeptKey::Element(element) => *element,
         };
-        let effect = match kept.value {
-            KeptValue::Scalar(ref text) => {
-                self.value_bytes += text.len();
-                Effect::Scalar
-            }
-            KeptValue::Counter { .. } => Effect::Counter,
-            KeptValue::Object { kind, .. } => {
+        let effect = match kept.action {
+            KeptAction::Make(kind) => {
                 self.made.insert(own, self.objects.len() as u32);
                 self.objects.push(Object {
                     kind,
                     depth: self.object(object).depth.checked_add(1)?,
                     maker: own,
                 });
-                self.restore_object(own, &kept.value);
                 Effect::Make
             }
+            KeptAction::Delete => Effect::Delete,
+            KeptAction::Increment => Effect::Increment,
+            KeptAction::Counter => Effect::Counter,
+            _ => Effect::Scalar,
         };
-        self.runs[actor as usize].push(Run { start: kept.counter, length: 1, first: own });
-        let insert = matches!(kept.key, KeptKey::Behind(_));
-        self.append(Op {
+        kept.predecessors.iter().for_each(|value| self.push_target(*value));
+        self.ops.push(Op {
             object,
             key,
             effect,
-            insert,
-            change: kept.change,
-            link,
+            insert: matches!(kept.key, KeptKey::Insert),
+            change: self.nodes.len() as NodeRef,
+            link: kept.link.unwrap_or(NONE),
             previous: NONE,
             content: kept.content,
         });
         Some(())
-    }
-
-    fn append(&mut self, op: Op) {
-        self.ops.push(op);
-        self.record_write(self.next_op() - 1, self.node(op.change).actor, &Clock::default());
     }
 }

@@ -104,17 +104,6 @@ impl Scope<'_> {
         if found.len() == live.len() && !dead.iter().any(is_last_removal) { Vec::new() } else { found }
     }
 
-    /// Whether the live values at a place are concurrent, and no removed value is a copy of one of them.
-    pub(in crate::document) fn stand_alone(&self, places: &[Place], live: &[OpRef]) -> bool {
-        let is_quiet = live.len() == 1 && matches!(places, [place] if !self.index.is_contested(*place));
-        let stands_alone = |value: &OpRef| {
-            let mut others = self.unseen(places, &self.clock(self.change(*value))).into_iter();
-            live.iter().all(|other| other == value || self.concurrent(*value, *other))
-                && others.all(|op| live.contains(&op) || !self.are_copies(*value, op))
-        };
-        is_quiet || (live.len() <= COPIES_MAX && live.iter().all(stands_alone))
-    }
-
     /// Whether two operations at one place are the same declarative write, made concurrently.
     fn are_copies(&self, one: OpRef, other: OpRef) -> bool {
         let is_equal = self.content(one) == self.content(other);

@@ -6,6 +6,7 @@
 
 mod align;
 mod order;
+mod start;
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +16,7 @@ use automerge::ReadDoc;
 
 use super::Scope;
 use crate::document::digest;
-use crate::document::index::{Clock, Effect, NodeRef, ObjectRef, OpRef};
+use crate::document::index::{Clock, NodeRef, ObjectRef, OpRef};
 use crate::document::read::{Crashed, View};
 use crate::id::Actor;
 use order::{Group, GroupRef, Order};
@@ -43,9 +44,19 @@ pub(super) fn replay<R: ReadDoc>(
     is_text: bool,
 ) -> Result<Replayed, Crashed> {
     let (scope, index) = (view.scope, view.scope.index);
-    let mut ops: Vec<OpRef> = objects.iter().flat_map(|object| index.ops_in(*object)).collect();
-    ops.retain(|op| index.op(*op).effect != Effect::Increment && scope.includes(scope.change(*op)));
-    ops.sort_by_cached_key(|op| index.id(*op));
+    let mut earlier = scope.sequence_ops(objects);
+    let ops = earlier.split_off(match objects {
+        [only] if index.may_hold_copies(*only) => scope.first_compared(&earlier),
+        [_] => earlier.len(),
+        _ => 0,
+    });
+    let mut order = Order::new();
+    earlier.into_iter().for_each(|op| order.add(op, index.op(op)));
+    if !ops.is_empty() {
+        let firsts = scope.first_by_actor(&ops);
+        let named = ops.iter().flat_map(|op| [index.op(*op).key, index.op(*op).link]).collect();
+        order.retire(index, &named, |op| firsts.iter().all(|first| scope.saw(*first, op)));
+    }
     let mut writers: BTreeMap<Actor, Writer> = BTreeMap::new();
     for op in &ops {
         writers.entry(index.id(*op).1).or_default().ops.push(*op);
@@ -54,8 +65,7 @@ pub(super) fn replay<R: ReadDoc>(
         view,
         scope,
         is_text,
-        has_copies: objects.len() > 1 || objects.iter().any(|object| index.may_hold_copies(*object)),
-        order: Order::new(),
+        order,
         writers,
         written: BTreeMap::new(),
         clashes: Vec::new(),
@@ -87,8 +97,6 @@ struct Replay<'a, R> {
     view: &'a View<'a, R>,
     scope: &'a Scope<'a>,
     is_text: bool,
-    /// Without any, only the order is wanted.
-    has_copies: bool,
     order: Order,
     writers: BTreeMap<Actor, Writer>,
     /// The changes that declared each value, or each run of characters.
@@ -115,7 +123,7 @@ impl<R: ReadDoc> Replay<'_, R> {
         }
         let own = writer.ops[writer.finished..writer.replayed].to_vec();
         writer.finished = writer.replayed;
-        if !self.has_copies || !self.spend(0) {
+        if !self.spend(0) {
             return Ok(());
         }
         self.work_left.set(self.work_left.get().saturating_add(own.len() * WORK_PER_OP));

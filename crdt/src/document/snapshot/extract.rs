@@ -1,169 +1,132 @@
-//! Collects the live operations of a document, if they are all that the merge rules need from now on.
+//! Writes the kept operations into a snapshot, with the changes that the validator and the merge rules still need.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::rc::Rc;
 
-use automerge::{Automerge, ObjId};
-
-use super::{KeptKey, KeptOp, KeptValue, Snapshot};
+use super::prune::{Keep, Pruned};
+use super::{KeptAction, KeptChange, KeptKey, KeptOp, KeptRaces, Snapshot};
 use crate::document::RULES;
 use crate::document::conflicts::Revival;
-use crate::document::index::{Effect, Index, Kind, NONE, NodeRef, OpRef, Place};
-use crate::document::json::Json;
-use crate::document::read::{Crashed, Node, Values, View};
+use crate::document::index::{Clock, Effect, Index, Kind, NONE, NodeRef, OpRef};
+use crate::document::merge::Scope;
 use crate::document::tag::Settlement;
 
-/// Most operations of a snapshot.
-const OPS_MAX: usize = 100_000;
+/// The new position of each kept change or operation.
+struct Positions(Vec<Option<u32>>);
 
-#[derive(Default)]
-pub(in crate::document) struct Live {
-    /// Each live operation, with its value unless it made an object.
-    pub(in crate::document) values: BTreeMap<OpRef, Option<Json>>,
-    /// The sum of the increments at a place, under one of its counters.
-    pub(in crate::document) carried: BTreeMap<OpRef, i64>,
-    /// For each element, the nearest one before it with a smaller id. Inserting behind that one gives the same order.
-    anchors: BTreeMap<OpRef, Option<OpRef>>,
+impl Positions {
+    fn new(kept: impl Iterator<Item = bool>) -> Self {
+        let mut next = 0..;
+        Self(kept.map(|is_kept| if is_kept { next.next() } else { None }).collect())
+    }
+
+    fn of(&self, old: u32) -> Option<u32> {
+        *self.0.get(old as usize)?
+    }
 }
 
-type Whole<'a> = View<'a, Automerge>;
+struct Extraction<'a> {
+    scope: Scope<'a>,
+    pruned: &'a Pruned,
+    changes: Positions,
+    ops: Positions,
+}
 
-impl Live {
-    pub(super) fn of(view: &Whole<'_>) -> Result<Option<Self>, Crashed> {
-        let mut live = Self::default();
-        let suffices = Revival::find(view.scope).is_none() && live.inside(view, &view.root().node)?;
-        Ok(suffices.then_some(live))
-    }
-
-    /// Returns whether the live operations suffice, as the functions below do. Recursion is bounded by the depth rule.
-    fn inside(&mut self, view: &Whole<'_>, node: &Node) -> Result<bool, Crashed> {
-        match node {
-            Node::Scalar(_) => Ok(true),
-            Node::Map(maps) => {
-                for (key, values) in view.live_and_raced_members(maps)? {
-                    if !self.place(view, &view.places(maps, &key), values)? {
-                        return Ok(false);
-                    }
-                }
-                Ok(true)
-            }
-            Node::List(ids) | Node::Text(ids) => Ok(!view.scope.has_copies(ids)
-                && view.examine_sequence(node)?.alternatives.is_empty()
-                && self.elements(view, &ids[0])?),
-        }
-    }
-
-    fn elements(&mut self, view: &Whole<'_>, list: &ObjId) -> Result<bool, Crashed> {
-        let (index, mut smaller) = (view.scope.index, Vec::new());
-        for values in view.live_elements(list)? {
-            let [(_, id)] = values.as_slice() else { return Ok(false) };
-            let Some(place @ (_, element)) = view.scope.op(id).map(|op| index.place(op)) else {
-                return Ok(false);
-            };
-            while smaller.pop_if(|before| index.id(*before) > index.id(element)).is_some() {}
-            self.anchors.insert(element, smaller.last().copied());
-            smaller.push(element);
-            if !self.place(view, &[place], values)? {
-                return Ok(false);
-            }
-        }
-        Ok(true)
-    }
-
-    fn place(&mut self, view: &Whole<'_>, places: &[Place], values: Values) -> Result<bool, Crashed> {
-        let (scope, index) = (view.scope, view.scope.index);
-        let ops: Vec<OpRef> = values.iter().filter_map(|(_, id)| scope.op(id)).collect();
-        let is_discarded =
-            |op: &OpRef| index.settled_by(Settlement::Discard(scope.short_id(*op))).next().is_some();
-        if self.values.len() > OPS_MAX
-            || ops.iter().any(is_discarded)
-            || !scope.stand_alone(places, &ops)
-            || !self.carry(view, places, &ops)
-        {
-            return Ok(false);
-        }
-        for ((node, _), op) in values.iter().zip(ops) {
-            self.values.insert(op, if let Node::Scalar(value) = node { Some(value.clone()) } else { None });
-        }
-        let (entry, lost) = view.examine(places, values);
-        for node in
-            entry.iter().flat_map(|entry| entry.rivals.iter().map(|(rival, _)| rival).chain([&entry.node]))
-        {
-            if !self.inside(view, node)? {
-                return Ok(false);
-            }
-        }
-        Ok(lost.is_empty())
-    }
-
-    /// Sums the increments at each place. That suffices if all live counters had missed the same ones, and no other write.
-    fn carry(&mut self, view: &Whole<'_>, places: &[Place], live: &[OpRef]) -> bool {
-        let (scope, index) = (view.scope, view.scope.index);
-        let counters = || live.iter().copied().filter(|op| index.op(*op).effect == Effect::Counter);
-        if counters().next().is_none() {
-            return true;
-        }
-        let mut missed = live.iter().map(|value| {
-            let mut unseen = scope.unseen(places, &scope.clock(scope.change(*value)));
-            unseen.retain(|op| !live.contains(op));
-            unseen
-        });
-        let increments = missed.next().unwrap_or_default();
-        missed.all(|others| others == increments)
-            && increments.into_iter().all(|op| {
-                let Some(counter) = counters().find(|counter| index.place(*counter) == index.place(op))
-                else {
-                    return false;
-                };
-                let sum = self.carried.entry(counter).or_default();
-                *sum = sum.wrapping_add(index.op(op).content.cast_signed());
-                index.op(op).effect == Effect::Increment
-            })
-    }
-
-    pub(in crate::document) fn snapshot(&self, index: &Index) -> Option<Snapshot> {
-        if index.heads_count() != 1 || index.is_deleted() {
-            return None;
-        }
-        let ops: BTreeSet<OpRef> = self.values.keys().chain(self.anchors.keys()).copied().collect();
-        let last_edit =
-            |op| index.edits(op).filter_map(<[_]>::last).copied().max_by_key(|edit| index.rank(*edit));
-        let mut changes: BTreeSet<NodeRef> =
-            index.changes_by_actor().filter_map(<[_]>::last).copied().collect();
-        changes.extend(ops.iter().flat_map(|op| [Some(index.op(*op).change), last_edit(*op)]).flatten());
-        let [ops, changes] =
-            [ops, changes].map(|kept| kept.into_iter().zip(0..).collect::<BTreeMap<u32, u32>>());
-        let keep = |op: &OpRef| {
-            let found = index.op(*op);
-            let holder = index.object(found.object);
-            let key = match holder.kind {
-                Kind::Map => KeptKey::Member(index.name(found.key).to_owned()),
-                _ if found.insert => KeptKey::Behind(self.anchors[op].map(|anchor| ops[&anchor])),
-                _ => KeptKey::Element(ops[&found.key]),
-            };
-            let value = match self.values.get(op) {
-                // An insertion that was overwritten still gives the element its position.
-                None => KeptValue::Scalar(Json::Null.to_text()),
-                Some(Some(Json::Counter(value))) => {
-                    KeptValue::Counter { value: *value, carried: self.carried.get(op).copied().unwrap_or(0) }
-                }
-                Some(Some(scalar)) => KeptValue::Scalar(scalar.to_text()),
-                Some(None) => index.kept_object(index.made(*op)?, last_edit(*op).map(|edit| changes[&edit])),
-            };
-            Some(KeptOp {
-                change: changes[&found.change],
-                counter: u32::try_from(index.id(*op).0).ok()?,
-                holder: (holder.maker != NONE).then(|| ops[&holder.maker]),
-                key,
-                value,
-                content: if self.values.contains_key(op) { found.content } else { 0 },
-            })
+pub(super) fn snapshot(
+    index: &Index,
+    horizon: &Clock,
+    pruned: &Pruned,
+    actions: impl Fn(NodeRef) -> Option<Vec<KeptAction>>,
+) -> Option<Snapshot> {
+    let scope = Scope::new(index, None);
+    let kept = kept_changes(&scope, horizon, pruned);
+    let from = Extraction {
+        changes: Positions::new((0..index.changes() as NodeRef).map(|change| kept.contains(&change))),
+        ops: Positions::new(pruned.keep.iter().map(|keep| *keep != Keep::Nothing)),
+        scope,
+        pruned,
+    };
+    // For each change, the nearest kept ones in its past, itself included.
+    let (mut nearest, mut changes) = (Vec::<Rc<[NodeRef]>>::new(), Vec::new());
+    for change in 0..index.changes() as NodeRef {
+        let below = match index.dependencies(change) {
+            [only] => nearest[*only as usize].clone(),
+            several => from
+                .scope
+                .latest(several.iter().flat_map(|one| nearest[*one as usize].iter().copied()).collect())
+                .into(),
         };
-        Some(Snapshot {
-            rules: RULES,
-            held: *index.held(),
-            latest_time: index.latest_time(),
-            changes: changes.keys().map(|change| index.kept_change(*change)).collect(),
-            ops: ops.keys().map(keep).collect::<Option<_>>()?,
+        if from.changes.of(change).is_none() {
+            nearest.push(below);
+            continue;
+        }
+        nearest.push([change].into());
+        let ops = index.ops_of(change).zip(actions(change)?).filter(|(op, _)| from.ops.of(*op).is_some());
+        changes.push(KeptChange {
+            in_horizon: index.covers(horizon, change),
+            dependencies: below.iter().filter_map(|change| from.changes.of(*change)).collect(),
+            ops: ops.map(|(op, action)| from.op(op, action)).collect::<Option<_>>()?,
+            ..index.kept_change(change)
+        });
+    }
+    for (settlement, change) in index.settlements() {
+        if let Some(position) = from.changes.of(change) {
+            changes[position as usize].settlements.insert(settlement);
+        }
+    }
+    Some(Snapshot { rules: RULES, held: *index.held(), latest_time: index.latest_time(), changes })
+}
+
+fn kept_changes(scope: &Scope<'_>, horizon: &Clock, pruned: &Pruned) -> BTreeSet<NodeRef> {
+    let index = scope.index;
+    let mut kept: BTreeSet<NodeRef> = index.deletions().chain(Revival::evidence(scope)).collect();
+    for changes in index.changes_by_actor() {
+        let within = changes.partition_point(|change| index.covers(horizon, *change));
+        kept.extend(&changes[within.saturating_sub(1)..]);
+    }
+    let (mut values, has_settlements) = (BTreeSet::new(), index.settlements().next().is_some());
+    for (op, keep) in (0..).zip(&pruned.keep).filter(|(_, keep)| **keep != Keep::Nothing) {
+        kept.insert(scope.change(op));
+        kept.extend(scope.last_edits(op).filter(|_| *keep == Keep::Whole));
+        values.extend(has_settlements.then(|| scope.short_id(op)));
+    }
+    let applies = |settlement: &Settlement| match settlement {
+        Settlement::Document => true,
+        Settlement::Sequence(value) | Settlement::Discard(value) => values.contains(value),
+    };
+    kept.extend(index.settlements().filter(|(settlement, _)| applies(settlement)).map(|(_, change)| change));
+    kept
+}
+
+impl Extraction<'_> {
+    fn op(&self, op: OpRef, action: KeptAction) -> Option<KeptOp> {
+        let (index, pruned) = (self.scope.index, self.pruned);
+        let (found, is_stub) = (index.op(op), pruned.keep[op as usize] == Keep::Stub);
+        let holder = index.object(found.object);
+        let has_races = !is_stub && matches!(found.effect, Effect::Make | Effect::Counter);
+        Some(KeptOp {
+            counter: u32::try_from(index.id(op).0).ok()?,
+            holder: if holder.maker == NONE { None } else { Some(self.ops.of(holder.maker)?) },
+            key: match holder.kind {
+                Kind::Map => KeptKey::Member(index.name(found.key).to_owned()),
+                _ if found.insert => KeptKey::Insert,
+                _ => KeptKey::Element(self.ops.of(found.key)?),
+            },
+            action: if is_stub && found.effect == Effect::Scalar { KeptAction::Null } else { action },
+            content: pruned.sums.get(&op).copied().unwrap_or(found.content),
+            predecessors: pruned
+                .predecessors
+                .range((op, 0)..=(op, NONE))
+                .filter_map(|(_, value)| self.ops.of(*value))
+                .collect(),
+            link: self.ops.of(pruned.anchors.get(&op).copied().unwrap_or(found.link)),
+            races: (has_races && !index.is_stub(op)).then(|| {
+                Box::new(KeptRaces {
+                    raced: pruned.raced.contains(&op),
+                    edits: self.scope.last_edits(op).filter_map(|edit| self.changes.of(edit)).collect(),
+                    ..index.kept_races(op)
+                })
+            }),
         })
     }
 }

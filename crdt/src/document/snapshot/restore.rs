@@ -1,17 +1,17 @@
-//! Feeds a snapshot to automerge as a chain of synthetic changes, and fits later changes onto that chain.
+//! Feeds a snapshot to automerge as synthetic changes, and fits later changes onto them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 
 use automerge::legacy::{ElementId, Key, ObjectId, Op, OpId, OpType};
 use automerge::{Automerge, Change, ExpandedChange, ObjType, ScalarValue};
 
-use super::{KeptKey, KeptOp, KeptValue, Snapshot};
+use super::{KeptAction, KeptKey, KeptOp, Snapshot};
 use crate::chunk::ChangeChunk;
 use crate::document::bridge;
 use crate::document::index::Kind;
-use crate::document::json::Json;
 use crate::id::{Actor, ChangeHash};
+use crate::limits::APPLY_OPS_MAX;
 
 /// How automerge knows the changes of a trimmed document. Their operations are the real ones; their sequence numbers,
 /// dependencies and hashes are not.
@@ -30,6 +30,7 @@ impl Aliases {
     pub(in crate::document) fn translate(&mut self, chunk: &ChangeChunk, change: &Change) -> Change {
         let mut deps: Vec<_> = chunk.dependencies.iter().filter_map(|hash| self.of(hash)).collect();
         deps.sort_unstable();
+        deps.dedup();
         let alias = Change::from(ExpandedChange {
             hash: None,
             seq: self.next_seq(chunk.actor),
@@ -51,63 +52,123 @@ impl Aliases {
     }
 }
 
+/// Consecutive operations of a kept change, which become one synthetic change.
+struct Run {
+    start: u64,
+    change: usize,
+    operations: Vec<Op>,
+}
+
 pub(super) fn automerge(snapshot: &Snapshot) -> Option<(Automerge, Aliases)> {
-    let ids = snapshot
-        .ops
-        .iter()
-        .map(|op| Some((u64::from(op.counter), snapshot.changes.get(op.change as usize)?.actor)));
-    let ids: Vec<(u64, Actor)> = ids.collect::<Option<_>>()?;
-    let mut ops: Vec<_> = ids.iter().copied().zip(&snapshot.ops).collect();
-    ops.sort_unstable_by_key(|(id, _)| *id);
-    let (mut aliases, mut chain) = (Aliases::default(), Vec::<Change>::new());
-    let mut link = |(start, actor), operations| {
-        chain.push(Change::from(ExpandedChange {
+    let (mut aliases, mut made) = (Aliases::default(), Vec::new());
+    let mut ends = vec![None; snapshot.changes.len()];
+    let highest = snapshot.changes.iter().map(|change| change.max_op).max();
+    for Run { start, change, operations } in runs(snapshot, highest)? {
+        let kept = &snapshot.changes[change];
+        let below = kept.dependencies.iter().map(|below| *ends.get(*below as usize)?);
+        let deps: BTreeSet<_> = ends[change].map_or_else(|| below.collect(), |end| Some([end].into()))?;
+        // Only an empty change that merges, or restores the highest operation counter, matters to automerge.
+        if operations.is_empty() && deps.len() == 1 && Some(kept.max_op) != highest {
+            ends[change] = deps.first().copied();
+            continue;
+        }
+        made.push(Change::from(ExpandedChange {
             operations,
-            actor_id: bridge::actor_id(actor),
+            actor_id: bridge::actor_id(kept.actor),
             hash: None,
-            seq: aliases.next_seq(actor),
+            seq: aliases.next_seq(kept.actor),
             start_op: NonZeroU64::new(start)?,
             time: 0,
             message: None,
-            deps: chain.last().map(Change::hash).into_iter().collect(),
+            deps: deps.into_iter().collect(),
             extra_bytes: Vec::new(),
             author: None,
         }));
-        chain.last().map(Change::hash)
-    };
-    for run in ops.chunk_by(|((counter, actor), _), (next, _)| *next == (counter + 1, *actor)) {
-        link(run[0].0, run.iter().map(|(_, op)| operation(op, &ids)).collect::<Option<_>>()?)?;
+        ends[change] = made.last().map(Change::hash);
     }
-    // An empty change restores the highest operation counter.
-    let cut = snapshot.changes.last()?;
-    let alias = link((u64::from(cut.max_op) + 1, cut.actor), Vec::new())?;
-    aliases.hashes.insert(cut.hash, alias);
-    let mut automerge = bridge::empty();
-    automerge.apply_changes(chain).ok()?;
+    aliases.hashes =
+        snapshot.changes.iter().zip(ends).filter_map(|(kept, end)| Some((kept.hash, end?))).collect();
+    let (mut automerge, mut part, mut ops) = (bridge::empty(), Vec::new(), 0);
+    for change in made {
+        ops += change.len() as u64;
+        part.push(change);
+        if ops >= APPLY_OPS_MAX {
+            automerge.apply_changes(std::mem::take(&mut part)).ok()?;
+            ops = 0;
+        }
+    }
+    automerge.apply_changes(part).ok()?;
     Some((automerge, aliases))
+}
+
+/// In an order in which every operation follows those that it names. Every change has at least one.
+fn runs(snapshot: &Snapshot, highest: Option<u32>) -> Option<Vec<Run>> {
+    let ids = snapshot
+        .changes
+        .iter()
+        .flat_map(|change| change.ops.iter().map(|op| (u64::from(op.counter), change.actor)));
+    let (ids, mut runs) = (ids.collect::<Vec<_>>(), Vec::<Run>::new());
+    for (change, kept) in snapshot.changes.iter().enumerate() {
+        let first = runs.len();
+        for op in kept
+            .ops
+            .iter()
+            .filter(|op| !matches!(op.action, KeptAction::Delete) || !op.predecessors.is_empty())
+        {
+            let (start, operation) = (u64::from(op.counter), operation(op, &ids)?);
+            // A new anchor can be concurrent with the change.
+            let follows = |run: &Run| {
+                op.link
+                    .map(|link| ids[link as usize])
+                    .is_none_or(|(counter, actor)| actor == kept.actor || counter < run.start)
+            };
+            match runs[first..].last_mut() {
+                Some(run) if run.start + run.operations.len() as u64 == start && follows(run) => {
+                    run.operations.push(operation)
+                }
+                _ => runs.push(Run { start, change, operations: vec![operation] }),
+            }
+        }
+        if runs.len() == first || Some(kept.max_op) == highest {
+            runs.push(Run { start: u64::from(kept.max_op) + 1, change, operations: Vec::new() });
+        }
+    }
+    runs.sort_by_key(|run| {
+        (run.start, (!run.operations.is_empty()).then(|| snapshot.changes[run.change].actor))
+    });
+    Some(runs)
 }
 
 fn operation(op: &KeptOp, ids: &[(u64, Actor)]) -> Option<Op> {
     let id = |op: u32| ids.get(op as usize).map(|(counter, actor)| OpId(*counter, bridge::actor_id(*actor)));
-    let (key, replaced) = match &op.key {
-        KeptKey::Member(name) => (Key::Map(name.as_str().into()), None),
-        KeptKey::Behind(None) => (Key::Seq(ElementId::Head), None),
-        KeptKey::Behind(Some(anchor)) => (Key::Seq(ElementId::Id(id(*anchor)?)), None),
-        KeptKey::Element(element) => (Key::Seq(ElementId::Id(id(*element)?)), id(*element)),
+    let key = match (&op.key, &op.link) {
+        (KeptKey::Member(name), _) => Key::Map(name.as_str().into()),
+        (KeptKey::Insert, None) => Key::Seq(ElementId::Head),
+        (KeptKey::Insert, Some(element)) | (KeptKey::Element(element), _) => {
+            Key::Seq(ElementId::Id(id(*element)?))
+        }
     };
-    let action = match &op.value {
-        KeptValue::Scalar(text) => OpType::Put(bridge::scalar(&Json::parse(text).ok()?)?),
-        KeptValue::Counter { value, .. } => OpType::Put(ScalarValue::counter(*value)),
-        KeptValue::Object { kind: Kind::Map, .. } => OpType::Make(ObjType::Map),
-        KeptValue::Object { kind: Kind::List, .. } => OpType::Make(ObjType::List),
-        KeptValue::Object { kind: Kind::Text, .. } => OpType::Make(ObjType::Text),
+    let action = match &op.action {
+        KeptAction::Make(Kind::Map) => OpType::Make(ObjType::Map),
+        KeptAction::Make(Kind::List) => OpType::Make(ObjType::List),
+        KeptAction::Make(Kind::Text) => OpType::Make(ObjType::Text),
+        KeptAction::Delete => OpType::Delete,
+        KeptAction::Increment => OpType::Increment(op.content.cast_signed()),
+        KeptAction::Counter => OpType::Put(ScalarValue::counter(op.content.cast_signed())),
+        KeptAction::Null => OpType::Put(ScalarValue::Null),
+        KeptAction::Bool(value) => OpType::Put(ScalarValue::Boolean(*value)),
+        KeptAction::Unsigned(number) => OpType::Put(ScalarValue::Uint(*number)),
+        KeptAction::Integer(number) => OpType::Put(ScalarValue::Int(*number)),
+        KeptAction::Float(number) => OpType::Put(ScalarValue::F64(*number)),
+        KeptAction::Text(text) => OpType::Put(ScalarValue::Str(text.as_str().into())),
+        KeptAction::Bytes(bytes) => OpType::Put(ScalarValue::Bytes(bytes.to_vec())),
+        KeptAction::Time(ms) => OpType::Put(ScalarValue::Timestamp(*ms)),
     };
-    let obj = op.holder.map_or(Some(ObjectId::Root), |holder| id(holder).map(ObjectId::Id))?;
     Some(Op {
         action,
-        obj,
+        obj: op.holder.map_or(Some(ObjectId::Root), |holder| id(holder).map(ObjectId::Id))?,
         key,
-        pred: replaced.into_iter().collect(),
-        insert: matches!(op.key, KeptKey::Behind(_)),
+        pred: op.predecessors.iter().copied().map(id).collect::<Option<Vec<_>>>()?.into(),
+        insert: matches!(op.key, KeptKey::Insert),
     })
 }

@@ -1,10 +1,13 @@
-//! A document that is trimmed whenever it can be must behave as its whole history does.
+//! A document that is trimmed at any moment must behave as its whole history does.
 
+use automerge::legacy::{ElementId, Key, ObjectId, OpId};
+use automerge::{Change, ExpandedChange};
 use proptest::prelude::*;
 
 use super::*;
+use crate::chunk::ChangeChunk;
 use crate::codec;
-use crate::document::{BlameRange, Commit, Deletion, Edit, Json, PlainDocument, Pointer};
+use crate::document::{BlameRange, Commit, Deletion, Edit, Json, LocalChange, Pointer, bridge, linear_value};
 
 const START: &str =
     r#"{"a":1,"m":{"a":1},"n":{"$counter":1},"l":[{"id":1},2,{"$counter":0}],"t":{"$text":"a b"}}"#;
@@ -17,144 +20,273 @@ fn json(text: &str) -> Json {
     Json::parse(text).expect("JSON")
 }
 
-fn restored(snapshot: &Snapshot) -> Document {
-    Document::restore(&codec::decode(&codec::encode(snapshot), "snapshot").expect("it decodes"))
-        .expect("it restores")
+fn at(text: &str) -> Pointer {
+    text.parse().expect("a pointer")
+}
+
+fn set(pointer: &str, value: &str) -> Edit {
+    Edit::Set { pointer: at(pointer), value: json(value) }
 }
 
 #[derive(Default, Clone)]
 struct Pair {
     whole: Document,
     trimmed: Document,
-    log: Vec<Vec<u8>>,
+    snapshot: Option<Snapshot>,
+    log: Vec<LocalChange>,
 }
 
 impl Pair {
     fn edit(&mut self, actor: usize, edit: &Edit) {
-        let edited = self.whole.edit_with(commit(actor), edit, Deletion::Mark);
-        assert_eq!(self.trimmed.edit_with(commit(actor), edit, Deletion::Mark), edited, "{edit:?}");
-        self.log.extend(edited.into_iter().flat_map(|edited| edited.changes).map(|change| change.bytes));
-        if self.trimmed.needs_history() {
-            assert_eq!(self.trimmed.read(None, None), self.whole.read(None, None));
-            self.trimmed = self.whole.clone();
-        }
+        let deletion = if actor == 2 { Deletion::Clear } else { Deletion::Mark };
+        let edited = self.whole.edit_with(commit(actor), edit, deletion);
+        assert_eq!(self.trimmed.edit_with(commit(actor), edit, deletion), edited, "{edit:?}");
+        self.log.extend(edited.into_iter().flat_map(|edited| edited.changes));
         self.compare();
     }
 
-    fn receive(&mut self, log: &[Vec<u8>]) {
-        let new: Vec<&[u8]> =
-            log.iter().filter(|change| !self.log.contains(change)).map(Vec::as_slice).collect();
+    fn receive(&mut self, log: &[LocalChange]) {
+        let known = self.log.len();
+        self.log.extend(log.iter().filter(|change| !self.whole.contains(&change.chunk.hash)).cloned());
+        let new = Vec::from_iter(self.log[known..].iter().map(|change| change.bytes.as_slice()));
         assert_eq!(self.whole.apply(&new), []);
-        let cut = self.trimmed.index.base().map(|base| self.trimmed.index.node(base.cut).hash);
-        let is_accepted = self.trimmed.apply(&new).is_empty();
-        assert_eq!(is_accepted, cut.is_none_or(|cut| self.whole.age().is_cut(&cut)));
-        if !is_accepted || self.trimmed.needs_history() {
-            self.trimmed = self.whole.clone();
+        if !self.trimmed.apply(&new).is_empty() {
+            self.snapshot = None;
+            self.trim(0);
         }
-        self.log.extend(new.into_iter().map(<[u8]>::to_vec));
         self.compare();
     }
 
-    fn trim(&mut self) {
-        let plain = PlainDocument::take(&mut self.trimmed.clone()).and_then(|plain| plain.snapshot());
-        if let Some(snapshot) = plain.or_else(|| self.trimmed.snapshot()) {
-            self.trimmed = restored(&snapshot);
+    /// Replays what the snapshot lacks, and trims after every other change.
+    fn trim(&mut self, recent: usize) {
+        let mut rest =
+            self.log[self.snapshot.as_ref().map_or(0, |snapshot| snapshot.held.changes as usize)..].to_vec();
+        rest.sort_by_key(|change| change.chunk.start_op);
+        while !rest.is_empty() {
+            let mut compactor = self
+                .snapshot
+                .as_ref()
+                .map_or_else(Compactor::new, |base| Compactor::resume(base).expect("it restores"));
+            for change in rest.drain(..rest.len().min(2)) {
+                assert_eq!(compactor.add(change.chunk, change.bytes), Ok(()), "a replay never goes back");
+            }
+            self.snapshot =
+                compactor.snapshot(recent, rest.iter().map(|change| change.chunk.dependencies.as_slice()));
+            assert!(self.snapshot.is_some());
+        }
+        if let Some(snapshot) = &self.snapshot {
+            let decoded = codec::decode(&codec::encode(snapshot), "snapshot").expect("it decodes");
+            self.trimmed = Document::restore(&decoded).expect("it restores");
             self.compare();
         }
     }
 
+    /// The last change, made to name another operation, gets the whole history's verdict or none.
+    fn forge(&self, actor: usize, edit: &Edit, (part, counter, author): (u8, u64, usize)) {
+        let Some(change) =
+            self.whole.clone().edit(commit(actor), edit).ok().and_then(|mut edited| edited.changes.pop())
+        else {
+            return;
+        };
+        let mut forged =
+            ExpandedChange { hash: None, ..Change::from_bytes(change.bytes).expect("a change").decode() };
+        let (Some(op), id) =
+            (forged.operations.first_mut(), OpId(counter, bridge::actor_id(commit(author).actor)))
+        else {
+            return;
+        };
+        match part {
+            0 => op.obj = ObjectId::Id(id),
+            1 => op.key = Key::Seq(ElementId::Id(id)),
+            _ => op.pred = vec![id].into(),
+        }
+        let (bytes, mut pair) = (Change::from(forged).raw_bytes().to_vec(), self.clone());
+        pair.trim(0);
+        let (Some(mut compactor), Ok(chunk)) =
+            (pair.snapshot.as_ref().and_then(Compactor::resume), ChangeChunk::parse(&bytes))
+        else {
+            return;
+        };
+        let verdict = pair.whole.apply(&[&bytes]).first().map(|poison| poison.reason);
+        let found = compactor.add(chunk, bytes.clone()).err();
+        if found.is_none_or(|reason| compactor.is_verdict(reason)) {
+            assert_eq!(found, verdict);
+            pair.trimmed.apply(&[&bytes]);
+            pair.compare();
+        }
+    }
+
+    #[track_caller]
     fn compare(&self) {
         let all = BlameRange { skip: 0, limit: usize::MAX, weight: usize::MAX };
-        let [whole, trimmed] = [&self.whole, &self.trimmed].map(|document| {
-            let heads = document.heads();
-            let versions: Vec<_> = heads.iter().map(|head| document.read(None, Some(&[*head]))).collect();
-            let value = document.read(None, None).expect("readable");
-            (
-                value,
-                versions,
-                document.conflicts(),
-                document.blame(&Pointer::root(), None, all),
-                heads,
-                document.changes(),
-            )
-        });
-        assert_eq!(trimmed, whole);
+        let (whole, trimmed) = (&self.whole, &self.trimmed);
+        assert_eq!((trimmed.heads(), trimmed.changes()), (whole.heads(), whole.changes()));
+        assert_eq!(trimmed.read(None, None), whole.read(None, None));
+        assert_eq!(trimmed.conflicts(), whole.conflicts());
+        assert_eq!(trimmed.blame(&Pointer::root(), None, all), whole.blame(&Pointer::root(), None, all));
+        assert!(
+            whole.timeline(None).expect("readable").starts_with(&trimmed.timeline(None).expect("readable"))
+        );
+        for change in self.log.iter().rev().take(3) {
+            if let Ok(version) = trimmed.read(None, Some(&[change.chunk.hash])) {
+                assert_eq!(Ok(version), whole.read(None, Some(&[change.chunk.hash])));
+            }
+        }
+    }
+
+    fn size(&self) -> (u32, usize) {
+        (self.trimmed.index.next_op(), self.trimmed.index.changes())
     }
 }
 
-fn edit() -> impl Strategy<Value = Edit> {
-    let at = |pattern: &'static str| pattern.prop_map(|text| text.parse::<Pointer>().expect("a pointer"));
+/// Edits at the places that match a pattern. Few places make many races.
+fn edit(places: &'static str) -> impl Strategy<Value = Edit> {
+    let place = move || places.prop_map(|text| at(&text));
     let values = &[
         "1",
         "2",
+        "1",
         "0.5",
         "{}",
         r#"{"id":2}"#,
+        r#"{"id":1,"a":2}"#,
         r#"{"$counter":0}"#,
         r#"{"$counter":5}"#,
         "[1]",
+        "[2,1]",
+        r#"[2,{"id":1}]"#,
         r#"{"$text":"a c"}"#,
+        r#"{"$text":"d b"}"#,
     ][..];
     let value = || proptest::sample::select(values).prop_map(json);
-    let anywhere = "/(a|b|m|n|m/a|m/n|l/0|l/1|l/0/a|t)";
     prop_oneof![
-        8 => (at(anywhere), value()).prop_map(|(pointer, value)| Edit::Set { pointer, value }),
-        8 => (at("/(n|b|m/n|l/2)"), 1_i64..4).prop_map(|(pointer, by)| Edit::Increment { pointer, by }),
-        4 => (at("/l/[01-]"), value()).prop_map(|(pointer, value)| Edit::Insert { pointer, value }),
-        4 => at(anywhere).prop_map(|pointer| Edit::Unset { pointer }),
-        3 => (at("/t"), 0_usize..3, 0_usize..2, "[xy]{0,2}").prop_map(|(pointer, at, delete, insert)| Edit::Splice { pointer, at, delete, insert }),
-        3 => at("(/[almn])?").prop_map(|pointer| Edit::Resolve { pointer, value: None }),
-        1 => Just(Edit::Put { value: json(START), base: None }),
+        24 => (place(), value()).prop_map(|(pointer, value)| Edit::Set { pointer, value }),
+        12 => (place(), 1_i64..4).prop_map(|(pointer, by)| Edit::Increment { pointer, by }),
+        12 => (place(), value()).prop_map(|(pointer, value)| Edit::Insert { pointer, value }),
+        10 => place().prop_map(|pointer| Edit::Unset { pointer }),
+        6 => (0_usize..3, 0_usize..2, "[xy]{0,2}").prop_map(|(position, delete, insert)| Edit::Splice { pointer: at("/t"), at: position, delete, insert }),
+        3 => "(/[almnt])?".prop_map(|text| Edit::Resolve { pointer: at(&text), value: None }),
+        2 => Just(set("", START)),
         1 => Just(Edit::Remove),
     ]
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig::with_cases(ProptestConfig::default().cases / 8))]
+#[derive(Debug, Clone)]
+enum Step {
+    /// On each node whose bit is set.
+    Edit(usize, Edit),
+    Receive {
+        to: usize,
+        from: usize,
+    },
+    SyncAll,
+    Trim {
+        node: usize,
+        recent: usize,
+    },
+    Forge(usize, Edit, (u8, u64, usize)),
+}
 
-    #[test]
-    fn values_conflicts_blame_and_local_changes_equal_those_of_the_whole_history(
-        rounds in proptest::collection::vec(proptest::collection::vec((1_usize..8, edit(), 0_usize..12), 1..4), 1..8)
-    ) {
-        let mut pairs = vec![Pair::default(); 3];
-        pairs[0].edit(0, &Edit::Put { value: json(START), base: None });
-        for (round, edits) in rounds.iter().enumerate() {
-            // A change on top of everything is a cut.
-            pairs[0].edit(0, &Edit::Set { pointer: Pointer::root().child("round"), value: Json::Integer(round as i64) });
-            let log = pairs[0].log.clone();
-            for pair in &mut pairs {
-                pair.receive(&log);
-                pair.trim();
+fn steps(places: &'static str) -> impl Strategy<Value = Vec<Step>> {
+    let node = || 0_usize..3;
+    let step = prop_oneof![
+        12 => (proptest::sample::select(&[1, 1, 1, 1, 2, 2, 4, 3, 5, 7][..]), edit(places)).prop_map(|(writers, edit)| Step::Edit(writers, edit)),
+        4 => (node(), node()).prop_map(|(to, from)| Step::Receive { to, from }),
+        2 => Just(Step::SyncAll),
+        4 => (node(), 0_usize..3).prop_map(|(node, recent)| Step::Trim { node, recent }),
+        1 => (node(), edit(places), (0_u8..3, 1_u64..24, node())).prop_map(|(node, edit, how)| Step::Forge(node, edit, how)),
+    ];
+    proptest::collection::vec(step, 1..60)
+}
+
+const ANYWHERE: &str = "/(a|b|m|n|m/a|m/n|l|l/0|l/1|l/-|l/0/a|t)";
+
+fn sync_all(pairs: &mut [Pair]) {
+    for (to, from) in [(0, 1), (0, 2), (1, 0), (2, 0)] {
+        let log = pairs[from].log.clone();
+        pairs[to].receive(&log);
+    }
+}
+
+fn run(creators: usize, steps: &[Step]) {
+    let mut pairs = vec![Pair::default(); 3];
+    let start = [Step::Edit(creators, set("", START)), Step::SyncAll];
+    for step in start.iter().chain(steps).chain(&[
+        Step::SyncAll,
+        Step::Edit(1, set("/z", "1")),
+        Step::Trim { node: 0, recent: 0 },
+    ]) {
+        match step {
+            Step::Edit(writers, edit) => {
+                (0..3).filter(|node| writers >> node & 1 == 1).for_each(|node| pairs[node].edit(node, edit))
             }
-            for (writers, edit, trimmer) in edits {
-                (0..3).filter(|actor| writers >> actor & 1 == 1).for_each(|actor| pairs[actor].edit(actor, edit));
-                pairs.get_mut(*trimmer).into_iter().for_each(Pair::trim);
+            Step::Receive { to, from } => {
+                let log = pairs[*from].log.clone();
+                pairs[*to].receive(&log);
             }
-            for other in 1..3 {
-                let log = pairs[other].log.clone();
-                pairs[0].receive(&log);
-            }
+            Step::SyncAll => sync_all(&mut pairs),
+            Step::Trim { node, recent } => pairs[*node].trim(*recent),
+            Step::Forge(node, edit, how) => pairs[*node].forge(*node, edit, *how),
         }
     }
 }
 
-#[test]
-fn a_status_a_counter_created_twice_and_a_shared_queue_do_not_grow() {
-    let at = |text: &str| text.parse::<Pointer>().expect("a pointer");
-    let (mut one, mut other, mut sizes) = (Pair::default(), Pair::default(), Vec::new());
-    one.edit(0, &Edit::Put { value: json(START), base: None });
-    for round in 0..12 {
-        other.receive(&one.log);
-        one.edit(0, &Edit::Insert { pointer: at("/l/-"), value: json(r#"{"job":1}"#) });
-        other.edit(1, &Edit::Unset { pointer: at("/l/0") });
-        one.edit(0, &Edit::Increment { pointer: at("/hits"), by: 1 });
-        other.edit(1, &Edit::Increment { pointer: at("/hits"), by: 2 });
-        one.receive(&other.log);
-        one.edit(0, &Edit::Set { pointer: at("/seen"), value: Json::Integer(round) });
-        one.trim();
-        assert_eq!(one.trimmed.age().trimmed(), one.whole.age().changes());
-        sizes.push((one.trimmed.index.next_op(), one.trimmed.index.changes()));
+proptest! {
+    #![proptest_config(ProptestConfig { max_shrink_iters: 4_096, ..ProptestConfig::with_cases(ProptestConfig::default().cases / 8) })]
+
+    #[test]
+    fn values_conflicts_blame_verdicts_and_local_changes_equal_those_of_the_whole_history(
+        creators in proptest::sample::select(&[1, 1, 1, 3][..]),
+        steps in prop_oneof![steps(ANYWHERE), steps("/n"), steps("/m(/a|/a|/a/a)?"), steps("/l/(0|1|-|0/a)"), steps("/(t|l|l/0)")],
+    ) {
+        run(creators, &steps);
     }
-    assert_eq!(sizes[5], sizes[11]);
-    assert_eq!(one.trimmed.read(Some(&at("/hits")), None), Ok(Json::Counter(36)));
+
+    #[test]
+    fn a_linear_history_reads_the_same_without_automerge(edits in proptest::collection::vec((0_usize..2, edit(ANYWHERE)), 0..20)) {
+        let mut pair = Pair::default();
+        for (actor, edit) in [(0, set("", START))].into_iter().chain(edits).filter(|(_, edit)| *edit != Edit::Remove) {
+            pair.edit(actor, &edit);
+        }
+        let read = linear_value(pair.log.iter().map(|change| (&change.chunk, change.bytes.as_slice())));
+        assert_eq!(read, pair.whole.read(None, None).ok());
+    }
+}
+
+/// Runs rounds on three nodes. The last one is cut off after its `late` edit. Returns the first one's size at the end.
+fn size_after(rounds: usize, late: &Edit, round: impl Fn(usize, usize) -> Edit) -> (u32, usize) {
+    let mut pairs = vec![Pair::default(); 3];
+    pairs[0].edit(0, &set("", START));
+    sync_all(&mut pairs);
+    pairs[2].edit(2, late);
+    for number in 0..rounds {
+        // Each write is concurrent with one of the other node, so the history never has a single head.
+        (0..2).for_each(|node| pairs[node].edit(node, &round(number, node)));
+        let logs = [1, 0].map(|other| pairs[other].log.clone());
+        (0..2).for_each(|node| pairs[node].receive(&logs[node]));
+        pairs[0].trim(2);
+    }
+    let log = pairs[2].log.clone();
+    pairs[0].receive(&log);
+    pairs[0].size()
+}
+
+#[test]
+fn overlapping_writers_and_a_late_change_do_not_make_a_document_grow() {
+    let status = |number, node| set("/m", &format!("{}", 10 + 2 * number + node));
+    let counter = |_, _| Edit::Increment { pointer: at("/hits"), by: 1 };
+    let hits = counter(0, 0);
+    // A conflict, a lost edit, a deletion conflict, and a counter that is created three times.
+    for late in [set("/m", "0"), set("/m/a", "0"), Edit::Remove, hits] {
+        assert_eq!(size_after(6, &late, status), size_after(12, &late, status), "{late:?}");
+        assert_eq!(size_after(6, &late, counter), size_after(12, &late, counter), "{late:?}");
+    }
+    let queue = |_, node| {
+        if node == 0 {
+            Edit::Insert { pointer: at("/l/-"), value: json(r#"{"job":1}"#) }
+        } else {
+            Edit::Unset { pointer: at("/l/0") }
+        }
+    };
+    assert_eq!(size_after(8, &set("/a", "0"), queue), size_after(16, &set("/a", "0"), queue));
 }

@@ -1,145 +1,172 @@
 //! Keeps only the recent changes of a long history in memory, and finds older ones in the store on demand.
 //!
-//! A history with excluded changes is always whole. Before a partial one is asked about a change, that change must be
-//! recalled; the answer is then the one the whole history would give.
+//! Before a partial history is asked about a change, that change must be recalled; the answer is then the one the whole
+//! history would give. Before it excludes changes, it must be extended to a floor below them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minicbor::bytes::ByteVec;
+use minicbor::bytes::ByteSlice;
 use minicbor::{Decode, Encode};
 
 use super::{DocumentHistory, Node};
 use crate::chunk::ChangeChunk;
-use crate::history::{Held, chunks_up_to, is_disputed, stored_delta};
+use crate::history::{Floor, Frontier, Growth, Held, Source, Stream};
 use crate::id::{Actor, ChangeHash, DocumentName};
 use crate::store::cache::{self, Cache};
 use crate::store::tables::{FrontierRecord, SpaceIndex, Transaction, walk_prefix};
-use crate::store::{StoreError, StoreRead, Table};
+use crate::store::{KeyRange, Row, StoreError, StoreRead, Table};
 
 /// Bytes kept of each old hash. A match is confirmed by reading the change.
-const PREFIX_BYTES: usize = 8;
+const PREFIX_BYTES: usize = 4;
 /// Most hashes in one row.
 const RUN_MAX: usize = 4_096;
+/// Unknown hashes that are remembered, see [`DocumentHistory::missed_before`].
+const MISSED_MAX: usize = 64;
 
+/// A long history as of its last save.
 #[derive(Encode, Decode)]
-struct Summary {
+pub(crate) struct Summary {
     #[n(0)]
     tips: Vec<(ChangeHash, Node)>,
+    /// Empty if changes were excluded. Of the totals only changes, bytes and operations are then right.
     #[n(1)]
     heads: Vec<ChangeHash>,
     #[n(2)]
-    held: Held,
+    pub(crate) held: Held,
+    #[n(3)]
+    pub(crate) growth: Growth,
+}
+
+impl Summary {
+    pub(crate) fn of(source: Source<'_>) -> Result<Option<Self>, StoreError> {
+        let key = Cache::Summary.key(source.space, source.name, &[]);
+        Ok(source.store.value(Table::Meta, &key)?.and_then(|value| cache::open(&key, &value)))
+    }
+
+    /// Visits those of a space.
+    pub(crate) fn each(
+        store: &dyn StoreRead,
+        space: SpaceIndex,
+        mut visit: impl FnMut(DocumentName, Self) -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        let prefix = Cache::Summary.prefix(space);
+        walk_prefix(store, Table::Meta, &prefix, |key, value| {
+            let name = key[prefix.len()..]
+                .strip_suffix(&[0])
+                .and_then(|name| str::from_utf8(name).ok()?.parse().ok());
+            name.zip(cache::open(key, value)).map_or(Ok(()), |(name, summary)| visit(name, summary))
+        })
+    }
+
+    /// The highest operation counter.
+    pub(crate) fn max_op(&self) -> u64 {
+        self.tips.iter().map(|(_, tip)| tip.max_op).max().unwrap_or(0)
+    }
 }
 
 /// Hash prefixes of consecutive changes of one actor.
-#[derive(Clone, Debug, Encode, Decode)]
-struct Run {
+#[derive(Encode, Decode)]
+struct Run<'a> {
     #[n(0)]
     actor: Actor,
     #[n(1)]
     first_seq: u64,
-    #[n(2)]
-    prefixes: ByteVec,
+    #[b(2)]
+    prefixes: &'a ByteSlice,
 }
 
-/// What the store's cache holds of a history.
+impl Run<'_> {
+    /// The actor and sequence number of each change that has one of the sorted prefixes.
+    fn find(&self, wanted: &[u32]) -> impl Iterator<Item = (Actor, u64)> {
+        let prefixes = self.prefixes.as_chunks::<PREFIX_BYTES>().0.iter().zip(self.first_seq..);
+        let found =
+            prefixes.filter(|(prefix, _)| wanted.binary_search(&u32::from_be_bytes(**prefix)).is_ok());
+        found.map(|(_, seq)| (self.actor, seq))
+    }
+}
+
+fn run_key(space: SpaceIndex, name: &DocumentName, actor: Actor, first_seq: u64) -> Vec<u8> {
+    Cache::Hashes.key(space, name, &[actor.0.as_slice(), &first_seq.to_be_bytes()].concat())
+}
+
+/// What the cache holds of a history.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Archive {
-    /// Each actor's last saved sequence number.
+    /// Each actor's last archived sequence number.
     seqs: BTreeMap<Actor, u64>,
     changes: u64,
-    /// Read when an unknown hash is first asked for.
-    runs: Option<Vec<Run>>,
-}
-
-impl Archive {
-    pub(super) fn approximate_bytes(&self) -> usize {
-        self.runs.as_ref().map_or(0, |_| self.changes as usize * PREFIX_BYTES)
-    }
-
-    /// None unless the rows cover every saved change.
-    fn read_runs(
-        &self,
-        store: &dyn StoreRead,
-        space: SpaceIndex,
-        name: &DocumentName,
-    ) -> Result<Option<Vec<Run>>, StoreError> {
-        let rows = Cache::Hashes.rows(store, space, name)?;
-        let runs: Vec<Run> = rows.into_iter().filter_map(|(key, value)| cache::open(&key, &value)).collect();
-        let mut covered = BTreeMap::new();
-        for run in &runs {
-            let last = covered.entry(run.actor).or_insert(0);
-            if run.first_seq == *last + 1 {
-                *last += (run.prefixes.len() / PREFIX_BYTES) as u64;
-            }
-        }
-        Ok((covered == self.seqs).then_some(runs))
-    }
-}
-
-/// The totals of each long history in a space, as of its last save.
-pub(crate) fn saved_totals(
-    store: &dyn StoreRead,
-    space: SpaceIndex,
-) -> Result<Vec<(DocumentName, Held)>, StoreError> {
-    let (prefix, mut found) = (Cache::Summary.prefix(space), Vec::new());
-    walk_prefix(store, Table::Meta, &prefix, |key, value| {
-        let name =
-            key[prefix.len()..].strip_suffix(&[0]).and_then(|name| str::from_utf8(name).ok()?.parse().ok());
-        found.extend(name.zip(cache::open(key, value).map(|summary: Summary| summary.held)));
-        Ok(())
-    })?;
-    Ok(found)
+    /// Whether the stored rows are this history's.
+    is_stored: bool,
+    unsaved: BTreeMap<Vec<u8>, Vec<u8>>,
+    missed: BTreeSet<ChangeHash>,
 }
 
 impl DocumentHistory {
-    /// The history as it was last saved.
-    pub(in crate::history) fn saved(
-        store: &dyn StoreRead,
-        space: SpaceIndex,
-        name: &DocumentName,
-    ) -> Result<Option<Self>, StoreError> {
-        let key = Cache::Summary.key(space, name, &[]);
-        let summary = store.value(Table::Meta, &key)?.and_then(|value| cache::open(&key, &value));
-        Ok(summary.map(|Summary { tips, heads, held }| {
-            let seqs = tips.iter().map(|(_, tip)| (tip.actor, tip.seq)).collect();
-            let mut history = Self {
-                view_heads: heads.into_iter().collect(),
-                changes: held.changes,
-                change_bytes: held.bytes,
-                ops: held.ops,
-                shown: held,
-                archive: Archive { seqs, changes: held.changes, runs: None },
-                ..Self::default()
-            };
-            tips.into_iter().for_each(|(hash, tip)| history.remember(hash, tip));
-            history
-        }))
+    /// The history as it was last saved, and whether it knows its heads.
+    pub(in crate::history) fn saved(Summary { tips, heads, held, growth }: Summary) -> (Self, bool) {
+        let seqs = tips.iter().map(|(_, tip)| (tip.actor, tip.seq)).collect();
+        let mut history = Self {
+            view_heads: heads.iter().copied().collect(),
+            changes: held.changes,
+            change_bytes: held.bytes,
+            ops: held.ops,
+            shown: held,
+            growth,
+            archive: Archive { seqs, changes: held.changes, is_stored: true, ..Archive::default() },
+            ..Self::default()
+        };
+        tips.into_iter().for_each(|(hash, tip)| history.remember(hash, tip));
+        (history, !heads.is_empty())
     }
 
-    /// Takes in the stored changes after the summary. Returns whether the history then ends at exactly these tips.
+    pub(in crate::history) fn tips(&self) -> Frontier {
+        let tips = self.actors().filter_map(|(actor, _)| Some((actor, self.tip(actor)?)));
+        tips.map(|(actor, (seq, hash))| (actor, FrontierRecord { seq, hash })).collect()
+    }
+
+    /// Takes in the stored changes up to `tips`. Returns whether each actor's hash chain leads there.
     pub(in crate::history) fn catch_up(
         &mut self,
-        store: &dyn StoreRead,
-        (space, name): (SpaceIndex, &DocumentName),
-        tips: &BTreeMap<Actor, FrontierRecord>,
+        source: Source<'_>,
+        tips: &Frontier,
+        archives: bool,
     ) -> Result<bool, StoreError> {
-        let mut chunks = chunks_up_to(store, space, name, tips, &self.archive.seqs, &|_| true)?;
-        if !self.recall(store, (space, name), &chunks, &[])? {
-            return Ok(false);
+        let mut stream = Stream::new(source, &self.tips(), tips)?;
+        while let Some(group) = stream.next_group()? {
+            for chunk in group.iter().map(|change| &change.chunk) {
+                if self.tip(chunk.actor).is_some_and(|(_, previous)| !chunk.dependencies.contains(&previous))
+                {
+                    return Ok(false);
+                }
+                self.insert(chunk);
+            }
+            if archives && self.changes >= self.archive.changes + 8 * cache::interval() {
+                self.archive(source.space, source.name);
+            }
         }
-        // Arrival order is nearly causal, so a second pass is rare.
-        let mut left = usize::MAX;
-        while chunks.len() < std::mem::replace(&mut left, chunks.len()) {
-            chunks.retain(|chunk| self.check(chunk).map(|()| self.insert(chunk)).is_err());
-            chunks.sort_by_key(|chunk| chunk.start_op);
-        }
-        Ok(self.actors().count() == tips.len()
-            && tips.iter().all(|(actor, tip)| self.tip(*actor) == Some((tip.seq, tip.hash))))
+        Ok(self.tips() == *tips)
     }
 
     pub(crate) fn is_whole(&self) -> bool {
         self.nodes.len() as u64 == self.changes
+    }
+
+    /// Brings every change above a floor into memory.
+    pub(crate) fn extend_to(&mut self, source: Source<'_>, floor: Floor) -> Result<(), StoreError> {
+        // The floor's own tips may become heads.
+        let below = floor.tips.iter().map(|(actor, tip)| {
+            (*actor, FrontierRecord { seq: tip.seq - u64::from(!self.contains(&tip.hash)), ..*tip })
+        });
+        let mut stream = Stream::new(source, &below.collect(), &source.frontier()?)?;
+        while let Some(group) = stream.next_group()? {
+            group.iter().for_each(|change| self.remember(change.chunk.hash, Node::of(&change.chunk)));
+        }
+        self.floor = Some(Box::new(floor));
+        Ok(())
+    }
+
+    pub(crate) fn floor(&self) -> Option<&Floor> {
+        self.floor.as_deref()
     }
 
     /// Saves the history if that is due, and drops its old changes. All of them must be in the transaction.
@@ -149,59 +176,77 @@ impl DocumentHistory {
         space: SpaceIndex,
         name: &DocumentName,
     ) -> Result<(), StoreError> {
-        if self.changes < self.archive.changes + cache::interval()
-            || !self.excluded.is_empty()
-            || !self.pending.is_empty()
-            || is_disputed(transaction, space, name)?
+        if self.changes >= self.archive.changes + cache::interval()
+            && self.pending.is_empty()
+            && !(Source { store: transaction, space, name }).has_rows(Table::Forks)?
         {
-            return Ok(());
+            self.archive(space, name);
         }
-        if self.archive.seqs.is_empty() {
+        if !self.archive.unsaved.is_empty() && !self.archive.is_stored {
             for (key, _) in Cache::Hashes.rows(transaction, space, name)? {
                 transaction.remove(Table::Meta, key);
             }
+            self.archive.is_stored = true;
         }
+        for (key, value) in std::mem::take(&mut self.archive.unsaved) {
+            transaction.put_bytes(Table::Meta, key, value);
+        }
+        Ok(())
+    }
+
+    fn archive(&mut self, space: SpaceIndex, name: &DocumentName) {
         let seqs: BTreeMap<Actor, u64> = self.actors().collect();
-        let mut kept_from = BTreeMap::new();
+        let (mut kept_from, mut rows) = (BTreeMap::new(), Vec::<Row>::new());
         for (&actor, &last) in &seqs {
             let saved = self.archive.seqs.get(&actor).copied().unwrap_or(0);
-            let hashes: Vec<ChangeHash> = self.run_after(actor, saved).collect();
-            for (hashes, first_seq) in hashes.chunks(RUN_MAX).zip((saved + 1..).step_by(RUN_MAX)) {
-                let prefixes: Vec<u8> =
-                    hashes.iter().flat_map(|hash| &hash.0[..PREFIX_BYTES]).copied().collect();
+            let prefixes: Vec<u8> =
+                self.run_after(actor, saved).flat_map(|hash| hash.0.into_iter().take(PREFIX_BYTES)).collect();
+            for (prefixes, first_seq) in
+                prefixes.chunks(RUN_MAX * PREFIX_BYTES).zip((saved + 1..).step_by(RUN_MAX))
+            {
                 let run = Run { actor, first_seq, prefixes: prefixes.into() };
-                let key =
-                    Cache::Hashes.key(space, name, &[actor.0.as_slice(), &first_seq.to_be_bytes()].concat());
-                let (key, value) = cache::seal(key, &run);
-                transaction.put_bytes(Table::Meta, key, value);
-                if let Some(runs) = &mut self.archive.runs {
-                    runs.push(run);
-                }
+                rows.push(cache::seal(run_key(space, name, actor, first_seq), &run));
             }
             // Concurrent changes mostly depend on recent ones.
             kept_from.insert(actor, saved.max(last.saturating_sub(cache::interval() / 8)));
         }
-        (self.by_actor, self.bytes) = (BTreeMap::new(), 0);
+        (self.by_actor, self.bytes, self.floor) = (BTreeMap::new(), 0, None);
         for (hash, node) in std::mem::take(&mut self.nodes) {
-            if node.seq >= kept_from[&node.actor] {
+            if node.seq >= kept_from[&node.actor] || self.view_heads.contains(&hash) {
                 self.remember(hash, node);
             }
         }
         let tips = self.nodes.iter().filter(|(_, node)| node.seq == seqs[&node.actor]);
-        let tips = tips.map(|(hash, tip)| (*hash, tip.clone())).collect();
-        let summary = Summary { tips, heads: self.view_heads(), held: self.shown };
-        let (key, value) = cache::seal(Cache::Summary.key(space, name, &[]), &summary);
-        transaction.put_bytes(Table::Meta, key, value);
+        let summary = Summary {
+            tips: tips.map(|(hash, tip)| (*hash, tip.clone())).collect(),
+            heads: if self.excluded.is_empty() { self.view_heads() } else { Vec::new() },
+            held: Held { changes: self.changes, bytes: self.change_bytes, ops: self.ops, ..self.shown },
+            growth: self.growth,
+        };
+        rows.push(cache::seal(Cache::Summary.key(space, name, &[]), &summary));
+        self.archive.unsaved.extend(rows);
         (self.archive.seqs, self.archive.changes) = (seqs, self.changes);
-        Ok(())
+    }
+
+    /// Whether each of these hashes is in memory or was asked for before. A peer that asks for an unknown one is nearly
+    /// always ahead of its gossip, so only a repeated question is worth a search.
+    pub(crate) fn missed_before(&mut self, hashes: &[ChangeHash]) -> bool {
+        let first = hashes.iter().find(|hash| !self.contains(hash));
+        let is_repeated = first.is_none_or(|hash| self.archive.missed.contains(hash));
+        if !is_repeated && !self.is_whole() {
+            if self.archive.missed.len() >= MISSED_MAX {
+                self.archive.missed.clear();
+            }
+            self.archive.missed.extend(first);
+        }
+        is_repeated
     }
 
     /// Brings into memory what [`Self::check`] needs for these chunks, and the changes with these hashes. Returns false
-    /// if the cache is incomplete; the whole history must then be loaded.
+    /// if the cache is incomplete; the history must then be read without it.
     pub(crate) fn recall(
         &mut self,
-        store: &dyn StoreRead,
-        (space, name): (SpaceIndex, &DocumentName),
+        source: Source<'_>,
         chunks: &[ChangeChunk],
         hashes: &[ChangeHash],
     ) -> Result<bool, StoreError> {
@@ -212,37 +257,86 @@ impl DocumentHistory {
             self.archive.seqs.get(&chunk.actor).is_some_and(|saved| chunk.seq <= *saved)
         };
         let (old, new): (Vec<_>, Vec<_>) = chunks.iter().partition(is_saved);
-        let mut places: Vec<(Actor, u64)> = old.iter().map(|chunk| (chunk.actor, chunk.seq)).collect();
-        let wanted = new.iter().flat_map(|chunk| &chunk.dependencies).chain(hashes);
         let given: BTreeSet<ChangeHash> = chunks.iter().map(|chunk| chunk.hash).collect();
-        let unknown = wanted.filter(|hash| !self.contains(hash) && !given.contains(hash));
-        let mut unknown: Vec<u64> =
-            unknown.filter_map(|hash| hash.0.first_chunk().copied()).map(u64::from_le_bytes).collect();
-        if !unknown.is_empty() {
-            unknown.sort_unstable();
-            if self.archive.runs.is_none() {
-                self.archive.runs = self.archive.read_runs(store, space, name)?;
-            }
-            let Some(runs) = &self.archive.runs else { return Ok(false) };
-            for run in runs {
-                let prefixes = run.prefixes.as_chunks::<PREFIX_BYTES>().0.iter().zip(run.first_seq..);
-                let found = prefixes
-                    .filter(|(prefix, _)| unknown.binary_search(&u64::from_le_bytes(**prefix)).is_ok());
-                places.extend(found.map(|(_, seq)| (run.actor, seq)));
-            }
+        let wanted = new
+            .iter()
+            .flat_map(|chunk| &chunk.dependencies)
+            .chain(hashes)
+            .filter(|hash| !given.contains(hash));
+        let unknown = |history: &Self| {
+            let unknown = wanted.clone().filter(|hash| !history.contains(hash));
+            Vec::from_iter(
+                unknown
+                    .filter_map(|hash| hash.0.first_chunk().copied())
+                    .map(u32::from_be_bytes)
+                    .collect::<BTreeSet<_>>(),
+            )
+        };
+        let mut places: Vec<(Actor, u64)> = old.iter().map(|chunk| (chunk.actor, chunk.seq)).collect();
+        places.extend(self.archive.find_recent(source, &unknown(self))?);
+        if !self.fetch(source, places)? {
+            return Ok(false);
         }
+        let unknown = unknown(self);
+        if unknown.is_empty()
+            || (hashes.is_empty() && chunks.first().is_some_and(|chunk| self.is_early(chunk)))
+        {
+            return Ok(true);
+        }
+        self.archive.find(source, &unknown)?.map_or(Ok(false), |places| self.fetch(source, places))
+    }
+
+    /// Whether a change certainly depends on one that has not arrived.
+    fn is_early(&self, chunk: &ChangeChunk) -> bool {
+        chunk.seq > self.tip(chunk.actor).map_or(0, |(seq, _)| seq) + 1
+            || self.nodes.values().all(|node| chunk.start_op > node.max_op + 1)
+    }
+
+    /// Returns whether all of these changes could be read.
+    fn fetch(&mut self, source: Source<'_>, places: Vec<(Actor, u64)>) -> Result<bool, StoreError> {
         for (actor, seq) in places {
-            if self.by_actor.contains_key(&(actor, seq)) {
-                continue;
+            if !self.by_actor.contains_key(&(actor, seq)) {
+                let Some(chunk) = source.chunk(actor, seq)? else { return Ok(false) };
+                self.remember(chunk.hash, Node::of(&chunk));
             }
-            let chunk = stored_delta(store, space, name, actor, seq)?.and_then(|(first_seq, delta)| {
-                ChangeChunk::parse_stored(delta.changes.get(usize::try_from(seq - first_seq).ok()?)?).ok()
-            });
-            let Some(chunk) = chunk.filter(|chunk| (chunk.actor, chunk.seq) == (actor, seq)) else {
-                return Ok(false);
-            };
-            self.remember(chunk.hash, Node::of(&chunk));
         }
         Ok(true)
+    }
+}
+
+impl Archive {
+    /// Searches each actor's last stored row.
+    fn find_recent(&self, source: Source<'_>, wanted: &[u32]) -> Result<Vec<(Actor, u64)>, StoreError> {
+        let mut found = Vec::new();
+        for actor in self.seqs.keys().take_while(|_| self.is_stored && !wanted.is_empty()) {
+            let [start, end] = [0, u64::MAX].map(|seq| run_key(source.space, source.name, *actor, seq));
+            if let Some((key, value)) = source.store.last_row(Table::Meta, KeyRange::between(&start, &end))?
+                && let Some(run) = cache::open::<Run<'_>>(&key, &value)
+            {
+                found.extend(run.find(wanted));
+            }
+        }
+        Ok(found)
+    }
+
+    /// Searches all rows. None unless they cover every archived change.
+    fn find(&self, source: Source<'_>, wanted: &[u32]) -> Result<Option<Vec<(Actor, u64)>>, StoreError> {
+        let (prefix, mut found, mut covered) =
+            (Cache::Hashes.key(source.space, source.name, &[]), Vec::new(), BTreeMap::new());
+        let mut search = |key: &[u8], value: &[u8]| {
+            if let Some(run) = cache::open::<Run<'_>>(key, value) {
+                let last = covered.entry(run.actor).or_insert(0);
+                if run.first_seq == *last + 1 {
+                    *last += (run.prefixes.len() / PREFIX_BYTES) as u64;
+                    found.extend(run.find(wanted));
+                }
+            }
+            Ok(())
+        };
+        if self.is_stored {
+            walk_prefix(source.store, Table::Meta, &prefix, &mut search)?;
+        }
+        self.unsaved.range(prefix..).try_for_each(|(key, value)| search(key, value))?;
+        Ok((covered == self.seqs).then_some(found))
     }
 }

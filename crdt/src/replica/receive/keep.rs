@@ -5,7 +5,7 @@ use super::Taken;
 use crate::admission::{Orphan, Waiting};
 use crate::codec;
 use crate::delta::VerifiedDelta;
-use crate::history::{DocumentHistory, Load, load_recent, stored_delta};
+use crate::history::{DocumentHistory, Source, Start, stored_delta};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::incarnation::VerifiedIncarnation;
 
@@ -135,7 +135,7 @@ impl Core {
         if self.documents.history(&key).is_some() {
             return Ok(());
         }
-        self.read_history(step, space_id, document, load_recent)
+        self.read_history(step, space_id, document, Start::Summary)
     }
 
     pub(in crate::replica) fn read_history(
@@ -143,7 +143,7 @@ impl Core {
         step: &Step<'_>,
         space_id: SpaceId,
         document: &DocumentName,
-        load: Load,
+        start: Start,
     ) -> Result<(), StoreError> {
         let Some(space) = self.spaces.get(&space_id) else { return Ok(()) };
         let (key, store) = ((space.index, document.clone()), &step.transaction);
@@ -151,7 +151,7 @@ impl Core {
             Some(known) => Ok(Some(known)),
             None => self.stored_incarnation(step, space_id, actor),
         };
-        let loaded = load(store, space.index, space_id, document, &incarnation);
+        let loaded = Source { store, space: space.index, name: document }.load(space_id, start, &incarnation);
         // Whoever reads of the damage wants to know where it is.
         let (history, pending) = loaded.map_err(|error| match error {
             StoreError::Corrupt(what) if !what.contains(document.as_str()) => {

@@ -30,7 +30,7 @@ impl Space {
             if let Some(cutoff) = self.cutoff(store, document, actor)? {
                 late.extend(
                     history
-                        .run_after(actor, cutoff.seq)
+                        .run_after(actor, cutoff.seq.max(history.floor().map_or(0, |floor| floor.seq(actor))))
                         .map(|hash| (hash, Exclusion::Revoked(cutoff.removal))),
                 );
             }

@@ -30,7 +30,7 @@ pub(in crate::replica) struct Review {
     warrants: BTreeMap<Actor, Option<Arc<Warrant>>>,
     pub(super) cursor: Option<Cursor>,
     /// Found by the last page of the sweep.
-    pub(super) queue: BTreeSet<DocumentName>,
+    pub(in crate::replica) queue: BTreeSet<DocumentName>,
     retry_at: Option<Moment>,
 }
 

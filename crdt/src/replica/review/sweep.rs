@@ -49,6 +49,10 @@ impl Core {
         for _ in 0..PAGE_DOCUMENTS {
             let space = self.spaces.get_mut(&id).filter(|_| changes < PAGE_CHANGES);
             let Some(document) = space.and_then(|space| space.review.queue.pop_first()) else { break };
+            if !self.has_history(step, id, &document)? {
+                // It is queued again when it is loaded.
+                continue;
+            }
             self.review(step, id, &document).map_err(store_error)?;
             if let Some(space) = self.spaces.get_mut(&id).filter(|space| space.forks.affects(&document)) {
                 // A restart may have interrupted its recovery, or a new pin may need the other branch.

@@ -1,120 +1,233 @@
-//! Builds a view from a stored snapshot and the changes after it, where that gives the same document.
-
-use std::collections::BTreeMap;
+//! Builds the view of a long history from a snapshot and the changes after it.
 
 use super::BuiltView;
-use crate::document::{Document, Poison};
-use crate::history::{frontier, is_disputed};
-use crate::id::Actor;
-use crate::store::tables::FrontierRecord;
+use crate::document::{Document, Extent, Poison, PoisonReason, Snapshot, fits};
+use crate::history::{Frontier, Source};
+use crate::limits::{BUILD_BYTES_MAX, CHECK_BYTES_MAX};
 use crate::store::{StoreError, cache};
-use crate::view::snapshots::{SnapshotOffer, Source, Stored};
+use crate::view::SnapshotOffer;
+use crate::view::replay::{Replay, Replayed, Stop};
 
-type Frontier = BTreeMap<Actor, FrontierRecord>;
+/// So many bytes in at least so many changes are worth a snapshot, too.
+const LONG_BYTES: u64 = 4 * 1024 * 1024;
+const LONG_CHANGES_MIN: u64 = 8;
+/// Largest snapshot that is restored with [`Effort::Brief`].
+const BRIEF_SNAPSHOT_BYTES: usize = 256 * 1024;
 
-/// When a view next deals with snapshots, in changes of its document.
+/// How long a refresh may take.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Effort {
+    /// Tens of milliseconds: on the replica's thread.
+    Brief,
+    Full,
+}
+
+/// The size of a history, or of a part of one.
+#[derive(Clone, Copy)]
+pub(crate) struct Size {
+    pub(crate) changes: u64,
+    pub(crate) bytes: u64,
+}
+
+impl Size {
+    /// Whether snapshots are used.
+    pub(crate) fn is_long(self) -> bool {
+        self.changes >= cache::interval() || (self.changes >= LONG_CHANGES_MIN && self.bytes >= LONG_BYTES)
+    }
+
+    /// Whether reading this much takes too long for the replica's thread.
+    pub(crate) fn is_slow(self) -> bool {
+        self.changes > 8 * cache::interval() || self.bytes > CHECK_BYTES_MAX
+    }
+
+    /// Whether another snapshot is due. A large one is renewed less often, which bounds the work for each change.
+    pub(crate) fn outgrows(self, extent: Extent) -> bool {
+        let tail = self.after(extent);
+        tail.is_long() && tail.bytes >= extent.kept_bytes
+    }
+
+    fn after(self, extent: Extent) -> Self {
+        Self {
+            changes: self.changes.saturating_sub(extent.changes),
+            bytes: self.bytes.saturating_sub(extent.bytes),
+        }
+    }
+}
+
+/// What a refresh found besides the document.
 #[derive(Default)]
-pub(super) struct Schedule {
-    /// It may only start from a snapshot of fewer changes.
-    start_before: Option<u64>,
-    trim_at: u64,
-    offer_at: u64,
+pub(crate) struct Refreshed {
+    pub(crate) poison: Vec<Poison>,
+    pub(crate) offer: Option<SnapshotOffer>,
+}
+
+/// The history that a view is to show.
+struct Goal<'a> {
+    source: Source<'a>,
+    frontier: Frontier,
+    size: Size,
+    effort: Effort,
+}
+
+impl<'a> Goal<'a> {
+    fn new(source: Source<'a>, effort: Effort) -> Result<Self, StoreError> {
+        let frontier = source.shown_frontier()?;
+        let changes = frontier.values().map(|tip| tip.seq).sum();
+        // The record counts quarantined changes too, and lacks those of the open step.
+        let bytes = source.record()?.map_or(0, |record| {
+            (u128::from(record.bytes.unwrap_or(0)) * u128::from(changes) / u128::from(record.changes.max(1)))
+                as u64
+        });
+        Ok(Self { source, frontier, size: Size { changes, bytes }, effort })
+    }
+
+    fn is_too_far(&self, from: Extent) -> bool {
+        self.effort == Effort::Brief && self.size.after(from).is_slow()
+    }
 }
 
 impl BuiltView {
-    /// Empty, and to be built from a snapshot of fewer than so many changes, or from the whole history.
+    /// Empty, and to reach back further than a snapshot of so many changes, if a node can hold that much.
     pub(crate) fn before(changes: u64) -> Self {
-        Self { schedule: Schedule { start_before: Some(changes), ..Schedule::default() }, ..Self::empty() }
+        Self { before: Some(changes), ..Self::empty() }
+    }
+
+    /// See [`BuiltView::before`].
+    pub(crate) fn reach(&self) -> Option<u64> {
+        self.before
     }
 
     /// Changes in the snapshot that it was built from.
     pub(crate) fn trimmed(&self) -> u64 {
-        self.document.age().trimmed()
+        self.document.extent().changes
     }
 
-    /// As [`BuiltView::refresh`], but from the newest snapshot that fits. The own changes of a trimmed view must be stored.
-    pub(crate) fn refresh_recent(&mut self, source: Source<'_>) -> Result<Vec<Poison>, StoreError> {
-        let Source { store, space, name } = source;
-        if self.trimmed() > 0 {
-            // A failure may leave refusals behind, which are no verdicts.
-            let mut view = std::mem::replace(self, Self::before(self.trimmed()));
-            if view.catch_up(source, &frontier(store, space, name)?)? {
-                *self = view;
-                return Ok(Vec::new());
-            }
-        }
-        let mut before = self.schedule.start_before.unwrap_or(u64::MAX);
-        while self.known.is_empty()
-            && let Some(stored) = source.snapshot_before(before)?
-        {
-            if let Some(view) = Self::restore(source, &stored)? {
-                *self = view;
-                return Ok(Vec::new());
-            }
-            before = stored.changes;
-        }
-        self.refresh(store, space, name)
-    }
-
-    /// Moves on to a newer snapshot now and then, given how many changes are stored. All own ones must be.
-    pub(crate) fn trim(&mut self, source: Source<'_>, changes: u64) -> Result<(), StoreError> {
-        let is_due = changes >= self.schedule.trim_at.max(self.trimmed() + cache::interval());
-        if !is_due || self.known.is_empty() {
-            return Ok(());
-        }
-        self.schedule.trim_at = changes + (cache::interval() / 2).max((changes - self.trimmed()) / 64);
-        // A change that is concurrent with a very new snapshot may still be on its way.
-        let settled = source.snapshot_before(changes - cache::interval() / 8)?;
-        if let Some(stored) = settled.filter(|stored| stored.changes > self.trimmed())
-            && let Some(view) = Self::restore(source, &stored)?
-        {
+    /// As [`BuiltView::refresh`], but with snapshots. All own changes must be stored. None if it takes more effort.
+    pub(crate) fn refresh_recent(
+        &mut self,
+        source: Source<'_>,
+        effort: Effort,
+    ) -> Result<Option<Refreshed>, StoreError> {
+        let (goal, before) = (Goal::new(source, effort)?, self.before);
+        // A failure leaves refusals behind, which are no verdicts.
+        let mut view = std::mem::replace(self, Self { before, ..Self::empty() });
+        let is_current = before.is_some() || !goal.size.outgrows(view.document.extent());
+        if is_current && !view.known.is_empty() && view.catch_up(&goal)? {
             *self = view;
+            return Ok(Some(Refreshed::default()));
         }
-        Ok(())
+        drop(view);
+        let built = match before {
+            Some(changes) => Self::reach_back(&goal, changes)?,
+            None => Self::rebuild(&goal)?,
+        };
+        Ok(built.map(|(view, refreshed)| {
+            *self = Self { before, ..view };
+            refreshed
+        }))
     }
 
-    /// A snapshot to store, if one is due.
-    pub(crate) fn offer(&mut self, source: Source<'_>) -> Result<Option<SnapshotOffer>, StoreError> {
-        let age = self.document.age();
-        if age.changes() < self.schedule.offer_at.max(age.trimmed() + cache::interval())
-            || !self.quarantined.is_empty()
-        {
+    /// Replays from the newest snapshot that all later changes fit on.
+    fn rebuild(goal: &Goal<'_>) -> Result<Option<(Self, Refreshed)>, StoreError> {
+        let (source, mut offer) = (goal.source, SnapshotOffer::new(goal.source.space));
+        let mut candidates = source.snapshots_before(u64::MAX);
+        loop {
+            let stored = candidates.next().transpose()?;
+            if goal.effort == Effort::Brief
+                && stored.as_ref().is_some_and(|stored| stored.row.1.len() > BRIEF_SNAPSHOT_BYTES)
+            {
+                return Ok(None);
+            }
+            let base = stored.as_ref().map(|stored| stored.open(source, &goal.frontier)).transpose()?;
+            let extent = base.iter().flatten().next().map(Snapshot::extent).unwrap_or_default();
+            let mut replay = Replay { source, until: &goal.frontier, offer: &mut offer };
+            let outcome = match base {
+                Some(None) => Err(Stop::Defect),
+                _ if goal.is_too_far(extent) => return Ok(None),
+                Some(Some(snapshot)) if extent.changes == goal.size.changes => {
+                    Ok(Replayed { snapshot, poison: Vec::new() })
+                }
+                Some(Some(base)) => replay.resume(&base),
+                None => replay.all(),
+            };
+            if let Err(Stop::Store(error)) = outcome {
+                return Err(error);
+            }
+            if let Ok(Replayed { snapshot, poison }) = outcome
+                && let Some(view) = Self::restore(&snapshot)
+            {
+                if (Size { changes: snapshot.held.changes, bytes: snapshot.held.bytes }).outgrows(extent) {
+                    offer.add(source, &snapshot);
+                }
+                return Ok(Some((view, Refreshed { poison, offer: offer.finish(source)? })));
+            }
+            match stored {
+                Some(stored) => offer.discard(stored),
+                // Only the whole history finds a change on which automerge fails.
+                None => {
+                    let failed = || {
+                        StoreError::Corrupt(format!(
+                            "document {:?} cannot be built; please report this bug",
+                            source.name
+                        ))
+                    };
+                    return Self::whole(source)?.ok_or_else(failed).map(Some);
+                }
+            }
+        }
+    }
+
+    /// Builds from a snapshot of fewer than so many changes without trimming. Where that is too much, builds the present.
+    fn reach_back(goal: &Goal<'_>, changes: u64) -> Result<Option<(Self, Refreshed)>, StoreError> {
+        let source = goal.source;
+        let newest = source.snapshot(|_| true)?.map(|snapshot| snapshot.held).unwrap_or_default();
+        for stored in source.snapshots_before(changes) {
+            let Some(snapshot) = stored?.open(source, &goal.frontier)? else { continue };
+            if goal.is_too_far(snapshot.extent()) {
+                return Ok(None);
+            }
+            if fits(&newest.without(&snapshot.held))
+                && let Some(mut view) = Self::restore(&snapshot)
+                && view.catch_up(goal)?
+            {
+                return Ok(Some((view, Refreshed::default())));
+            }
+        }
+        if goal.is_too_far(Extent::default()) {
             return Ok(None);
         }
-        let offer;
-        (offer, self.schedule.offer_at) = source.offer(age, || self.document.snapshot())?;
-        Ok(offer)
+        let whole = if fits(&newest) { Self::whole(source)? } else { None };
+        whole.map_or_else(|| Self::rebuild(goal), |whole| Ok(Some(whole)))
     }
 
-    fn restore(source: Source<'_>, stored: &Stored) -> Result<Option<Self>, StoreError> {
-        let Some(snapshot) = stored.open() else { return Ok(None) };
-        let Some(document) = Document::restore(&snapshot) else { return Ok(None) };
-        let known = snapshot.changes().map(|(actor, seq, _)| (actor, seq)).collect();
-        let mut view = Self { document, known, ..Self::empty() };
-        let fits = view.catch_up(source, &frontier(source.store, source.space, source.name)?)?;
-        view.schedule.trim_at = view.document.age().changes() + cache::interval() / 2;
-        Ok(fits.then_some(view))
+    /// None if it does not fit. That is no verdict, since the live size may.
+    fn whole(source: Source<'_>) -> Result<Option<(Self, Refreshed)>, StoreError> {
+        let mut view = Self::empty();
+        let poison = view.refresh(source.store, source.space, source.name)?;
+        let fits = poison.iter().all(|poison| poison.reason != PoisonReason::NoRoom);
+        Ok(fits.then_some((view, Refreshed { poison, offer: None })))
     }
 
-    /// Brings a trimmed view up to a frontier. Returns whether it now holds exactly the stored history, all of it valid.
-    fn catch_up(
-        &mut self,
-        Source { store, space, name }: Source<'_>,
-        frontier: &Frontier,
-    ) -> Result<bool, StoreError> {
-        if is_disputed(store, space, name)? {
+    fn restore(snapshot: &Snapshot) -> Option<Self> {
+        let known = snapshot.floor().tips.into_iter().map(|(actor, tip)| (actor, tip.seq)).collect();
+        Some(Self { document: Document::restore(snapshot)?, known, ..Self::empty() })
+    }
+
+    /// Returns whether it now holds exactly the shown history, all of it valid.
+    fn catch_up(&mut self, goal: &Goal<'_>) -> Result<bool, StoreError> {
+        let (Source { store, space, name }, held) = (goal.source, self.document.held());
+        let reached = Extent { changes: held.changes, bytes: held.bytes, kept_bytes: 0 };
+        if goal.is_too_far(reached) {
             return Ok(false);
         }
-        for tips in self.parts(store, space, name, frontier.clone(), super::BUILD_BYTES_MAX)? {
+        let bytes_max = if goal.size.after(reached).is_slow() { BUILD_BYTES_MAX } else { u64::MAX };
+        for tips in self.parts(store, space, name, goal.frontier.clone(), bytes_max)? {
             if !self.take_in(store, space, name, &tips)?.is_empty() {
                 return Ok(false);
             }
         }
-        let is_held = |(actor, tip): (&Actor, &FrontierRecord)| {
-            self.known.get(actor) == Some(&tip.seq) && self.document.contains(&tip.hash)
-        };
-        Ok(self.known.len() == frontier.len()
-            && frontier.iter().all(is_held)
-            && !self.document.needs_history())
+        Ok(self.document.held().changes == goal.size.changes
+            && goal.frontier.values().all(|tip| self.document.contains(&tip.hash))
+            && !self.document.is_damaged())
     }
 }

@@ -4,16 +4,17 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::{ReadFault, Reader, Shared};
 use crate::document::Poison;
+use crate::history::Source;
 use crate::id::{DocumentName, SpaceId};
 use crate::limits::DOCUMENT_OBJECTS_ADVISED;
-use crate::store::cache;
+use crate::store::Table;
 use crate::store::tables::DocumentRecord;
-use crate::view::{BuiltView, SnapshotOffer, Source, ViewCache};
+use crate::view::{BuiltView, Effort, Refreshed, Size, SnapshotOffer, ViewCache};
 
 /// Times a view is brought up to date for one read while a writer keeps adding; after that the view
 /// is a little ahead of its record, or behind.
 const VIEW_PASSES_MAX: usize = 4;
-/// Snapshots that wait for the replica. While so many do, no other is taken.
+/// Snapshots that wait for the replica. While so many do, others are dropped.
 const OFFERS_MAX: usize = 16;
 
 /// How far back a view must reach.
@@ -31,7 +32,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Reader {
     /// Builds the document with its whole history if need be, brings it up to date, and looks at it. The second value
-    /// holds the changes that building it could not apply: the caller reports them to the replica.
+    /// holds the changes that building it could not apply: the caller reports them to the replica. A history past
+    /// [`crate::limits::DOCUMENT_OPS_MAX`] starts from a snapshot.
     ///
     /// # Errors
     /// [`ReadFault`].
@@ -60,7 +62,8 @@ impl Reader {
         loop {
             let ((seen, trimmed), poison) =
                 self.look(space, name, reach, |view, known| (look(view, known), view.trimmed()))?;
-            if trimmed == 0 || suffices(&seen) {
+            let is_furthest = trimmed == 0 || matches!(reach, Reach::Before(changes) if trimmed >= changes);
+            if is_furthest || suffices(&seen) {
                 return Ok((seen, poison));
             }
             reach = Reach::Before(trimmed);
@@ -81,20 +84,15 @@ impl Reader {
     ) -> Result<(T, Vec<Poison>), ReadFault> {
         let source = Source { store: self.store(), space: self.space(space)?.index, name };
         let (key, mut record) = ((source.space, name.clone()), self.document(space, name)?);
-        let is_long = record.changes >= cache::interval();
-        let views = if reach != Reach::Present && is_long && source.has_snapshot()? {
-            &self.past
-        } else {
-            &self.views
-        };
+        let is_long = Size { changes: record.changes, bytes: record.bytes.unwrap_or(0) }.is_long();
+        let views = if reach != Reach::Present && is_long { &self.past } else { &self.views };
         let shared = shared(&mut lock(views), &key);
         let mut view = lock(&shared);
-        match reach {
-            Reach::Present => view.trim(source, record.changes)?,
-            Reach::Before(changes) if view.trimmed() >= changes.max(1) || view.document().changes() == 0 => {
-                *view = BuiltView::before(changes)
-            }
-            Reach::Before(_) => {}
+        if let Reach::Before(changes) = reach
+            && is_long
+            && (view.trimmed() >= changes.max(1) || view.reach().is_none())
+        {
+            *view = BuiltView::before(changes);
         }
         let mut poison = Vec::new();
         for _ in 0..VIEW_PASSES_MAX {
@@ -102,21 +100,26 @@ impl Reader {
                 break;
             }
             let (was_built, commit) = (view.document().changes() > 0, record.commit);
-            poison =
-                if is_long { view.refresh_recent(source) } else { view.refresh(self.store(), key.0, name) }?;
+            let mut offer = None;
+            if is_long {
+                Refreshed { poison, offer } = view.refresh_recent(source, Effort::Full)?.unwrap_or_default();
+            } else {
+                poison = view.refresh(self.store(), key.0, name)?;
+            }
+            if let Some(offer) = offer {
+                let mut offers = lock(&self.offers);
+                offers.push(offer);
+                offers.truncate(OFFERS_MAX);
+            }
             record = self.document(space, name)?;
             let is_stuck =
                 view.document().heads() != record.heads && (record.commit == commit || !poison.is_empty());
-            if was_built && is_stuck && self.has_fork(key.0, name)? {
+            if !is_long && was_built && is_stuck && source.has_rows(Table::Forks)? {
                 // The view may hold a branch that has since been replaced.
                 (*view, poison) = (BuiltView::empty(), Vec::new());
             }
         }
         let seen = look(&view, &record);
-        if reach == Reach::Present && is_long && lock(&self.offers).len() < OFFERS_MAX {
-            let offer = view.offer(source).ok().flatten();
-            lock(&self.offers).extend(offer);
-        }
         let bytes = view.approximate_bytes();
         if view.document().objects() > DOCUMENT_OBJECTS_ADVISED {
             lock(&self.large).note(&key, view.document().objects());

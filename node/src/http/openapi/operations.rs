@@ -21,7 +21,7 @@ use starling_api::{
     peer::{AddPeer, BlockPeer, PeerAdded, PeerList, RemovePeer},
     route,
     space::{CreateInvite, CreateSpace, Invite, Join, Joined, LeaveQuery, Space, SpaceLeft, SpaceList},
-    status::{Health, LogLevel, Status},
+    status::{FullStatus, Health, LogLevel},
     token::{CreateToken, Token, TokenList},
 };
 
@@ -88,7 +88,7 @@ pub(super) fn write(to: &mut Writer) {
 }
 
 fn node(to: &mut Writer) {
-    let status = to.schema::<Status>();
+    let status = to.schema::<FullStatus>();
     let operation = Operation::new("status", "Get the node's identity, spaces, store and warnings.")
         .answers(200, "The status.", status)
         .refuses(&[INBOX]);

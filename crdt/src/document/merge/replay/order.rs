@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::document::index::{Effect, NONE, NodeRef, Op, OpRef};
+use crate::document::index::{Effect, Index, NONE, NodeRef, Op, OpRef};
 
 pub(super) type GroupRef = usize;
 
@@ -16,6 +16,8 @@ pub(in crate::document::merge) struct Group {
     pub(in crate::document::merge) ops: Vec<OpRef>,
     /// Whether it is hidden because it lost a clash.
     pub(in crate::document::merge) is_loser: bool,
+    /// The retired groups directly before it.
+    retired: Vec<GroupRef>,
     before: GroupRef,
     after: GroupRef,
 }
@@ -52,6 +54,33 @@ impl Order {
         if op.insert {
             self.by_op.insert(id, group);
         }
+    }
+
+    /// Hides from the comparison what a snapshot may have dropped, so that it gives the same result with and without:
+    /// values that all versions know to be overwritten, and elements that all know to be removed and none names.
+    pub(super) fn retire(
+        &mut self,
+        index: &Index,
+        named: &BTreeSet<OpRef>,
+        is_common: impl Fn(OpRef) -> bool,
+    ) {
+        let mut retired = Vec::new();
+        for group in Vec::from_iter(self.all()) {
+            let ops = &mut self.groups[group].ops;
+            let last = ops.iter().copied().rfind(|op| is_common(*op));
+            ops.retain(|op| index.op(*op).insert || Some(*op) == last || !is_common(*op));
+            if let [element, removal] = ops[..]
+                && is_common(removal)
+                && index.op(removal).effect == Effect::Delete
+                && !named.contains(&element)
+            {
+                self.unlink(group);
+                retired.push(group);
+            } else {
+                self.groups[group].retired = std::mem::take(&mut retired);
+            }
+        }
+        self.groups[END].retired = retired;
     }
 
     /// The group of the element that this operation inserted.
@@ -97,7 +126,9 @@ impl Order {
     }
 
     pub(super) fn into_groups(mut self) -> Vec<Group> {
-        let order: Vec<GroupRef> = self.all().collect();
+        let with_retired = |group: GroupRef| self.groups[group].retired.iter().copied().chain([group]);
+        let order: Vec<GroupRef> =
+            self.all().chain([END]).flat_map(with_retired).filter(|group| *group != END).collect();
         order.into_iter().map(|group| std::mem::take(&mut self.groups[group])).collect()
     }
 
@@ -109,6 +140,8 @@ impl Order {
 
     fn unlink(&mut self, group: GroupRef) {
         let Group { before, after, .. } = self.groups[group];
+        let retired = std::mem::take(&mut self.groups[group].retired);
+        self.groups[after].retired.splice(..0, retired);
         self.groups[before].after = after;
         self.groups[after].before = before;
     }

@@ -1,0 +1,128 @@
+//! Reads a small document without concurrent changes straight from them, at a fraction of the cost of building it.
+
+use std::collections::BTreeMap;
+
+use super::index::Index;
+use super::json::Json;
+use super::validate;
+use crate::chunk::{Action, ChangeChunk, Key, Operation, Scalar};
+
+/// Most operations, since finding a key or an element takes as long as its object is.
+const OPS_MAX: u64 = 4_096;
+
+/// What one operation made. Its place in the list of all is the operation's counter; the root is at 0.
+struct Made<'a> {
+    value: Json,
+    /// Each live member or element, with the counter of its value.
+    parts: Vec<(Part<'a>, u64)>,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Part<'a> {
+    Member(&'a str),
+    Element(u64),
+}
+
+/// The value after these changes. None unless they are valid, each has seen all earlier ones, and none deletes it.
+pub(crate) fn linear_value<'a>(changes: impl Iterator<Item = (&'a ChangeChunk, &'a [u8])>) -> Option<Json> {
+    let (mut index, mut made) =
+        (Index::new(), vec![Made { value: Json::Map(BTreeMap::new()), parts: Vec::new() }]);
+    for (chunk, bytes) in changes {
+        if chunk.deletes() || chunk.max_op() > OPS_MAX {
+            return None;
+        }
+        validate::admit(&mut index, chunk, bytes).ok().filter(|()| index.heads_count() == 1)?;
+        let mut operations = chunk.operations(bytes).ok()?;
+        while let Some(op) = operations.next().ok()? {
+            apply(&mut made, &op, chunk.start_op)?;
+            made.push(Made { value: value(op.action)?, parts: Vec::new() });
+        }
+    }
+    Some(assemble(&mut made, 0))
+}
+
+/// None unless the operation names exactly the value that is at its place.
+fn apply<'a>(made: &mut [Made<'a>], op: &Operation<'a, '_>, start_op: u64) -> Option<()> {
+    let counter = made.len() as u64;
+    let parts = &mut made.get_mut(op.object.map_or(0, |id| id.counter) as usize)?.parts;
+    let part = match op.key {
+        Key::Member(name) => Some(Part::Member(name)),
+        Key::Element(id) => Some(Part::Element(id.counter)),
+        Key::Head => None,
+    };
+    let position = parts.iter().rposition(|(found, _)| Some(*found) == part);
+    match (op.predecessors, position, part) {
+        ([], _, None) => parts.insert(0, (Part::Element(counter), counter)),
+        ([], Some(anchor), _) if op.insert => parts.insert(anchor + 1, (Part::Element(counter), counter)),
+        ([], None, Some(member @ Part::Member(_))) => parts.push((member, counter)),
+        ([old], Some(at), _) if old.counter == parts[at].1 => match op.action {
+            Action::Delete => drop(parts.remove(at)),
+            Action::Increment(by) => match &mut made[old.counter as usize].value {
+                Json::Counter(sum) if old.counter < start_op => *sum = sum.checked_add(by)?,
+                _ => return None,
+            },
+            _ => parts[at].1 = counter,
+        },
+        _ => return None,
+    }
+    Some(())
+}
+
+/// Recursion is bounded by the depth rule of the validator.
+fn assemble(made: &mut [Made<'_>], counter: u64) -> Json {
+    let Made { mut value, parts } =
+        std::mem::replace(&mut made[counter as usize], Made { value: Json::Null, parts: Vec::new() });
+    for (part, inner) in parts {
+        match (&mut value, part, assemble(made, inner)) {
+            (Json::Map(members), Part::Member(name), inner) => drop(members.insert(name.to_owned(), inner)),
+            (Json::List(items), _, inner) => items.push(inner),
+            (Json::Text(text), _, Json::String(character)) => text.push_str(&character),
+            _ => {}
+        }
+    }
+    value
+}
+
+fn value(action: Action<'_>) -> Option<Json> {
+    Some(match action {
+        Action::MakeMap => Json::Map(BTreeMap::new()),
+        Action::MakeList => Json::List(Vec::new()),
+        Action::Put(Scalar::Null) => Json::Null,
+        Action::Put(Scalar::Bool(value)) => Json::Bool(value),
+        Action::Put(Scalar::Unsigned(number)) => Json::unsigned(number),
+        Action::Put(Scalar::Integer(number)) => Json::Integer(number),
+        Action::Put(Scalar::Float(number)) => Json::Float(number),
+        Action::Put(Scalar::Text(text)) => Json::String(text.to_owned()),
+        Action::Put(Scalar::Bytes(bytes)) => Json::Bytes(bytes.to_vec()),
+        Action::Put(Scalar::Counter(number)) => Json::Counter(number),
+        Action::Put(Scalar::Time(ms)) => Json::Time(ms),
+        Action::MakeText => Json::Text(String::new()),
+        Action::Delete | Action::Increment(_) => Json::Null,
+        Action::Unsupported => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::document::{Commit, Document, Edit};
+    use crate::id::Actor;
+
+    #[test]
+    fn it_reads_what_the_built_document_shows() {
+        for text in [
+            "{}",
+            r#"{"a":[1,[2,2,[]],{"b":[null,true]},-0.5],"c":{"d":{},"":"é"},"e":18446744073709551615}"#,
+            r#"{"a":{"$counter":3},"b":{"$bytes":"AQI="},"c":{"$time":"2026-01-01T00:00:00Z"}}"#,
+            r#"{"a":{"$text":"x"}}"#,
+        ] {
+            let (mut document, value) = (Document::new(), Json::parse(text).unwrap());
+            let commit = Commit { actor: Actor([1; 16]), time_seconds: 1, message: None };
+            let change = document.edit(commit, &Edit::Put { value, base: None }).unwrap().changes.remove(0);
+            let built = document.read(None, None).unwrap().to_text();
+            let read = linear_value([(&change.chunk, change.bytes.as_slice())].into_iter())
+                .map(|value| value.to_text());
+            assert_eq!(read, Some(built), "{text}");
+        }
+    }
+}

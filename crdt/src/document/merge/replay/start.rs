@@ -1,0 +1,43 @@
+//! Where the search for copies starts in a list or text. Snapshots drop removed elements only before that point.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::document::index::{ActorRef, Effect, ObjectRef, OpRef};
+use crate::document::merge::Scope;
+
+impl Scope<'_> {
+    /// The insertions, overwrites and deletions in these lists or texts, in the order of their ids.
+    pub(in crate::document) fn sequence_ops(&self, objects: &[ObjectRef]) -> Vec<OpRef> {
+        let mut ops: Vec<OpRef> = objects.iter().flat_map(|object| self.index.ops_in(*object)).collect();
+        ops.retain(|op| self.index.op(*op).effect != Effect::Increment && self.includes(self.change(*op)));
+        ops.sort_by_cached_key(|op| self.index.id(*op));
+        ops
+    }
+
+    /// The rank of the first of these operations that is concurrent with another, where one of the two is declarative.
+    /// Without such a pair, their number.
+    pub(in crate::document) fn first_compared(&self, ops: &[OpRef]) -> usize {
+        // Each actor's ranks so far: the declarative ones, and all.
+        let (mut earlier, mut first) = (BTreeMap::<ActorRef, [Vec<usize>; 2]>::new(), ops.len());
+        for (rank, op) in ops.iter().copied().enumerate() {
+            let (is_declared, is_seen) = (self.is_declared(op), |rank: &usize| self.saw(op, ops[*rank]));
+            for ranks in earlier.values().map(|ranks| &ranks[usize::from(is_declared)]) {
+                if !ranks.last().is_none_or(is_seen) {
+                    first = first.min(ranks[ranks.partition_point(is_seen)]);
+                }
+            }
+            if rank < first {
+                let [declared, all] = earlier.entry(self.index.node(self.change(op)).actor).or_default();
+                declared.extend(is_declared.then_some(rank));
+                all.push(rank);
+            }
+        }
+        first
+    }
+
+    /// Each actor's first of these operations.
+    pub(in crate::document) fn first_by_actor(&self, ops: &[OpRef]) -> Vec<OpRef> {
+        let mut actors = BTreeSet::new();
+        ops.iter().copied().filter(|op| actors.insert(self.index.node(self.change(*op)).actor)).collect()
+    }
+}

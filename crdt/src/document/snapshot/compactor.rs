@@ -1,0 +1,117 @@
+//! Validates a history and makes snapshots of it, without automerge.
+
+use super::prune::prune;
+use super::{Aliases, KeptAction, Snapshot, extract};
+use crate::chunk::{Action, ChangeChunk, Scalar};
+use crate::document::index::{Clock, Index, Kind, NodeRef, OpRef};
+use crate::document::room::Room;
+use crate::document::{PoisonReason, validate};
+use crate::history::Held;
+use crate::id::ChangeHash;
+
+/// Bytes and operations of the newest changes that stay outside the horizon.
+const RECENT_BYTES_MAX: usize = 64 * 1024;
+const RECENT_OPS_MAX: u64 = 2_048;
+
+pub(crate) struct Compactor {
+    index: Index,
+    /// Each operation with each of its predecessors, in order.
+    targets: Vec<(OpRef, OpRef)>,
+    /// What the operations of the snapshot write.
+    actions: Vec<KeptAction>,
+    /// The changes after the snapshot.
+    added: Vec<(ChangeChunk, Vec<u8>)>,
+}
+
+impl Compactor {
+    pub(crate) fn new() -> Self {
+        Self { index: Index::new(), targets: Vec::new(), actions: Vec::new(), added: Vec::new() }
+    }
+
+    /// None for a snapshot that makes no sense.
+    pub(crate) fn resume(snapshot: &Snapshot) -> Option<Self> {
+        let index = std::panic::catch_unwind(|| Index::restore(snapshot, Aliases::default())).ok()??;
+        let targets = (0..)
+            .zip(snapshot.ops())
+            .flat_map(|(op, kept)| kept.predecessors.iter().map(move |value| (op, *value)));
+        let actions = snapshot.ops().map(|op| op.action.clone()).collect();
+        Some(Self { index, targets: targets.collect(), actions, added: Vec::new() })
+    }
+
+    /// Totals of what is in memory.
+    pub(crate) fn working(&self) -> &Held {
+        self.index.working()
+    }
+
+    /// Whether the whole history would give this refusal too.
+    pub(crate) fn is_verdict(&self, reason: PoisonReason) -> bool {
+        use PoisonReason::{Dependency, Predecessor, UnknownElement, UnknownObject};
+        self.index.base().is_none()
+            || !matches!(reason, Dependency(_) | Predecessor | UnknownElement | UnknownObject)
+    }
+
+    pub(crate) fn add(&mut self, chunk: ChangeChunk, bytes: Vec<u8>) -> Result<(), PoisonReason> {
+        if !Room::new().takes(self.index.working(), &chunk) {
+            return Err(PoisonReason::NoRoom);
+        }
+        validate::admit(&mut self.index, &chunk, &bytes)?;
+        self.targets.extend(self.index.last_targets().iter().map(|(value, op)| (*op, *value)));
+        self.added.push((chunk, bytes));
+        Ok(())
+    }
+
+    /// Its horizon is what both the `recent` newest changes and the changes with the `upcoming` dependencies have seen.
+    pub(crate) fn snapshot<'a>(
+        &self,
+        recent: usize,
+        upcoming: impl Iterator<Item = &'a [ChangeHash]>,
+    ) -> Option<Snapshot> {
+        let (index, mut ops, mut bytes) = (&self.index, 0, 0);
+        let light = self.added.iter().rev().take(recent).take_while(|(chunk, change)| {
+            (ops, bytes) = (ops + chunk.ops, bytes + change.len());
+            ops <= RECENT_OPS_MAX && bytes <= RECENT_BYTES_MAX
+        });
+        let light = light.count();
+        let recent = if light == self.added.len() { recent } else { light };
+        let newest = (0..index.changes() as NodeRef).rev().take(recent + 1).map(|change| vec![change]);
+        // A change with an unknown dependency follows another upcoming one.
+        let next = upcoming.filter_map(|hashes| hashes.iter().map(|hash| index.node_of(hash)).collect());
+        let mut horizon =
+            newest.chain(next).map(|changes| index.clock(changes)).reduce(Clock::meet).unwrap_or_default();
+        if let Some(base) = index.base() {
+            horizon.merge(&base.horizon);
+        }
+        extract::snapshot(index, &horizon, &prune(index, &horizon, &self.targets), |change| {
+            self.actions(change)
+        })
+    }
+
+    /// What each operation of a change in the index writes.
+    fn actions(&self, change: NodeRef) -> Option<Vec<KeptAction>> {
+        let Some(added) = (change as usize + self.added.len()).checked_sub(self.index.changes()) else {
+            return Some(self.index.ops_of(change).map(|op| self.actions[op as usize].clone()).collect());
+        };
+        let (chunk, bytes) = &self.added[added];
+        let (mut operations, mut actions) = (chunk.operations(bytes).ok()?, Vec::new());
+        while let Some(op) = operations.next().ok()? {
+            actions.push(match op.action {
+                Action::MakeMap => KeptAction::Make(Kind::Map),
+                Action::MakeList => KeptAction::Make(Kind::List),
+                Action::MakeText => KeptAction::Make(Kind::Text),
+                Action::Delete => KeptAction::Delete,
+                Action::Increment(_) => KeptAction::Increment,
+                Action::Put(Scalar::Counter(_)) => KeptAction::Counter,
+                Action::Put(Scalar::Null) => KeptAction::Null,
+                Action::Put(Scalar::Bool(value)) => KeptAction::Bool(value),
+                Action::Put(Scalar::Unsigned(number)) => KeptAction::Unsigned(number),
+                Action::Put(Scalar::Integer(number)) => KeptAction::Integer(number),
+                Action::Put(Scalar::Float(number)) => KeptAction::Float(number),
+                Action::Put(Scalar::Text(text)) => KeptAction::Text(text.to_owned()),
+                Action::Put(Scalar::Bytes(bytes)) => KeptAction::Bytes(bytes.to_vec().into()),
+                Action::Put(Scalar::Time(ms)) => KeptAction::Time(ms),
+                Action::Unsupported => return None,
+            });
+        }
+        Some(actions)
+    }
+}

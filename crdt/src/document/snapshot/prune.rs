@@ -1,0 +1,293 @@
+//! Decides which operations a snapshot keeps.
+//!
+//! A value *expires* once a change within the horizon has removed it, unless it has a lost edit. No later change can
+//! name it. The merge rules still look at expired operations that a remaining value had not seen, so some of those stay.
+
+mod sequence;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use crate::document::conflicts::Revival;
+use crate::document::index::{Clock, Effect, Index, Kind, NONE, ObjectRef, OpRef, ROOT};
+use crate::document::merge::Scope;
+
+/// Values at one place up to which each is compared with each expired operation there.
+const COMPARED_MAX: usize = 256;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Keep {
+    Nothing,
+    /// Only its id and digest, because a kept operation refers to it. A stub of a value is never shown.
+    Stub,
+    Whole,
+}
+
+#[derive(Default)]
+pub(super) struct Pruned {
+    /// By operation.
+    pub(super) keep: Vec<Keep>,
+    /// Each kept operation with each kept value that it replaces, directly or through dropped ones, or increments.
+    pub(super) predecessors: BTreeSet<(OpRef, OpRef)>,
+    /// Increments that stand for dropped ones too, with the sum.
+    pub(super) sums: BTreeMap<OpRef, u64>,
+    /// Insertions behind a dropped element, with the element that takes its place.
+    pub(super) anchors: BTreeMap<OpRef, OpRef>,
+    /// Removed values that may have a lost edit.
+    pub(super) raced: BTreeSet<OpRef>,
+}
+
+/// What may be dropped in one part of the document.
+struct Bound {
+    horizon: Clock,
+    /// In a list or text the merge rules read earlier versions too.
+    in_sequence: bool,
+}
+
+struct Pruner<'a> {
+    index: &'a Index,
+    scope: Scope<'a>,
+    targets: &'a [(OpRef, OpRef)],
+    /// Each value with each operation that removed or replaced it, in order.
+    removals: Vec<(OpRef, OpRef)>,
+    /// The clocks of the first and last change of each run that has not seen the horizon. Their versions must survive.
+    laggards: Vec<[Rc<Clock>; 2]>,
+    /// For each expired value, a removal that all laggards who saw the value saw too.
+    expiry: Vec<OpRef>,
+    pruned: Pruned,
+}
+
+/// `targets` holds each operation with each of its predecessors, in order.
+pub(super) fn prune(index: &Index, horizon: &Clock, targets: &[(OpRef, OpRef)]) -> Pruned {
+    let scope = Scope::new(index, None);
+    let counts =
+        |op, value| index.op(op).effect == Effect::Increment && index.op(value).effect == Effect::Counter;
+    let mut removals: Vec<_> =
+        targets.iter().filter(|(op, value)| !counts(*op, *value)).map(|(op, value)| (*value, *op)).collect();
+    removals.sort_unstable();
+    let behind = index.changes_by_actor().filter_map(|changes| {
+        let outside = &changes[changes.partition_point(|change| index.covers(horizon, *change))..];
+        let behind = &outside[..outside.partition_point(|change| !scope.clock(*change).includes(horizon))];
+        Some([*behind.first()?, *behind.last()?])
+    });
+    let listed = Revival::find(&scope).into_iter().flat_map(Revival::into_edits).map(|edit| [edit; 2]);
+    let laggards = behind.chain(listed).map(|run| run.map(|change| scope.clock(change))).collect();
+    let ops = index.next_op() as usize;
+    let pruned = Pruned { keep: vec![Keep::Nothing; ops], ..Pruned::default() };
+    let mut pruner = Pruner { index, scope, targets, removals, laggards, expiry: vec![NONE; ops], pruned };
+    pruner.maps(&[ROOT], &Bound { horizon: horizon.clone(), in_sequence: false });
+    pruner.finish()
+}
+
+/// The second halves of the sorted pairs that start with `first`.
+fn partners(pairs: &[(OpRef, OpRef)], first: OpRef) -> impl Iterator<Item = OpRef> {
+    let from = pairs.partition_point(|pair| pair.0 < first);
+    pairs[from..].iter().take_while(move |pair| pair.0 == first).map(|pair| pair.1)
+}
+
+impl Pruner<'_> {
+    fn keep(&mut self, op: OpRef, keep: Keep) {
+        let kept = &mut self.pruned.keep[op as usize];
+        *kept = keep.max(*kept);
+    }
+
+    fn kept(&self, op: OpRef) -> Keep {
+        self.pruned.keep[op as usize]
+    }
+
+    fn effect(&self, op: OpRef) -> Effect {
+        self.index.op(op).effect
+    }
+
+    fn covers(&self, clock: &Clock, op: OpRef) -> bool {
+        self.index.covers(clock, self.scope.change(op))
+    }
+
+    fn is_live(&self, op: OpRef) -> bool {
+        self.effect(op).is_value() && partners(&self.removals, op).next().is_none()
+    }
+
+    /// Whether every version that still matters and has `earlier` has `later` too.
+    fn supersedes(&self, bound: &Bound, later: OpRef, earlier: OpRef) -> bool {
+        self.covers(&bound.horizon, later)
+            && self
+                .laggards
+                .iter()
+                .all(|[first, last]| self.covers(first, later) || !self.covers(last, earlier))
+    }
+
+    /// Maps at one path are taken together, since they may read as one. Recursion is bounded by the depth rule.
+    fn maps(&mut self, maps: &[ObjectRef], bound: &Bound) {
+        let index = self.index;
+        self.places(maps.iter().flat_map(|map| index.ops_in(*map)), bound, |_, _| false);
+    }
+
+    fn places(
+        &mut self,
+        ops: impl Iterator<Item = OpRef>,
+        bound: &Bound,
+        stays: impl Fn(&Self, &[OpRef]) -> bool,
+    ) {
+        let mut ops: Vec<_> = ops.map(|op| (self.index.op(op).key, op)).collect();
+        ops.sort_unstable();
+        for place in ops.chunk_by(|one, next| one.0 == next.0) {
+            let ops: Vec<OpRef> = place.iter().map(|(_, op)| *op).collect();
+            if stays(self, &ops) {
+                ops.iter().for_each(|op| self.keep(*op, Keep::Whole));
+            }
+            self.place(&ops, bound);
+            self.descend(&ops, bound);
+        }
+    }
+
+    fn place(&mut self, ops: &[OpRef], bound: &Bound) {
+        let (mut expired, mut values): (Vec<OpRef>, Vec<OpRef>) =
+            ops.iter().partition(|op| self.expire(**op, bound));
+        values.iter().for_each(|op| self.keep(*op, Keep::Whole));
+        values.retain(|op| self.effect(*op).is_value());
+        if !expired.is_empty() {
+            let firsts = self.scope.first_by_actor(&values);
+            expired.retain(|op| !firsts.iter().all(|value| self.scope.saw(*value, *op)));
+        }
+        if !expired.is_empty() && !bound.in_sequence {
+            self.thin(ops, values, &mut expired);
+        }
+        expired.iter().for_each(|op| self.keep(*op, Keep::Whole));
+        self.sum_increments(ops, bound);
+    }
+
+    /// Returns whether an operation has expired.
+    fn expire(&mut self, op: OpRef, bound: &Bound) -> bool {
+        let (index, scope) = (self.index, &self.scope);
+        if !self.effect(op).is_value() {
+            return self.covers(&bound.horizon, op);
+        }
+        let removal = partners(&self.removals, op).find(|removal| self.supersedes(bound, *removal, op));
+        if self.effect(op) != Effect::Scalar && index.is_raced(op) {
+            let is_accepted = |edit| {
+                index.unseen_at(index.place(op), &scope.clock(edit)).any(|write| {
+                    self.effect(write) != Effect::Increment
+                        && self.supersedes(bound, write, op)
+                        && scope.knows(scope.change(write), edit)
+                })
+            };
+            if removal.is_none() || !scope.last_edits(op).all(is_accepted) {
+                self.pruned.raced.insert(op);
+                return false;
+            }
+        }
+        self.expiry[op as usize] = removal.unwrap_or(NONE);
+        removal.is_some()
+    }
+
+    /// Of the expired operations that some value had not seen, leaves those that the merge rules can tell from absent
+    /// ones: possible copies of a value, each actor's first write after a value or copy, and its last write and removal.
+    fn thin(&self, ops: &[OpRef], mut values: Vec<OpRef>, unseen: &mut Vec<OpRef>) {
+        let (index, scope) = (self.index, &self.scope);
+        if values.len() > COMPARED_MAX {
+            values.retain(|op| self.is_live(*op) || self.effect(*op) != Effect::Scalar);
+        }
+        if values.len() > COMPARED_MAX || values.iter().any(|op| self.effect(*op) == Effect::Counter) {
+            return;
+        }
+        let may_be_copy = |op: &OpRef| {
+            let is_like = |value| {
+                scope.content(value) == scope.content(*op)
+                    || [value, *op].map(|op| self.effect(op)) == [Effect::Make; 2]
+            };
+            values.iter().any(|value| is_like(*value) && scope.concurrent(*value, *op))
+        };
+        let mut needed: BTreeSet<OpRef> = unseen.iter().copied().filter(may_be_copy).collect();
+        values.extend(&needed);
+        let mut chains = BTreeMap::<_, Vec<OpRef>>::new();
+        for &op in ops.iter().filter(|op| self.effect(**op) != Effect::Increment) {
+            chains.entry((index.op(op).object, index.node(scope.change(op)).actor)).or_default().push(op);
+        }
+        for chain in chains.values() {
+            let after =
+                |value: &OpRef| chain.get(chain.partition_point(|op| op == value || !scope.saw(*op, *value)));
+            needed.extend(values.iter().filter_map(after));
+            needed.extend(chain.last());
+            needed.extend(chain.iter().rfind(|op| self.effect(**op) == Effect::Delete));
+        }
+        unseen.retain(|op| needed.contains(op));
+    }
+
+    /// Sums an actor's consecutive increments of the same counters, unless a write saw only some of them.
+    fn sum_increments(&mut self, ops: &[OpRef], bound: &Bound) {
+        let kept = ops.iter().filter(|op| self.kept(**op) == Keep::Whole);
+        let (increments, writes): (Vec<OpRef>, Vec<OpRef>) =
+            kept.partition(|op| self.effect(**op) == Effect::Increment);
+        if increments.is_empty() || writes.len() > COMPARED_MAX {
+            return;
+        }
+        let clocks: Vec<_> = writes.iter().map(|write| self.scope.clock(self.scope.change(*write))).collect();
+        for op in increments {
+            let previous = self.index.op(op).previous;
+            if previous != NONE
+                && (self.effect(previous), self.kept(previous)) == (Effect::Increment, Keep::Whole)
+                && self.supersedes(bound, op, previous)
+                && partners(self.targets, op).eq(partners(self.targets, previous))
+                && partners(self.targets, op).all(|value| self.effect(value) == Effect::Counter)
+                && clocks.iter().all(|clock| self.covers(clock, op) == self.covers(clock, previous))
+            {
+                let before = self.pruned.sums.remove(&previous).unwrap_or(self.index.op(previous).content);
+                self.pruned.sums.insert(op, before.wrapping_add(self.index.op(op).content));
+                self.pruned.keep[previous as usize] = Keep::Nothing;
+            }
+        }
+    }
+
+    fn descend(&mut self, ops: &[OpRef], bound: &Bound) {
+        let index = self.index;
+        let objects = ops.iter().filter(|op| self.kept(**op) == Keep::Whole).filter_map(|op| index.made(*op));
+        let (maps, mut sequences): (Vec<_>, Vec<_>) =
+            objects.partition(|object| index.object(*object).kind == Kind::Map);
+        self.maps(&maps, bound);
+        let content = |object: &ObjectRef| index.op(index.object(*object).maker).content;
+        sequences.sort_by_key(content);
+        for equal in sequences.chunk_by(|one, next| content(one) == content(next)) {
+            equal.iter().for_each(|object| self.sequence(*object, bound, equal.len() > 1));
+        }
+    }
+
+    /// Adds the stubs that kept operations refer to, and makes sure that every removed value stays removed.
+    fn finish(mut self) -> Pruned {
+        let index = self.index;
+        let mut open: Vec<OpRef> =
+            (0..index.next_op()).filter(|op| self.kept(*op) != Keep::Nothing).collect();
+        while let Some(op) = open.pop() {
+            let (found, mut needed) = (index.op(op), Vec::new());
+            needed.extend((index.object(found.object).kind != Kind::Map).then_some(found.key));
+            needed.extend(partners(self.targets, op).filter(|_| found.effect == Effect::Increment));
+            if self.kept(op) == Keep::Whole {
+                needed.extend((!found.insert && found.link != NONE).then_some(found.link));
+                needed.extend(partners(&self.removals, op));
+            }
+            needed.extend(self.last_removal(op));
+            for op in needed {
+                if self.kept(op) == Keep::Nothing {
+                    self.keep(op, Keep::Stub);
+                    open.push(op);
+                }
+            }
+        }
+        let is_kept = |op: &OpRef| self.kept(*op) != Keep::Nothing;
+        let direct = self.targets.iter().copied().filter(|(op, value)| is_kept(op) && is_kept(value));
+        let indirect =
+            (0..index.next_op()).filter(is_kept).filter_map(|op| Some((self.last_removal(op)?, op)));
+        self.pruned.predecessors = direct.chain(indirect).collect();
+        self.reanchor();
+        self.pruned
+    }
+
+    /// Follows the removals of an expired value to the first one that is kept or is no value.
+    fn last_removal(&self, mut op: OpRef) -> Option<OpRef> {
+        loop {
+            op = Some(self.expiry[op as usize]).filter(|removal| *removal != NONE)?;
+            if self.kept(op) != Keep::Nothing || !self.effect(op).is_value() {
+                return Some(op);
+            }
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! Drops the removed elements of lists and texts, and keeps the others in order.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Bound, Keep, Pruner};
+use crate::document::index::{Clock, Effect, NONE, NodeRef, ObjectRef, OpRef};
+
+impl Pruner<'_> {
+    pub(super) fn sequence(&mut self, object: ObjectRef, outer: &Bound, has_copies: bool) {
+        let index = self.index;
+        let horizon =
+            if has_copies { Clock::default() } else { self.sequence_horizon(object, &outer.horizon) };
+        let bound = Bound { horizon, in_sequence: true };
+        let insertions = || index.ops_in(object).filter(|op| index.op(*op).insert);
+        let live = index.ops_in(object).filter(|op| self.is_live(*op));
+        let inserters: BTreeSet<NodeRef> = live.map(|op| self.scope.change(index.op(op).key)).collect();
+        // An element that two changes removed is a conflict if one of them inserted it again.
+        let may_have_moved = |pruner: &Self, ops: &[OpRef]| {
+            let removals = || ops.iter().filter(|op| pruner.effect(**op) == Effect::Delete);
+            removals().count() > 1 && removals().any(|op| inserters.contains(&index.op(*op).change))
+        };
+        self.places(index.ops_in(object), &bound, may_have_moved);
+        for op in insertions().filter(|op| index.op(*op).link != NONE) {
+            if !self.covers(&bound.horizon, op) {
+                self.keep(index.op(op).link, Keep::Stub);
+            }
+        }
+    }
+
+    /// What every version of a list or text has seen that the merge rules compare, now or after further changes.
+    fn sequence_horizon(&self, object: ObjectRef, horizon: &Clock) -> Clock {
+        let (index, scope) = (self.index, &self.scope);
+        let (ops, maker) = (scope.sequence_ops(&[object]), index.object(object).maker);
+        let recent = ops.iter().position(|op| !self.covers(horizon, *op)).unwrap_or(ops.len());
+        let compared = scope.first_by_actor(&ops[recent.min(scope.first_compared(&ops))..]);
+        let edits = index
+            .edits(maker)
+            .filter_map(|edits| edits.get(edits.partition_point(|edit| index.covers(horizon, *edit))));
+        let versions = compared
+            .into_iter()
+            .map(|op| scope.change(op))
+            .chain(edits.copied())
+            .chain(scope.latest(scope.last_edits(maker).collect()));
+        versions.map(|change| Clock::clone(&scope.clock(change))).fold(horizon.clone(), Clock::meet)
+    }
+
+    /// Anchors each kept element at the nearest kept one before it with a smaller id, which gives the same order.
+    pub(super) fn reanchor(&mut self) {
+        let index = self.index;
+        let is_adrift = |op: &OpRef| {
+            let found = index.op(*op);
+            found.insert
+                && self.kept(*op) != Keep::Nothing
+                && found.link != NONE
+                && self.kept(found.link) == Keep::Nothing
+        };
+        let objects: BTreeSet<_> =
+            (0..index.next_op()).filter(is_adrift).map(|op| index.op(op).object).collect();
+        for object in objects {
+            // Taken in the order of their ids, each element goes directly behind its anchor.
+            let mut next = BTreeMap::new();
+            for op in self.scope.sequence_ops(&[object]).into_iter().filter(|op| index.op(*op).insert) {
+                let follower = next.insert(index.op(op).link, op);
+                next.extend(follower.map(|follower| (op, follower)));
+            }
+            let mut smaller = Vec::new();
+            for &op in std::iter::successors(next.get(&NONE), |op| next.get(op)) {
+                if self.kept(op) != Keep::Nothing {
+                    while smaller.pop_if(|before| index.id(*before) > index.id(op)).is_some() {}
+                    self.pruned.anchors.insert(op, smaller.last().copied().unwrap_or(NONE));
+                    smaller.push(op);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! Loads a long history from its summary, or makes the summary, in bounded memory.
+
+use super::load::{quarantined, verify_delta, waiting};
+use super::{DocumentHistory, Pending, Source, Summary, load_verified, stored_delta};
+use crate::id::{Actor, SpaceId};
+use crate::incarnation::VerifiedIncarnation;
+use crate::store::{StoreError, Table, cache};
+
+/// A history, and its stored deltas whose end still waits for something.
+pub(crate) type Loaded = (DocumentHistory, Vec<Pending>);
+
+/// Finds the certificate of an actor.
+type Incarnations<'a> = &'a dyn Fn(Actor) -> Result<Option<VerifiedIncarnation>, StoreError>;
+
+/// What a load starts from, where it can.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Start {
+    Summary,
+    /// The cache is damaged.
+    Nothing,
+    /// Every change stays in memory.
+    Whole,
+}
+
+impl Source<'_> {
+    /// How many changes loading the history reads.
+    pub(crate) fn unsummarised(self) -> Result<u64, StoreError> {
+        let changes = self.record()?.map_or(0, |record| record.changes);
+        if changes < cache::interval() || self.has_rows(Table::Forks)? {
+            return Ok(changes);
+        }
+        Ok(changes.saturating_sub(Summary::of(self)?.map_or(0, |summary| summary.held.changes)))
+    }
+
+    /// As [`load_verified`]. Of a long history it verifies each actor's hash chain and last signature.
+    pub(crate) fn load(
+        self,
+        id: SpaceId,
+        start: Start,
+        incarnations: Incarnations<'_>,
+    ) -> Result<Loaded, StoreError> {
+        if let Some(record) = self.record()?.filter(|record| record.changes >= cache::interval())
+            && start != Start::Whole
+            && !self.has_rows(Table::Forks)?
+        {
+            let saved = Summary::of(self)?.filter(|_| start == Start::Summary).map(DocumentHistory::saved);
+            // A summary must not pass over a delta that is only partly admitted.
+            let fresh = record.pending.is_none().then(|| (DocumentHistory::default(), true));
+            for (mut history, knows_heads) in saved.into_iter().chain(fresh) {
+                let Some(pending) = self.resume(id, &mut history, incarnations)? else { continue };
+                let quarantined = quarantined(self)?;
+                if !knows_heads || !quarantined.is_empty() {
+                    history.extend_to(self, self.floor(|_| true)?)?;
+                    history.exclude_only(quarantined);
+                }
+                return Ok((history, pending));
+            }
+        }
+        load_verified(self.store, self.space, id, self.name, incarnations)
+    }
+
+    /// None if the history does not lead to the stored frontier.
+    fn resume(
+        self,
+        id: SpaceId,
+        history: &mut DocumentHistory,
+        incarnations: Incarnations<'_>,
+    ) -> Result<Option<Vec<Pending>>, StoreError> {
+        let (saved, tips, mut unfinished) = (history.tips(), self.frontier()?, Vec::new());
+        let has_pending = self.record()?.is_none_or(|record| record.pending.is_some());
+        if !history.catch_up(self, &tips, !has_pending)? {
+            return Ok(None);
+        }
+        for (actor, tip) in tips.iter().filter(|(actor, tip)| saved.get(*actor) != Some(*tip)) {
+            let mut next =
+                if has_pending { saved.get(actor).map_or(1, |saved| saved.seq + 1) } else { tip.seq };
+            while next <= tip.seq
+                && let Some((first_seq, stored)) =
+                    stored_delta(self.store, self.space, self.name, *actor, next)?
+            {
+                next = stored.last_admitted(first_seq) + 1;
+                verify_delta(
+                    id,
+                    self.name,
+                    (*actor, first_seq),
+                    stored,
+                    incarnations,
+                    &mut |delta, bytes| unfinished.push((delta, bytes)),
+                )?;
+            }
+        }
+        let mut pending = Vec::new();
+        for (delta, bytes) in unfinished {
+            if !history.recall(self, delta.chunks(), &[])? {
+                return Ok(None);
+            }
+            pending.extend(waiting(history, delta, bytes));
+        }
+        Ok(Some(pending))
+    }
+}

@@ -1,0 +1,98 @@
+//! Lookups in one document's rows that do not load its history.
+
+use std::collections::BTreeMap;
+
+use super::{Held, frontier, stored_delta};
+use crate::chunk::ChangeChunk;
+use crate::id::{Actor, ChangeHash, DocumentName};
+use crate::store::tables::{DocumentRecord, FrontierRecord, SpaceIndex, document_record};
+use crate::store::{KeyRange, StoreError, StoreRead, Table, after_prefix};
+
+/// Each actor's last change.
+pub(crate) type Frontier = BTreeMap<Actor, FrontierRecord>;
+
+/// A beginning of a history, all of it shown. The default is the empty one.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Floor {
+    pub(crate) tips: Frontier,
+    pub(crate) heads: Vec<ChangeHash>,
+    pub(crate) held: Held,
+}
+
+impl Floor {
+    /// How many of an actor's changes it has.
+    pub(crate) fn seq(&self, actor: Actor) -> u64 {
+        self.tips.get(&actor).map_or(0, |tip| tip.seq)
+    }
+}
+
+/// A document's rows in a store.
+#[derive(Clone, Copy)]
+pub(crate) struct Source<'a> {
+    pub(crate) store: &'a dyn StoreRead,
+    pub(crate) space: SpaceIndex,
+    pub(crate) name: &'a DocumentName,
+}
+
+impl Source<'_> {
+    /// None if it is missing or damaged.
+    pub(crate) fn record(self) -> Result<Option<DocumentRecord>, StoreError> {
+        let row = self.store.value(Table::Documents, &self.space.document(self.name.as_str()))?;
+        Ok(row.and_then(|row| document_record(self.name, &row).ok()))
+    }
+
+    pub(crate) fn has_rows(self, table: Table) -> Result<bool, StoreError> {
+        let start = self.space.document_rows(self.name);
+        let end = after_prefix(&start).unwrap_or_default();
+        Ok(!self.store.rows(table, KeyRange::between(&start, &end), 1)?.is_empty())
+    }
+
+    pub(crate) fn chunk(self, actor: Actor, seq: u64) -> Result<Option<ChangeChunk>, StoreError> {
+        let chunk =
+            stored_delta(self.store, self.space, self.name, actor, seq)?.and_then(|(first_seq, delta)| {
+                ChangeChunk::parse_stored(delta.changes.get(usize::try_from(seq - first_seq).ok()?)?).ok()
+            });
+        Ok(chunk.filter(|chunk| (chunk.actor, chunk.seq) == (actor, seq)))
+    }
+
+    pub(crate) fn frontier(self) -> Result<Frontier, StoreError> {
+        frontier(self.store, self.space, self.name)
+    }
+
+    /// Each actor's last change outside the quarantine, which holds every later one.
+    pub(crate) fn shown_frontier(self) -> Result<Frontier, StoreError> {
+        let mut tips = self.frontier()?;
+        if !self.has_rows(Table::Quarantine)? {
+            return Ok(tips);
+        }
+        for (actor, tip) in &mut tips {
+            let (mut probe, mut excluded) = (*tip, tip.seq + 1);
+            tip.seq = 0;
+            loop {
+                match self.store.value(Table::Quarantine, &self.space.quarantined(self.name, probe.hash))? {
+                    Some(_) => excluded = probe.seq,
+                    None => *tip = probe,
+                }
+                probe.seq = tip.seq.midpoint(excluded);
+                if probe.seq == tip.seq {
+                    break;
+                }
+                let missing = || StoreError::Corrupt(format!("document {:?}: a delta is missing", self.name));
+                probe.hash = self.chunk(*actor, probe.seq)?.ok_or_else(missing)?.hash;
+            }
+        }
+        tips.retain(|_, tip| tip.seq > 0);
+        Ok(tips)
+    }
+
+    /// Whether the stored history up to `until` starts with the changes up to `tips`.
+    pub(crate) fn starts_with(self, until: &Frontier, tips: &Frontier) -> Result<bool, StoreError> {
+        for (actor, tip) in tips {
+            let Some(last) = until.get(actor).filter(|last| last.seq >= tip.seq) else { return Ok(false) };
+            if last != tip && self.chunk(*actor, tip.seq)?.is_none_or(|chunk| chunk.hash != tip.hash) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,63 @@
+//! Reads a history in causal order, with about one delta of each actor in memory.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use super::load::{StoredChange, causal_order, delta_changes};
+use super::{Frontier, Source};
+use crate::id::{Actor, ChangeHash};
+use crate::store::StoreError;
+use crate::store::tables::FrontierRecord;
+
+/// One actor's next changes, and its last.
+type Cursor = (VecDeque<StoredChange>, FrontierRecord);
+
+/// The changes between two frontiers, by operation counter. A change that arrived late comes where it was written.
+pub(crate) struct Stream<'a> {
+    source: Source<'a>,
+    cursors: BTreeMap<(u64, Actor), Cursor>,
+}
+
+impl<'a> Stream<'a> {
+    pub(crate) fn new(source: Source<'a>, after: &Frontier, until: &Frontier) -> Result<Self, StoreError> {
+        let mut stream = Self { source, cursors: BTreeMap::new() };
+        for (actor, tip) in until {
+            stream.advance(*actor, after.get(actor).map_or(0, |tip| tip.seq), (VecDeque::new(), *tip))?;
+        }
+        Ok(stream)
+    }
+
+    /// The next changes that start at one counter; none at the end.
+    pub(crate) fn next_group(&mut self) -> Result<Option<Vec<StoredChange>>, StoreError> {
+        let (Some(&(counter, _)), mut group) = (self.cursors.keys().next(), Vec::new()) else {
+            return Ok(None);
+        };
+        while let Some(first) = self.cursors.first_entry().filter(|first| first.key().0 == counter) {
+            let mut cursor = first.remove();
+            if let Some(change) = cursor.0.pop_front() {
+                self.advance(change.chunk.actor, change.chunk.seq, cursor)?;
+                group.push(change);
+            }
+        }
+        if group.len() > 1 {
+            // A change without operations starts at the same counter as its successors.
+            let hashes: BTreeSet<ChangeHash> = group.iter().map(|change| change.chunk.hash).collect();
+            group = causal_order(group, &|hash| !hashes.contains(hash));
+        }
+        Ok(Some(group))
+    }
+
+    /// The dependencies of each actor's next change.
+    pub(crate) fn upcoming(&self) -> impl Iterator<Item = &[ChangeHash]> {
+        self.cursors.values().filter_map(|(changes, _)| Some(changes.front()?.chunk.dependencies.as_slice()))
+    }
+
+    fn advance(&mut self, actor: Actor, after: u64, (mut changes, tip): Cursor) -> Result<(), StoreError> {
+        if changes.is_empty() && after < tip.seq {
+            delta_changes(self.source, actor, after + 1, tip, &mut |change| changes.push_back(change))?;
+        }
+        if let Some(next) = changes.front() {
+            self.cursors.insert((next.chunk.start_op, actor), (changes, tip));
+        }
+        Ok(())
+    }
+}

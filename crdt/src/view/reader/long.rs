@@ -1,0 +1,101 @@
+//! Long histories: how fast they grow, how near they are to a limit, and their export.
+
+use super::{ReadFault, Reader};
+use crate::document::{Poison, fits, live_percent_used, percent_used};
+use crate::history::{Frontier, Source, Stream, Summary};
+use crate::id::{ChangeHash, DocumentName, SpaceId};
+use crate::limits::{DOCUMENT_BYTES_MAX, OP_COUNTER_MAX};
+use crate::time::WallTime;
+
+/// Below this share of the history limits, the live size is not looked up.
+const LIVE_SIZE_FROM_PERCENT: u64 = 25;
+
+/// A document with a long history, as of its last summary.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LongDocument {
+    /// Its name.
+    pub name: DocumentName,
+    /// Bytes of its changes.
+    pub bytes: u64,
+    /// Recent growth of that figure.
+    pub bytes_per_day: u64,
+    /// How much of its nearest limit it has used, at most.
+    pub percent_used: u64,
+}
+
+/// A document as an automerge file.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ExportedHistory {
+    /// None if the history is larger than [`DOCUMENT_BYTES_MAX`].
+    pub bytes: Option<Vec<u8>>,
+    /// Its heads.
+    pub heads: Vec<ChangeHash>,
+    /// Whether the document is deleted.
+    pub deleted: bool,
+}
+
+impl Reader {
+    /// The documents with long histories that are not deleted. `has_old_members` keeps the limits on history in force.
+    ///
+    /// # Errors
+    /// [`ReadFault`].
+    pub fn long_documents(
+        &self,
+        space: SpaceId,
+        now: WallTime,
+        has_old_members: bool,
+    ) -> Result<Vec<LongDocument>, ReadFault> {
+        let (store, space, mut found) = (self.store(), self.space(space)?.index, Vec::new());
+        Summary::each(store, space, |name, summary| {
+            let (source, held) = (Source { store, space, name: &name }, summary.held);
+            if source.record()?.is_none_or(|record| record.deleted) {
+                return Ok(());
+            }
+            let mut used = percent_used(&held);
+            if used >= LIVE_SIZE_FROM_PERCENT
+                && !(has_old_members && fits(&held))
+                && let Some(snapshot) = source.snapshot(|_| true)?
+            {
+                // A tail is trimmed before it outgrows what the snapshot keeps.
+                used = used.min(2 * live_percent_used(&snapshot.working()));
+            }
+            found.push(LongDocument {
+                bytes: held.bytes,
+                bytes_per_day: summary.growth.bytes_per_day(now.0 / 1_000, held.bytes),
+                percent_used: used.max(summary.max_op() * 100 / OP_COUNTER_MAX).min(100),
+                name,
+            });
+            Ok(())
+        })?;
+        Ok(found)
+    }
+
+    /// A document with its whole history, and the changes that could not be applied. A history that is too long to
+    /// build is written as its changes, one after the other, which automerge loads too.
+    ///
+    /// # Errors
+    /// [`ReadFault`].
+    pub fn export_history(
+        &self,
+        space: SpaceId,
+        name: &DocumentName,
+    ) -> Result<(ExportedHistory, Vec<Poison>), ReadFault> {
+        let source = Source { store: self.store(), space: self.space(space)?.index, name };
+        let ((mut exported, tips), poison) = self.view(space, name, |view, record| {
+            let (document, is_whole) = (view.document(), view.trimmed() == 0);
+            let bytes = is_whole.then(|| document.to_automerge_file());
+            let tips = (!is_whole && document.held().bytes <= DOCUMENT_BYTES_MAX).then(|| document.tips());
+            (ExportedHistory { bytes, heads: document.heads(), deleted: record.deleted }, tips)
+        })?;
+        if let Some(tips) = tips {
+            let (mut stream, bytes) =
+                (Stream::new(source, &Frontier::new(), &tips)?, exported.bytes.insert(Vec::new()));
+            while let Some(group) = stream.next_group()? {
+                group.iter().for_each(|change| bytes.extend_from_slice(&change.bytes));
+            }
+        }
+        Ok((exported, poison))
+    }
+}

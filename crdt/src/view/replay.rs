@@ -1,0 +1,129 @@
+//! Replays a stored history into a snapshot, trimming on the way so that memory follows the live size.
+
+use std::collections::BTreeSet;
+
+use super::SnapshotOffer;
+use crate::document::{Compactor, Document, Poison, PoisonReason, Snapshot, percent_used};
+use crate::history::{Frontier, Held, Source, Stream};
+use crate::id::ChangeHash;
+use crate::limits::{APPLY_OPS_MAX, CHECK_BYTES_MAX};
+use crate::store::{StoreError, cache};
+
+/// Past this share of what a node builds at once, a replay trims whatever it had planned.
+const FULL_PERCENT: u64 = 90;
+
+pub(super) struct Replayed {
+    pub(super) snapshot: Snapshot,
+    pub(super) poison: Vec<Poison>,
+}
+
+/// Why a replay did not finish.
+pub(super) enum Stop {
+    /// A change, given with its operation counter, needs something that was trimmed.
+    Doubt(u64),
+    /// A snapshot could not be made or read back, which is a defect of this program.
+    Defect,
+    Store(StoreError),
+}
+
+impl From<StoreError> for Stop {
+    fn from(error: StoreError) -> Self {
+        Self::Store(error)
+    }
+}
+
+pub(super) struct Replay<'a> {
+    pub(super) source: Source<'a>,
+    pub(super) until: &'a Frontier,
+    /// Takes the snapshots made on the way.
+    pub(super) offer: &'a mut SnapshotOffer,
+}
+
+impl Replay<'_> {
+    pub(super) fn resume(&mut self, base: &Snapshot) -> Result<Replayed, Stop> {
+        self.run(Compactor::resume(base).ok_or(Stop::Defect)?, &base.floor().tips, 0)
+    }
+
+    /// Replays the whole history. A change that names something trimmed is judged in another pass, which trims only later.
+    pub(super) fn all(&mut self) -> Result<Replayed, Stop> {
+        let mut trim_from = 0;
+        loop {
+            match self.run(Compactor::new(), &Frontier::new(), trim_from) {
+                Err(Stop::Doubt(counter)) => trim_from = (counter + 1).max(2 * trim_from),
+                outcome => return outcome,
+            }
+        }
+    }
+
+    fn run(&mut self, mut compactor: Compactor, after: &Frontier, trim_from: u64) -> Result<Replayed, Stop> {
+        let (mut stream, recent) =
+            (Stream::new(self.source, after, self.until)?, cache::interval() as usize / 16);
+        let (mut poison, mut refused, mut kept) =
+            (Vec::new(), BTreeSet::<ChangeHash>::new(), *compactor.working());
+        while let Some(group) = stream.next_group()? {
+            let counter = group.first().map_or(0, |change| change.chunk.start_op);
+            for change in group {
+                let (hash, culprit) =
+                    (change.chunk.hash, change.chunk.dependencies.iter().find(|hash| refused.contains(hash)));
+                let reason = match culprit.copied() {
+                    Some(culprit) => Some(PoisonReason::Dependency(culprit)),
+                    None => match compactor.add(change.chunk, change.bytes) {
+                        Ok(()) => None,
+                        Err(reason) if compactor.is_verdict(reason) => Some(reason),
+                        // The history before it is too long to hold.
+                        Err(_) if counter < trim_from => Some(PoisonReason::NoRoom),
+                        Err(_) => return Err(Stop::Doubt(counter)),
+                    },
+                };
+                if let Some(reason) = reason {
+                    refused.insert(hash);
+                    poison.push(Poison { hash, reason });
+                }
+            }
+            let working = compactor.working();
+            let is_full = percent_used(working) >= FULL_PERCENT.max(percent_used(&kept) + 2);
+            if is_full || (counter >= trim_from && has_doubled(&kept, working)) {
+                let snapshot = compactor.snapshot(recent, stream.upcoming()).ok_or(Stop::Defect)?;
+                compactor = Compactor::resume(&snapshot).ok_or(Stop::Defect)?;
+                kept = *compactor.working();
+                self.offer.add(self.source, &snapshot);
+            }
+        }
+        Ok(Replayed { snapshot: compactor.snapshot(recent, std::iter::empty()).ok_or(Stop::Defect)?, poison })
+    }
+}
+
+/// Whether enough was added to what a snapshot kept to pay for another.
+fn has_doubled(kept: &Held, working: &Held) -> bool {
+    let added = working.without(kept);
+    (added.changes >= 4 * cache::interval() || added.ops >= APPLY_OPS_MAX || added.bytes >= CHECK_BYTES_MAX)
+        && added.bytes >= kept.bytes
+}
+
+impl Source<'_> {
+    /// The keys of the usable snapshots whose value, conflicts or heads are not those of the history.
+    pub(crate) fn wrong_snapshots(self) -> Result<Vec<Vec<u8>>, StoreError> {
+        let shows = |snapshot: &Snapshot| {
+            Document::restore(snapshot)
+                .map(|document| (document.read(None, None), document.conflicts(), document.heads()))
+        };
+        let (shown, mut wrong, mut last) = (self.shown_frontier()?, Vec::new(), None::<Snapshot>);
+        for stored in self.snapshots_before(u64::MAX).collect::<Result<Vec<_>, _>>()?.into_iter().rev() {
+            let Some(snapshot) = stored.open(self, &shown)? else { continue };
+            let until = &snapshot.floor().tips;
+            let mut replay = Replay { source: self, until, offer: &mut SnapshotOffer::new(self.space) };
+            let resumed = match &last {
+                Some(last) if self.starts_with(until, &last.floor().tips)? => replay.resume(last).ok(),
+                _ => None,
+            };
+            last = match resumed.map_or_else(|| replay.all(), Ok) {
+                Err(Stop::Store(error)) => return Err(error),
+                outcome => outcome.ok().map(|replayed| replayed.snapshot),
+            };
+            if last.as_ref().and_then(shows) != shows(&snapshot) {
+                wrong.push(stored.row.0);
+            }
+        }
+        Ok(wrong)
+    }
+}
