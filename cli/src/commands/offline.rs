@@ -17,6 +17,7 @@ pub(crate) mod read;
 mod rebuild;
 pub(crate) mod restore;
 pub(crate) mod rotate;
+pub(crate) mod starting;
 mod stopped;
 pub(crate) mod verify;
 

@@ -4,6 +4,7 @@
 //! Ctrl-C. Leaves out: everything the node does.
 
 use std::error::Error;
+use std::fs::File;
 use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -21,7 +22,7 @@ use starling_store::OpenError;
 
 use crate::args::Global;
 use crate::commands::announce::{Whereabouts, advise_when_alone, announce};
-use crate::commands::offline::config;
+use crate::commands::offline::{config, starting};
 use crate::failure::{Failure, Outcome};
 use crate::output::Output;
 
@@ -203,7 +204,9 @@ async fn serve(explained: &Explained, level: LogLevel, exit_with_parent: bool, o
 /// stopped node has it open for a moment.
 async fn start(explained: &Explained) -> Result<Node, StartError> {
     let give_up = Instant::now() + STORE_WAIT_MAX;
+    let mut claim: Option<File> = None;
     loop {
+        claim = claim.or_else(|| starting::claim(&explained.config.data_dir));
         let builder = Node::builder(explained.config.clone()).extras(explained.extras());
         match builder.raise_file_limit().start().await {
             Err(StartError::Store(OpenError::AlreadyOpen { .. })) if Instant::now() < give_up => {

@@ -13,7 +13,7 @@ use starling_crdt::view::Reader;
 use starling_node::service::{ServiceError, read};
 use starling_store::{OpenError, RedbStore, StoreOptions};
 
-use super::store_path;
+use super::{starting, store_path};
 use crate::failure::Failure;
 
 /// A stopped node's store.
@@ -30,6 +30,10 @@ pub(super) struct StoppedNode {
 impl StoppedNode {
     /// Opens the store of a data directory.
     pub(super) fn open(directory: &Path) -> Result<Self, Failure> {
+        if starting::is_claimed(directory) {
+            return Err(Failure::new(Exit::TryLater, "store-unavailable", "the node is starting")
+                .next("try again in a moment"));
+        }
         let store = RedbStore::open(&store_path(directory), StoreOptions::existing()).map_err(refused)?;
         let reader = Reader::new(store.reader(), DOCUMENTS_BYTES_MAX);
         let (position, spaces) = (read::position(&reader)?.to_string(), read::space_names(&reader)?);
@@ -83,4 +87,19 @@ pub(super) fn refused(error: OpenError) -> Failure {
     };
     Failure::new(exit, "store-unavailable", "the node is not running, and its store cannot be read")
         .caused_by(&error)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reader_gives_way_to_a_starting_node() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let exit = || StoppedNode::open(directory.path()).err().map(|failure| failure.exit());
+        let claim = starting::claim(directory.path()).expect("a lock");
+        assert_eq!(exit(), Some(Exit::TryLater));
+        claim.unlock().expect("unlocked");
+        assert_eq!(exit(), Some(Exit::NotFound));
+    }
 }
