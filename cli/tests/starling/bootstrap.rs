@@ -94,7 +94,10 @@ fn a_withdrawn_secret_keeps_its_hosts_and_admits_no_more() {
     connect(&late, &a);
     until("the late host learns of it", TIMEOUT, || late.run(&["put", "unwanted", "{}"]).code == Some(4));
     assert_eq!(probe(&late, "/readyz?joined").0, 503);
-    late.run(&["get", "after"]).expect(3);
+    assert!(probe(&late, "/readyz?joined").1.contains("refused or revoked"));
+    until("the late host is not told to wait", TIMEOUT, || {
+        !late.run(&["get", "after"]).expect(3).stderr.contains("wait and try again")
+    });
     a.run(&["get", "unwanted"]).expect(3);
     assert_eq!(members(&a), ["a", "b"]);
 

@@ -8,7 +8,7 @@ use std::{
     fs, io,
     path::{Path, PathBuf},
     sync::{
-        OnceLock,
+        Mutex, OnceLock, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -36,10 +36,13 @@ const ALONE_AFTER: Duration = Duration::from_secs(10);
 const AMONG_STRANGERS_AFTER: Duration = Duration::from_secs(60);
 
 const HINT: &str = "wait and try again; `starling status` shows what the node is waiting for";
+const REFUSED_HINT: &str = "this node was refused or revoked; `starling status` shows why and what to do";
 
 pub(super) struct Readiness {
     directory: PathBuf,
     unsynced: watch::Sender<BTreeSet<SpaceId>>,
+    /// The spaces that refused or revoked this node, as of the last check.
+    refused: Mutex<BTreeSet<SpaceId>>,
     /// Joining a further space does not take a serving node out of its load balancer.
     was_ready: AtomicBool,
     bootstrapped: OnceLock<SpaceId>,
@@ -54,6 +57,7 @@ impl Readiness {
         Self {
             directory: directory.to_owned(),
             unsynced: watch::Sender::new(spaces.collect()),
+            refused: Mutex::default(),
             was_ready: AtomicBool::new(false),
             bootstrapped: OnceLock::new(),
         }
@@ -100,7 +104,8 @@ impl Readiness {
             self.was_ready.store(true, Ordering::Relaxed);
             return Ok(());
         };
-        Err(Problem::new(Code::Busy, format!("not joined yet: {reason}")).with_hint(HINT).into())
+        let hint = if spaces.iter().any(is_refused) { REFUSED_HINT } else { HINT };
+        Err(Problem::new(Code::Busy, format!("not joined yet: {reason}")).with_hint(hint).into())
     }
 
     /// Points out an unfinished join where it is the likely cause of an error. The code stays the same.
@@ -108,10 +113,16 @@ impl Readiness {
         let plausible = matches!(error.code(), Code::UnknownDocument | Code::UnknownHeads | Code::NotAllowed);
         if plausible && self.is_unsynced(space) {
             error.0.detail = format!("not joined yet: {}", error.0.detail);
-            error.0.hint = Some(HINT.to_owned());
+            let refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner).contains(&space);
+            let hint = if refused { REFUSED_HINT } else { HINT };
+            error.0.hint = Some(hint.to_owned());
         }
         error
     }
+}
+
+fn is_refused(space: &SpaceReport) -> bool {
+    space.membership.is_none() && space.join_refused.is_some()
 }
 
 fn marker(space: SpaceId) -> String {
@@ -123,6 +134,10 @@ pub(super) async fn track(node: &Backend) {
     let readiness = &node.host.readiness;
     let mut unsynced = readiness.unsynced.subscribe();
     while let Ok(spaces) = unsynced.wait_for(|spaces| !spaces.is_empty()).await.map(|spaces| spaces.clone()) {
+        if let Ok(status) = node.status().await {
+            let refused = status.spaces.iter().filter(|space| is_refused(space)).map(|space| space.id);
+            *readiness.refused.lock().unwrap_or_else(PoisonError::into_inner) = refused.collect();
+        }
         for space in spaces {
             let Ok(members) = node.members(space).await else { continue };
             if has_caught_up(&members) || is_first(node, space, &members).await {
