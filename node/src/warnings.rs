@@ -230,10 +230,13 @@ impl Picture {
     }
 }
 
-/// Members that are away count too: they hold features back just the same.
+/// Members that are away or were never heard from count too: they hold features back just the same.
 fn old_versions(space: &SpacePicture) -> Option<Warning> {
     let old = space.members.iter().filter(|member| !member.this_node).filter_map(|member| {
-        let version = &member.last_word.as_ref()?.version;
+        let Some(LastWord { version, .. }) = &member.last_word else {
+            // A new member's first heartbeat may still be on its way.
+            return (member.since? >= AWAY_AFTER).then(|| format!("{} (never heard from)", name(member)));
+        };
         (!Feature::ALL.is_supported_by(version)).then(|| format!("{} ({version})", name(member)))
     });
     let (names, needed) = (listed(old)?, Feature::ALL.since());

@@ -317,6 +317,15 @@ fn a_member_on_too_old_a_version_is_named_even_while_it_is_stopped() {
 }
 
 #[test]
+fn a_member_never_heard_from_counts_as_old_unless_it_has_just_joined() {
+    let after = |since| {
+        old_versions(&space(vec![MemberReport { last_word: None, since: Some(since), ..member(2, "ship") }]))
+    };
+    assert!(after(Duration::ZERO).is_none());
+    assert!(after(AWAY_AFTER).expect("a warning").message.ends_with(": ship (never heard from)"));
+}
+
+#[test]
 fn a_clock_in_1970_is_reported_without_any_peer() {
     assert_eq!(codes(&Picture { time: WallTime(100_000), ..picture(Vec::new()) }), ["clock-unset"]);
 }
