@@ -1,5 +1,6 @@
 //! Integration tests of the core.
 
+mod bootstrap;
 mod changed;
 mod charter_golden;
 mod charters;

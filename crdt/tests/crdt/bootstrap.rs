@@ -1,0 +1,62 @@
+//! What a space with a bootstrap secret hides from peers outside it.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use starling_crdt::charter::{Grant, Role, StatementBody};
+use starling_crdt::exchange::{Greeting, Request, Response, encode_message, greeting_tag};
+use starling_crdt::id::{AuthorKey, SpaceId};
+use starling_crdt::replica::Command;
+use starling_crdt::time::WallTime;
+use starling_testkit::mesh::Mesh;
+
+/// What node 0 sends to a stranger who knows the space's ID and claims to lack all its statements.
+fn sent_to_stranger(mesh: &mut Mesh, space: SpaceId, stranger: AuthorKey) -> Vec<Request> {
+    let tag = greeting_tag(space, stranger, mesh.nodes[0].key);
+    let sent = Rc::new(RefCell::new(Vec::new()));
+    let record = Rc::clone(&sent);
+    mesh.rogue_up(
+        0,
+        stranger,
+        Box::new(move |request| {
+            let request = request.ok()?;
+            let response = match &request {
+                Request::Hello(_) => Response::Hello(vec![Greeting { tag, statements: [1; 8], items: 1 }]),
+                Request::Statements { tips, .. } => Response::Statements {
+                    statements: Vec::new(),
+                    lacking: tips.clone(),
+                    more: false,
+                    tips: Vec::new(),
+                },
+                _ => Response::Done,
+            };
+            record.borrow_mut().push(request);
+            Some(encode_message(&response))
+        }),
+    );
+    mesh.run(Duration::from_secs(60));
+    sent.take()
+}
+
+#[test]
+fn a_stranger_who_knows_the_id_of_a_bootstrapped_space_is_sent_no_statement_or_item() {
+    let mut mesh = Mesh::new(1, 1);
+    let space = mesh.create_space(0);
+    mesh.put(0, space, "doc", r#"{"a": 1}"#);
+    let member = mesh.invite(0, space, Role::Writer).invite_identity().key();
+
+    // Without a bootstrap secret the ID is private, so knowing it is enough.
+    let sent = sent_to_stranger(&mut mesh, space, AuthorKey([0xfe; 32]));
+    assert!(sent.iter().any(|request| matches!(request, Request::TakeStatements { .. })), "{sent:?}");
+
+    let body = StatementBody::Grant(Grant { member, role: Role::Writer, prefix: None, name: None });
+    let grant = mesh.charter(0, space).issue(&mesh.nodes[0].identity(), WallTime(1), body).unwrap();
+    mesh.command(0, space, Command::Submit(vec![grant])).unwrap();
+    let sent = sent_to_stranger(&mut mesh, space, AuthorKey([0xff; 32]));
+    assert!(sent.iter().any(|request| matches!(request, Request::Statements { .. })), "{sent:?}");
+    assert!(
+        sent.iter().all(|request| matches!(request, Request::Hello(_) | Request::Statements { .. })),
+        "{sent:?}"
+    );
+}
