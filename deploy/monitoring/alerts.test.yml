@@ -98,6 +98,16 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 31m
         exp_samples: []
+  - name: a host with a withdrawn secret
+    interval: 1m
+    input_series:
+      - series: 'starling_warnings{job="starling",instance="a",code="revoked"}'
+        values: 1+0x14
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="StarlingNotJoined"}', value: 1}
   - name: a failed scrape
     interval: 1m
     input_series:

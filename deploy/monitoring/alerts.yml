@@ -56,9 +56,9 @@ groups:
           summary: "{{ $labels.instance }} found a cloned key or inconsistent history"
           runbook: docs/monitoring.md#starlingintegrity
       - alert: StarlingNotJoined
-        expr: starling_warnings{code=~"not-joined"} > 0
+        expr: starling_warnings{code=~"not-joined|revoked"} > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has not joined its space"
+          summary: "{{ $labels.instance }} is not a member of its space"
           runbook: docs/monitoring.md#starlingnotjoined
