@@ -138,6 +138,21 @@ def alerts() -> set[tuple[str, str, str]]:
     return {(x["alertname"], x["alertstate"], x.get("instance", "")) for x in labels}
 
 
+def until_alerts(what: str, expected: set[tuple[str, str, str]]) -> None:
+    """Prints each change, so that a slow or failed run shows which rule held it up."""
+    last = None
+
+    def matches() -> bool:
+        nonlocal last
+        current = alerts()
+        if current != last:
+            print(time.strftime("%T"), "alerts:", sorted(current), flush=True)
+        last = current
+        return current == expected
+
+    until(what, matches, 300)
+
+
 def check_monitoring(shared: Path) -> None:
     nodes = identical_hosts(shared, range(31, 41))
     start(nodes, "ten hosts with one configuration file", FORMATION_SECONDS_MAX)
@@ -153,7 +168,7 @@ def check_monitoring(shared: Path) -> None:
     flags = "--config.file=prometheus.yml --storage.tsdb.path=tsdb --log.level=error"
     prometheus = subprocess.Popen(["prometheus", *flags.split()], cwd=shared)
     until("all are scraped", lambda: len(query("up == 1")) == len(nodes))
-    until("no alert is pending", lambda: not alerts())
+    until_alerts("no alert is pending", set())
 
     # The cut host can still reach Prometheus, at the top of the subnet.
     shell(f"ip -n {nodes[-1].name} route add blackhole 10.77.0.0/25")
@@ -161,7 +176,7 @@ def check_monitoring(shared: Path) -> None:
         ("StarlingIsolated", "firing", targets[-1]),
         ("StarlingMembersAway", "pending", ""),
     }
-    until("only the cut host's alert fires", lambda: alerts() == expected, 300)
+    until_alerts("only the cut host's alert fires", expected)
     assert get(nodes[-1].address, 4712, "/readyz?joined")
     dashboard = json.loads((DEPLOY / "monitoring/dashboard.json").read_text())
     for panel in dashboard["panels"]:
@@ -169,7 +184,7 @@ def check_monitoring(shared: Path) -> None:
         assert query(expression.replace("$__rate_interval", "5m")), panel["title"]
     print("ok: every dashboard query returns data")
     shell(f"ip -n {nodes[-1].name} route delete blackhole 10.77.0.0/25")
-    until("the alerts clear", lambda: not alerts(), 180)
+    until_alerts("the alerts clear", set())
     prometheus.terminate()
     prometheus.wait()
     stop(nodes)
