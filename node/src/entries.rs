@@ -4,6 +4,7 @@ use std::{
     collections::BTreeMap,
     ops::Bound,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
 use starling_crdt::{
@@ -17,18 +18,27 @@ use crate::clock::Clock;
 /// Changes that a watcher may lag behind. Beyond that it compares all entries.
 const CHANGES_BUFFERED: usize = 1_024;
 
+/// A node that has just started gets at least this long to fetch entries from its peers.
+const FIRST_SYNC_MIN: Duration = Duration::from_secs(3);
+/// The first sync counts as complete once no new name has arrived for this long.
+const FIRST_SYNC_QUIET: Duration = Duration::from_secs(2);
+/// Ends the first sync in a fleet where new names never stop.
+const FIRST_SYNC_MAX: Duration = Duration::from_secs(30);
+
 type Entries = BTreeMap<(SpaceId, String), Arc<Entry>>;
 
 /// Reads check the deadline themselves, in case the replica is stalled on its disk.
 pub(crate) struct LiveEntries {
     entries: Mutex<Entries>,
     changes: broadcast::Sender<(SpaceId, String)>,
+    first_sync: Mutex<FirstSync>,
     clock: Clock,
 }
 
 impl LiveEntries {
     pub(crate) fn new(clock: Clock) -> Self {
-        Self { entries: Mutex::default(), changes: broadcast::channel(CHANGES_BUFFERED).0, clock }
+        let first_sync = Mutex::new(FirstSync::new(clock.uptime()));
+        Self { entries: Mutex::default(), changes: broadcast::channel(CHANGES_BUFFERED).0, first_sync, clock }
     }
 
     /// Records what a name shows now. An unchanged refresh wakes no watcher.
@@ -37,6 +47,9 @@ impl LiveEntries {
         let changed = match entry.map(Arc::new) {
             Some(new) => {
                 let old = self.lock().insert(key.clone(), new.clone());
+                if old.is_none() {
+                    self.first_sync().on_new_name(self.clock.uptime());
+                }
                 !old.is_some_and(|old| self.is_live(&old) && is_refresh(&old, &new))
             }
             None => self.lock().remove(&key).is_some(),
@@ -77,6 +90,15 @@ impl LiveEntries {
         self.changes.subscribe()
     }
 
+    /// How much longer entries may be missing because the node has just started. It can grow until it is zero.
+    pub(crate) fn first_sync_remaining(&self) -> Duration {
+        self.first_sync().end.saturating_sub(self.clock.uptime())
+    }
+
+    fn first_sync(&self) -> MutexGuard<'_, FirstSync> {
+        self.first_sync.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn is_live(&self, entry: &Entry) -> bool {
         entry.deadline > self.clock.now().monotonic
     }
@@ -89,4 +111,36 @@ impl LiveEntries {
 /// Whether a watcher sees no difference between the two.
 pub(crate) fn is_refresh(old: &Entry, new: &Entry) -> bool {
     (old.author, &old.value) == (new.author, &new.value)
+}
+
+/// Estimates the uptime at which the node has its peers' entries. It cannot know which peers will still connect.
+struct FirstSync {
+    end: Duration,
+    end_max: Duration,
+}
+
+impl FirstSync {
+    fn new(uptime: Duration) -> Self {
+        Self { end: uptime + FIRST_SYNC_MIN, end_max: uptime + FIRST_SYNC_MAX }
+    }
+
+    fn on_new_name(&mut self, uptime: Duration) {
+        if uptime < self.end {
+            self.end = (uptime + FIRST_SYNC_QUIET).clamp(self.end, self.end_max);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_sync_lasts_while_names_arrive_and_never_starts_again() {
+        for (arrivals, end) in [(10..11, 13), (10..18, 19), (10..100, 40), (14..100, 13)] {
+            let mut sync = FirstSync::new(Duration::from_secs(10));
+            arrivals.for_each(|second| sync.on_new_name(Duration::from_secs(second)));
+            assert_eq!(sync.end, Duration::from_secs(end));
+        }
+    }
 }

@@ -39,6 +39,13 @@ impl EntryWatch {
         self.pending.extend(std::mem::take(&mut self.seen).into_keys());
     }
 
+    /// Reports every difference that exists now, without reading the queued changes.
+    pub(super) fn compare_all(&mut self) {
+        self.changes = self.changes.resubscribe();
+        let live = self.node.handle.entries().list(self.space, &self.prefix, None, usize::MAX);
+        self.pending.extend(live.into_iter().map(|(name, _)| name).chain(self.seen.keys().cloned()));
+    }
+
     /// A document's event replaces what the watcher knew of the name. A deletion may uncover an entry.
     pub(super) fn document_reported(&mut self, name: &str) {
         self.seen.remove(name);
@@ -55,12 +62,7 @@ impl EntryWatch {
                     self.pending.insert(name);
                 }
                 Ok(_) => {}
-                Err(RecvError::Lagged(_)) => {
-                    self.changes = self.changes.resubscribe();
-                    let live = self.node.handle.entries().list(self.space, &self.prefix, None, usize::MAX);
-                    self.pending
-                        .extend(live.into_iter().map(|(name, _)| name).chain(self.seen.keys().cloned()));
-                }
+                Err(RecvError::Lagged(_)) => self.compare_all(),
                 Err(RecvError::Closed) => return None,
             }
         }

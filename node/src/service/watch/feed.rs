@@ -3,7 +3,7 @@
 //! The current state is the change feed from its beginning, so there is no seam between state and changes, and an
 //! interrupted start resumes like any watch.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
 use futures::{
     StreamExt as _,
@@ -20,10 +20,6 @@ use crate::service::{Service, ServiceError, read::parse_value, refused, report};
 
 /// Larger values are left out of events, because clients limit an event's size.
 const VALUE_BYTES_MAX: usize = 4 * 1024 * 1024;
-
-/// A node that has just started gets this long to fetch entries from its peers. A client drops the entries
-/// that were not sent before the marker.
-const ENTRY_SYNC_TIME: Duration = Duration::from_secs(3);
 
 /// An open feed. Made by [`Service::follow`].
 #[non_exhaustive]
@@ -52,9 +48,13 @@ impl Service {
         if let Some(entries) = entries.as_mut().filter(|_| query.initial || since.is_some()) {
             entries.resend();
         }
-        let marker_uptime = Some(if query.entries { ENTRY_SYNC_TIME } else { Duration::ZERO });
-        let source =
-            Source { watch, entries, values: query.values || query.initial, position, marker_uptime };
+        let source = Source {
+            watch,
+            entries,
+            values: query.values || query.initial,
+            position,
+            marker: Marker::Waiting,
+        };
         let updates = stream::unfold(source, |mut source| async move {
             let update = source.next().await.inspect_err(log_end).ok()??;
             source.watch.caller.check_token().ok()?;
@@ -71,8 +71,17 @@ struct Source {
     values: bool,
     /// Whenever the watch has caught up, every change up to here has been delivered.
     position: Position,
-    /// The node's uptime from which the marker may be sent; none once it has been.
-    marker_uptime: Option<Duration>,
+    marker: Marker,
+}
+
+/// A client drops the entries that were not sent before the marker, so the marker must not overtake any.
+#[derive(Clone, Copy)]
+enum Marker {
+    /// The node may still be fetching entries from its peers.
+    Waiting,
+    /// It follows the pending entries.
+    Due,
+    Sent,
 }
 
 impl Source {
@@ -94,12 +103,22 @@ impl Source {
                 change.value.take_if(|_| !self.values);
                 return Ok(Some((Update::Change(change), None)));
             }
-            let wait =
-                self.marker_uptime.map(|at| at.saturating_sub(self.watch.node.handle.clock().uptime()));
-            if wait == Some(Duration::ZERO) {
-                self.marker_uptime = None;
-                return Ok(Some((Update::Synced(report::position(self.position)), Some(self.position))));
-            }
+            let wait = match (self.marker, &mut self.entries) {
+                (Marker::Waiting, Some(entries)) => {
+                    let remaining = self.watch.node.handle.entries().first_sync_remaining();
+                    if remaining.is_zero() {
+                        entries.compare_all();
+                        self.marker = Marker::Due;
+                        continue;
+                    }
+                    Some(remaining)
+                }
+                (Marker::Waiting | Marker::Due, _) => {
+                    self.marker = Marker::Sent;
+                    return Ok(Some((Update::Synced(report::position(self.position)), Some(self.position))));
+                }
+                (Marker::Sent, _) => None,
+            };
             let entries = self.entries.as_mut();
             tokio::select! {
                 event = self.watch.next_change() => match event {
