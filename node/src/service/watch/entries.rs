@@ -56,7 +56,8 @@ impl EntryWatch {
 
     /// Waits until [`Self::pop`] may have something. Cancelling the call loses nothing.
     pub(super) async fn changed(&mut self) -> Option<()> {
-        while self.pending.is_empty() {
+        // Takes all queued names, or a watcher that lags on documents would get one entry per page of those.
+        while self.pending.is_empty() || !self.changes.is_empty() {
             match self.changes.recv().await {
                 Ok((space, name)) if space == self.space && name.starts_with(&self.prefix) => {
                     self.pending.insert(name);
