@@ -10,6 +10,7 @@ use super::{CLOCK_SKEW_MAX, Entry, NAMES_PER_AUTHOR_MAX, PUTS_PER_AUTHOR, Put, V
 use crate::bucket::{Bucket, Rate};
 use crate::exchange::confirm::{Envelope, Signed};
 use crate::id::{AuthorKey, DocumentName};
+use crate::planted::is_planted;
 use crate::time::{Moment, Now, WallTime};
 
 const SKEW_MS: i64 = CLOCK_SKEW_MAX.as_millis() as i64;
@@ -252,6 +253,9 @@ fn deadline(now: Now, version: &Version, source: Source) -> Moment {
         _ => ttl,
     };
     let signed = version.lead_ms(now.wall).saturating_add(ttl);
+    if is_planted("expire-by-wall-clock") {
+        return after_ms(now, signed);
+    }
     after_ms(now, claimed.clamp(signed.saturating_sub(SKEW_MS), signed.saturating_add(SKEW_MS)).min(ttl))
 }
 
