@@ -83,6 +83,7 @@ pub fn frame(bytes: &[u8]) {
         comes_back(&frame);
         signed::frame(frame);
     }
+    signed::entry(bytes);
     let (space, _) = screener.screen_gossip(*topic, &seal(&epoch(), bytes));
     assert_eq!(space, Some(SPACE));
     screener.screen_gossip(*topic, bytes);

@@ -1,6 +1,8 @@
 //! One of each message, known byte by byte, and any number of random ones.
 
 use minicbor::bytes::ByteVec;
+use sha2::{Digest as _, Sha256};
+use starling_crdt::codec::{Signable, encode};
 use starling_crdt::delta::{Announcement, Delta, VerifiedDelta};
 use starling_crdt::document::{Commit, Document, Edit, Json};
 use starling_crdt::exchange::*;
@@ -38,6 +40,35 @@ pub fn changes() -> Vec<Vec<u8>> {
         changes.extend(document.edit(commit, &edit).unwrap().changes.into_iter().map(|change| change.bytes));
     }
     changes
+}
+
+/// The gossip frame, digest and page of one expiring entry, spelled out as in `docs/protocol.md`.
+pub fn entry() -> [Vec<u8>; 3] {
+    let time = 1_700_000_000_000_u64;
+    let fields = [
+        encode(&"svc"),
+        encode(&r#"{"by":1}"#),
+        encode(&time),
+        encode(&30_000),
+        encode(&(time - 10_000)),
+        encode(&50_000),
+    ];
+    // A CBOR map of six pairs.
+    let mut body = vec![0xa6];
+    for (key, field) in (0_u8..).zip(fields) {
+        body.push(key);
+        body.extend(field);
+    }
+    let signable = Signable::new("starling/entry").bytes(&SPACE.0).bytes(&author(1).key().0).bytes(&body);
+    let envelope = (author(1).key(), ByteVec::from(body), author(1).sign(&signable));
+    let (mut digest, hash) = ([0_u64; 32], signable.hash());
+    digest[usize::from(Sha256::digest("svc")[0]) % 32] =
+        u64::from_be_bytes(std::array::from_fn(|at| hash[at]));
+    [
+        encode(&(24, [&envelope])),
+        encode_message(&(24, (SPACE, digest, true))),
+        encode_message(&(25, (SPACE, [(&envelope, 30_000)]))),
+    ]
 }
 
 pub fn delta() -> VerifiedDelta {

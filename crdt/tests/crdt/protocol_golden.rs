@@ -20,7 +20,7 @@ use starling_crdt::store::tables::{
 };
 use starling_crdt::time::WallTime;
 use starling_testkit::messages::{
-    SPACE, author, changes, delta, frames, incarnation, item_key, name, requests, responses,
+    SPACE, author, changes, delta, entry, frames, incarnation, item_key, name, requests, responses,
 };
 
 const DOC: &str = include_str!("../../../docs/protocol.md");
@@ -167,6 +167,9 @@ fn found() -> BTreeMap<String, String> {
     }
     for (name, response) in responses() {
         put(format!("response {name}"), hex(&encode_message(&response)));
+    }
+    for (name, bytes) in ["frame", "digest", "page"].into_iter().zip(entry()) {
+        put(format!("entry {name}"), hex(&bytes));
     }
     put("greeting tag".into(), hex(&greeting_tag(SPACE, author(1).key(), author(2).key())));
     put("item key".into(), hex(&item_key().0));

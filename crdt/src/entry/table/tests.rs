@@ -1,5 +1,9 @@
 use super::*;
+use crate::codec::encode;
 use crate::document::Json;
+use crate::exchange::encode_message;
+use crate::exchange::notice::Notice;
+use crate::gossip::ExtendedFrame;
 use crate::id::SpaceId;
 use crate::identity::Identity;
 
@@ -118,5 +122,22 @@ fn count_and_rate_are_limited_per_author() {
         assert_eq!(table.insert(at(0), named(2, 0), source), Ok(()));
         table.tick(at(35));
         put(&mut table, at(35), 1, 5);
+    }
+}
+
+#[test]
+fn messages_match_the_documented_vectors() {
+    let (mut table, space) = (Table::default(), SpaceId([1; 32]));
+    put(&mut table, at(1_699_999_990), 1, 60);
+    let envelope = put(&mut table, at(1_700_000_000), 1, 30).into_envelope();
+    let digest = Notice::EntryDigest { space, digest: Box::new(table.digest()), is_reply: true };
+    for (name, bytes) in [
+        ("frame", encode(&ExtendedFrame::Entry(envelope.clone()))),
+        ("digest", encode_message(&digest)),
+        ("page", encode_message(&Notice::Entries { space, entries: vec![(envelope, 30_000)] })),
+    ] {
+        let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        let line = format!("entry {name} = {hex}\n");
+        assert!(include_str!("../../../../docs/protocol.md").contains(&line), "{line}");
     }
 }

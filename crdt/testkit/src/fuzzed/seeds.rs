@@ -28,12 +28,13 @@ const DECISION_BYTES_MAX: usize = 300;
 
 /// Inputs for the target of this name.
 pub fn of(target: &str) -> Vec<Vec<u8>> {
+    let [entry, entry_notices @ ..] = messages::entry();
     match target {
-        "frame" => frames().iter().map(encode).collect(),
+        "frame" => frames().iter().map(encode).chain([entry]).collect(),
         "incarnation" => {
             vec![encode(messages::incarnation().certificate()), encode(CERTIFICATE.certificate())]
         }
-        "message" => exchanged(),
+        "message" => exchanged().into_iter().chain(entry_notices).collect(),
         "delta" => vec![encode(messages::delta().delta()), pieces(&contents()), pieces(&contents()[..3])],
         "chunk" => messages::changes().into_iter().chain(contents()).collect(),
         "statement" => statements(),

@@ -4,7 +4,7 @@
 use minicbor::bytes::ByteVec;
 use starling_crdt::charter::{Statement, StatementBody};
 use starling_crdt::chunk::ChangeChunk;
-use starling_crdt::codec::{Signable, encode};
+use starling_crdt::codec::{Signable, decode, encode};
 use starling_crdt::delta::{Announcement, Delta};
 use starling_crdt::exchange::{Response, encode_message};
 use starling_crdt::gossip::{Frame, ScreenedAnnouncement, ScreenedAnswer, ScreenedFrame};
@@ -12,6 +12,7 @@ use starling_crdt::id::{Actor, DocumentName};
 use starling_crdt::identity::Signature;
 use starling_crdt::limits::{BEACON_BYTES_MAX, SEQUENCE_MAX};
 use starling_crdt::presence::{Beacon, VerifiedBeacon};
+use starling_crdt::seal::seal;
 
 use super::{CERTIFICATE, SCREENER, SPACE, author, epoch};
 
@@ -73,6 +74,15 @@ pub fn frame(frame: Frame) {
             assert!(!fits || matches!(verdict, ScreenedFrame::Beacon(_)), "{verdict:?}");
         }
     }
+}
+
+/// If the bytes are the frame of an expiring entry, signs its body so that it is decoded.
+pub fn entry(bytes: &[u8]) {
+    let Ok((24, [[_, body, _]])) = decode::<(u8, [[ByteVec; 3]; 1])>(bytes, "entry") else { return };
+    let signable = Signable::new("starling/entry").bytes(&SPACE.0).bytes(&author().key().0).bytes(&body);
+    let frame = encode(&(24, [(author().key(), body, author().sign(&signable))]));
+    let (screener, topic) = &*SCREENER;
+    screener.screen_message(*topic, &seal(&epoch(), &frame));
 }
 
 /// An answer whose deltas are signed: each gets its own verdict, in the order in which they came.
