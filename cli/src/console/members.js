@@ -78,13 +78,16 @@ export async function members({ space, read }) {
   ];
 }
 
+/** Shortens the keys and IDs in a text. The tooltip has them in full. */
+const shortened = (text) => h("span", { title: text }, text.replace(/\b[0-9a-f]{64}\b/g, (id) => id.slice(0, 12)));
+
 export async function charter({ route, read }) {
   const page = await read(["charter"], { after: route.after });
   const rows = page.items.map((item) => [
     time(item.claimed_time),
     item.issuer_name,
     item.kind,
-    item.stands ? item.summary : [h("s", {}, item.summary), " (not in effect)"],
+    item.stands ? shortened(item.summary) : [h("s", {}, shortened(item.summary)), " (not in effect)"],
     h("code", { title: item.statement }, item.statement.slice(0, 12)),
   ]);
   return [

@@ -97,7 +97,7 @@ await page.getByRole("row", { name: "delhi" }).getByRole("link", { name: "Diff",
 await see("Before", "diff");
 assert.deepEqual(await page.locator(".removed, .added").allTextContents(), ["3", "8"]);
 await follow("Charter");
-await see("perth", "charter");
+await see(/admitted perth \(\w{12}\)/, "charter");
 
 nodes.forEach((node) => node.child.kill("SIGKILL"));
 await see("Lost the node", "lost");
