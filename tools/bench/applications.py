@@ -67,18 +67,23 @@ def entries(stack: ExitStack, first: Node, seconds: int = 300) -> None:
                 nodes[n % NODES].put(f"{kind}/{n}{query}", value)
                 time.sleep(max(0, began + REFRESH_SECONDS * (n + 1) / ENTRIES - time.monotonic()))
             fewest = min(int(node.run("ls", kind, "--count")) for node in nodes)
-            print(f"{elapsed} s: at least {fewest} {kind} on each node; {first.usage()}", flush=True)
+            took = time.monotonic() - began
+            print(
+                f"round of {took:.1f} s: at least {fewest} {kind} on each node; {first.usage()}", flush=True
+            )
 
 
 def filters(_: ExitStack, node: Node, documents: int = 100_000) -> None:
-    """Times filters. The baseline is a listing without values."""
-    values = ({"host": f"web-{n}", "port": n % 1_000, "tags": ["a", "b"]} for n in range(documents))
-    lines = (json.dumps({"op": "put", "doc": value["host"], "value": value}) for value in values)
-    node.run("batch", stdin="\n".join(lines))
-    for where in ["", "@.port == 80", "@.port == 81", "match(@.host, 'web-1.')"]:
-        began = time.monotonic()
-        found = node.run("ls", "--count", *(["--where", where] if where else []))
-        print(f"{where or 'no filter'}: {found} in {time.monotonic() - began:.2f} s; {node.usage()}")
+    """Times filters on new documents, then on edited ones. The baseline is a listing without values."""
+    for changes, tag in enumerate("bc", 1):
+        values = ({"host": f"web-{n}", "port": n % 1_000, "tags": ["a", tag]} for n in range(documents))
+        lines = (json.dumps({"op": "put", "doc": value["host"], "value": value}) for value in values)
+        node.run("batch", stdin="\n".join(lines))
+        print(f"changes per document: {changes}; {node.usage()}")
+        for where in ["", "@.port == 80", "@.port == 81", "match(@.host, 'web-1.')"]:
+            began = time.monotonic()
+            found = node.run("ls", "--count", *(["--where", where] if where else []))
+            print(f"{where or 'no filter'}: {found} in {time.monotonic() - began:.2f} s; {node.usage()}")
 
 
 def main() -> None:
