@@ -1,7 +1,8 @@
 //! Expiring entries: signed values that live in memory, have no history, and disappear unless they are put again.
 //!
 //! A TTL counts down on each node's monotonic clock. The signed time only limits how long a replay can live, so
-//! clocks may differ by [`CLOCK_SKEW_MAX`] without any effect. This module knows nothing of stored documents.
+//! clocks may differ by [`CLOCK_SKEW_MAX`] without changing a lifetime. This module knows nothing of stored
+//! documents.
 
 mod table;
 
