@@ -153,7 +153,6 @@ fn kinds(inputs: &[Event]) -> [(&'static str, u64); 4] {
 }
 
 #[cfg(test)]
-#[allow(dead_code, reason = "other tests use the rest")]
 use starling_testkit::mesh::failing;
 
 #[cfg(test)]

@@ -238,7 +238,6 @@ impl World {
 }
 
 #[cfg(test)]
-#[allow(dead_code, reason = "other tests use the rest")]
 use starling_testkit::mesh::failing;
 
 #[cfg(test)]
