@@ -85,19 +85,18 @@ goes_on() {
     if [[ -n $fresh_runs ]]; then ((ran < fresh_runs)); else ((SECONDS < end)); fi
 }
 while goes_on; do
-    for file in "${files[@]}"; do
-        goes_on || break
-        seeds=$next..$((next + seeds_per_call - 1))
-        next=$((next + seeds_per_call))
-        simulate fresh --seeds "$seeds" "$file"
-        printf 'fresh seeds %s of %s: %s held\n' "$seeds" "$file" "$(grep -c '"verdict": "held"' "$out/fresh/ends")"
-        before=$failed
-        failed=0
-        judge fresh "$seeds_per_call"
-        ((failed)) && wrong+=("starling-sim run $file --seeds $seeds")
-        failed=$((failed || before))
-        ran=$((ran + seeds_per_call))
-    done
+    # The seed chooses the scenario, so that short runs from different seeds cover all of them.
+    file=${files[next / seeds_per_call % ${#files[@]}]}
+    seeds=$next..$((next + seeds_per_call - 1))
+    next=$((next + seeds_per_call))
+    simulate fresh --seeds "$seeds" "$file"
+    printf 'fresh seeds %s of %s: %s held\n' "$seeds" "$file" "$(grep -c '"verdict": "held"' "$out/fresh/ends")"
+    before=$failed
+    failed=0
+    judge fresh "$seeds_per_call"
+    ((failed)) && wrong+=("starling-sim run $file --seeds $seeds")
+    failed=$((failed || before))
+    ran=$((ran + seeds_per_call))
 done
 ((ran > 0)) || fail "zero fresh seeds ran"
 printf '%d fresh runs in %d s, from seed %s\n' "$ran" $((SECONDS - end + fresh_seconds)) "$first"
