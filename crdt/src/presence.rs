@@ -55,6 +55,9 @@ pub const BEACONS_MISSED: u32 = 3;
 pub const SUSPECT_FOR: Duration = Duration::from_secs(4);
 /// Beacons of one author that may overtake one another on their way.
 const OVERTAKEN_MAX: u64 = 16;
+/// Unrefuted reports after which a neighbour adds no other. Connections time out seconds apart, and each report goes
+/// to the whole fleet. One would do if gossip were never lost.
+const LOSS_REPORTS_ENOUGH: u8 = 3;
 
 /// Who is there in one space.
 #[derive(Debug)]
@@ -169,7 +172,9 @@ impl Presence {
     pub fn on_peer_up(&mut self, now: Moment, author: AuthorKey) -> Option<StateChange> {
         self.connected.insert(author);
         self.voice.unsay(author);
-        if self.member(author)?.state == State::Left {
+        let sighting = self.members.get_mut(&author)?;
+        sighting.loss_reports = 0;
+        if sighting.state == State::Left {
             return None;
         }
         self.enter(author, now, State::Alive, Reason::Connected)
@@ -189,7 +194,7 @@ impl Presence {
     }
 
     /// The last connection with `author` ended. It becomes suspect, and the next beacon, which is
-    /// due soon, reports the loss.
+    /// due soon, reports the loss, unless enough others have.
     pub fn on_peer_down(
         &mut self,
         now: Moment,
@@ -201,8 +206,9 @@ impl Presence {
         if sighting.state != State::Alive {
             return None;
         }
-        let counter = sighting.counter();
-        self.voice.report(author, counter, now + between(rng, Duration::ZERO, REPORT_JITTER));
+        if sighting.loss_reports < LOSS_REPORTS_ENOUGH {
+            self.voice.report(author, sighting.counter(), now + between(rng, Duration::ZERO, REPORT_JITTER));
+        }
         self.enter(author, now, State::Suspect, Reason::ConnectionLost)
     }
 
@@ -376,8 +382,9 @@ impl Presence {
             // Somebody was faster: everyone knows what this node would have reported.
             self.voice.unsay(lost.author);
         }
-        let sighting = self.members.get(&lost.author)?;
+        let sighting = self.members.get_mut(&lost.author)?;
         let unrefuted = sighting.state == State::Alive && sighting.counter() <= lost.counter;
+        sighting.loss_reports = sighting.loss_reports.saturating_add(u8::from(unrefuted && lost.counter > 0));
         if !unrefuted || self.connected.contains(&lost.author) {
             return None;
         }

@@ -172,6 +172,8 @@ pub struct Sighting {
     pub(super) second_hand: bool,
     /// It was connected when this node stopped, and has not been heard directly since.
     pub(super) former_neighbour: bool,
+    /// Reports of its loss since its last beacon or connection.
+    pub(super) loss_reports: u8,
 }
 
 impl Sighting {
@@ -193,6 +195,7 @@ impl Sighting {
             unanswered_since: None,
             second_hand: false,
             former_neighbour: false,
+            loss_reports: 0,
             doubts: Doubts::default(),
             beacons: Bucket::full(now, BEACONS),
         }
@@ -216,6 +219,7 @@ impl Sighting {
         });
         (self.beacon, self.heard) = (Some(beacon), Some(heard));
         (self.fresh, self.second_hand, self.unanswered_since) = (true, false, None);
+        self.loss_reports = 0;
     }
 
     /// How often its beacons come, as it says, within what anyone may say.

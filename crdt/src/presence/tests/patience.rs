@@ -204,3 +204,19 @@ fn after_a_commit_in_doubt_everything_is_told_the_store_again() {
     expected.sort();
     assert_eq!(told, expected, "of who was never heard there is nothing to tell");
 }
+
+#[test]
+fn a_loss_is_not_reported_again_after_three_unrefuted_reports() {
+    for (reporters, last_counter, is_reported) in [(2, 7, true), (3, 7, false), (3, 8, true)] {
+        let (mut presence, member) = (presence(9), who(9).key());
+        presence.on_peer_up(at(0), member);
+        presence.on_beacon(at(0), &mut rng(), heard(9, 7));
+        for reporter in 2..2 + reporters {
+            presence.on_beacon(at(1), &mut rng(), reports(reporter, 1, 9, 7));
+        }
+        presence.on_beacon(at(2), &mut rng(), heard(9, last_counter));
+        presence.on_peer_down(at(3), &mut rng(), member);
+        assert_eq!(state(&presence, 9), (State::Suspect, Reason::ConnectionLost));
+        assert_eq!(presence.voice.lost.contains_key(&member), is_reported);
+    }
+}
