@@ -14,8 +14,11 @@ const UNANSWERED_MAX: Duration = Duration::from_secs(30);
 impl Presence {
     /// A member has said what it holds.
     pub(crate) fn on_progress(&mut self, now: Moment, author: AuthorKey, progress: Progress) {
-        if let Some(seen) = self.members.get_mut(&author) {
-            (seen.confirmed, seen.unanswered_since) = (Some((progress, now)), None);
+        let Some(seen) = self.members.get_mut(&author) else { return };
+        seen.confirmed = Some((progress, now));
+        // It was only slow. A prompt would make it send a heartbeat to the whole fleet.
+        if seen.unanswered_since.take().is_some() && self.voice.lost.get(&author) == Some(&0) {
+            self.voice.unsay(author);
         }
     }
 

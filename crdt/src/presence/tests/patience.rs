@@ -220,3 +220,13 @@ fn a_loss_is_not_reported_again_after_three_unrefuted_reports() {
         assert_eq!(presence.voice.lost.contains_key(&member), is_reported);
     }
 }
+
+#[test]
+fn a_late_acknowledgement_withdraws_the_prompt_for_a_heartbeat() {
+    let (mut presence, member) = (presence(2), who(2).key());
+    presence.on_beacon(at(0), &mut rng(), heard(2, 7));
+    presence.on_unanswered(at(100), member);
+    assert!(presence.beacon_due(at(1_000)));
+    presence.on_progress(at(200), member, Progress { fingerprint: 1, documents: 1, changes: 1 });
+    assert!(!presence.beacon_due(at(1_000)));
+}
