@@ -32,3 +32,18 @@ fn leaves_confirm_and_compare_through_their_hub() {
         assert!(ran.stderr.contains("not waited for: west"), "{}", ran.stderr);
     }
 }
+
+#[test]
+fn a_full_hub_refuses_another_leaf_and_says_so() {
+    let home = tempfile::tempdir().expect("a directory");
+    let hub = Node::spawn(&home.path().join("hub"), &["--max-connections", "1"]).serving();
+    hub.run(&["space", "create", "shops"]).expect(0);
+    let ticket = hub.run(&["invite", "--role", "writer", "--uses", "2"]).expect(0);
+    let east = Node::spawn(&home.path().join("east"), &["--name", "east"]).serving();
+    east.run(&["join", ticket.stdout.trim()]).expect(0);
+
+    let _west = Node::spawn(&home.path().join("west"), &["--join", ticket.stdout.trim()]);
+    until("the hub refuses", Duration::from_secs(60), || hub.log().contains("connection_limit"));
+    let peers = hub.run(&["peers"]).expect(0).stdout;
+    assert!(peers.lines().count() == 1 && peers.starts_with("east\t"), "{peers}");
+}

@@ -71,6 +71,8 @@ pub(super) struct SwarmTask {
     /// Peers that end every connection before anything passed over it.
     closed_to_us: Lasting,
     unjudged: Unjudged,
+    /// Inbound connections that were refused because this node had too many.
+    refusals_at_limit: u64,
     counters: SharedCounters,
 }
 
@@ -149,6 +151,7 @@ impl SwarmTask {
             doubled: Lasting::new(config.patience),
             closed_to_us: Lasting::new(config.patience),
             unjudged: Unjudged::default(),
+            refusals_at_limit: 0,
             counters,
         };
         task.choose_addresses();

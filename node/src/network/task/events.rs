@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use libp2p::connection_limits::Exceeded;
 use libp2p::core::ConnectedPoint;
 use libp2p::gossipsub::{self, MessageAcceptance, MessageId, TopicHash};
 use libp2p::kad::{self, GetProvidersOk, QueryResult};
@@ -48,7 +49,10 @@ impl SwarmTask {
                 self.reach_next();
             }
             SwarmEvent::IncomingConnectionError { send_back_addr, error, peer_id, .. } => {
-                if matches!(error, ListenError::Denied { .. }) {
+                if let ListenError::Denied { cause } = &error {
+                    if let Some(limit) = cause.downcast_ref::<Exceeded>() {
+                        self.limit_reached(limit);
+                    }
                     self.counters.connections_refused.increment();
                     self.refused(peer_id, &send_back_addr);
                 }
@@ -127,6 +131,15 @@ impl SwarmTask {
         }
         if let Some(addresses) = given {
             self.outbox.insist(Event::Dialed { peer: author, addresses });
+        }
+    }
+
+    /// Warns ever more rarely, because a refused node redials every few seconds.
+    fn limit_reached(&mut self, limit: &Exceeded) {
+        self.refusals_at_limit += 1;
+        let times = self.refusals_at_limit;
+        if times.is_power_of_two() {
+            tracing::warn!(event = "connection_limit", %limit, times, "refused a peer connection");
         }
     }
 
