@@ -26,6 +26,9 @@ const DIAL_TIMEOUT: Time = 10 * SECOND;
 const SILENCE: (Time, Time) = (20 * SECOND, 30 * SECOND);
 /// The same on one network: pings every two seconds, silence of four and a half, looks every half.
 const SILENCE_LOCAL: (Time, Time) = (2_500 * MILLISECOND, 5 * SECOND);
+/// Time between pings, with the wan profile and on one network.
+const PING_PERIOD: Time = 10 * SECOND;
+const PING_PERIOD_LOCAL: Time = 2 * SECOND;
 /// Bytes that either end sends until a connection stands.
 const HANDSHAKE_BYTES: u64 = 1_500;
 
@@ -269,6 +272,23 @@ impl World {
         let event = Event::Lost { node: other, process, peer, connection: number };
         self.queue.schedule(self.now + delay, event);
         self.gossip_parted(other, node);
+    }
+
+    /// A machine that has restarted answers the next ping on each of its old connections with a reset.
+    pub(super) fn reset_old_connections(&mut self, node: usize) {
+        let period = if self.local { PING_PERIOD_LOCAL } else { PING_PERIOD };
+        let peer = self.nodes[node].key;
+        for (number, connection) in self.connections.iter().filter(|(_, held)| held.ends.contains(&node)) {
+            let (way, other) = connection.way_from(node);
+            let process = connection.processes[1 - way];
+            if self.nodes[other].runs_as(process) && !self.are_apart(node, other) {
+                let delay = self.chance.stream(Purpose::Detection, other as u64, number).below(period);
+                self.queue.schedule(
+                    self.now + delay,
+                    Event::Lost { node: other, process, peer, connection: number },
+                );
+            }
+        }
     }
 
     pub(super) fn lost(&mut self, node: usize, process: u64, peer: AuthorKey, connection: u64) {

@@ -106,3 +106,14 @@ fn what_a_restarted_or_cloned_node_already_has_is_not_a_late_delivery() {
     let record = run(&format!("{text}{HUB_RESTART}[[fault]]\nkind = 'clone'\non = 'shop-0'\nat = '55s'"));
     assert_eq!((record.missed_total, record.propagation.arrivals), (0, 3 * record.writes.acknowledged));
 }
+
+#[test]
+fn quiet_shops_notice_within_one_ping_that_their_hub_has_rebooted() {
+    let text = STAR
+        .replace("count = 3", "count = 12")
+        .replace("writers = 'shop'", "writers = 'hub'")
+        .replace("no_lost_writes = true", "propagation_p99_max = '12s'");
+    let crash = "fault = [{ kind = 'crash', on = 'hub', at = '10s', for = '2s' }]";
+    let record = run(&format!("{text}profile = 'wan'\n{crash}"));
+    assert_eq!(record.verdict, Verdict::Held, "{}", explain(&record));
+}
