@@ -20,6 +20,9 @@ use crate::world::node::NodeSetup;
 
 /// Most addresses an operator gives one node in a `full` topology: more are learnt from beacons.
 const SEEDS_GIVEN_MAX: usize = 16;
+/// Addresses that a node gets in a larger fleet. It dials every seed at least once, so with 16 it would have 32
+/// connections, and the fleet would spend its first minutes pruning them.
+const SEEDS_SAMPLED: usize = 8;
 
 /// Everything a world needs to begin.
 ///
@@ -90,7 +93,7 @@ pub(crate) fn topology(scenario: &Scenario, behind_nat: &[bool], chance: &Chance
                     (0..count).filter(|other| *other != node && !behind_nat[*other]).collect();
                 if others.len() > SEEDS_GIVEN_MAX {
                     draws.shuffle(&mut others);
-                    others.truncate(SEEDS_GIVEN_MAX);
+                    others.truncate(SEEDS_SAMPLED);
                     others.sort_unstable();
                 }
                 *known = others;
