@@ -81,6 +81,7 @@ for = "25s"
 [expect]
 away_within = "10s"
 false_aways_max = 0
+idle_bytes_per_second_max = 7200
 "#;
 
 fn run(text: &str, seed: u64) -> RunRecord {
