@@ -91,7 +91,7 @@ pub(crate) fn print(full: &FullStatus, out: &mut Output) -> io::Result<()> {
     for growing in &full.growing {
         let space =
             status.spaces.iter().find(|space| space.id == growing.space).map_or("", |space| &space.name);
-        let (rate, total) = (bytes(growing.bytes_per_day), bytes(growing.bytes));
+        let (rate, total) = (bytes(growing.bytes_per_day as f64), bytes(growing.bytes as f64));
         out.fields([(
             "growing",
             Some(format!("{:?} in {space}: {rate} a day, {total} of history", growing.doc)),
