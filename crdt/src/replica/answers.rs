@@ -128,9 +128,8 @@ impl Core {
     pub(super) fn question_lost(&mut self, now: Moment, key: AuthorKey, id: u64) {
         match self.repair.take_question(key, id) {
             None => return,
-            // It is asked again when that is due.
-            Some(Asked::Confirm(_)) => return,
-            Some(Asked::Notice) => return self.notices.settle(key),
+            Some(Asked::Confirm(question)) => return self.ask_again(now, key, &question),
+            Some(Asked::Notice) => return self.notices.settle(key, false),
             Some(Asked::Compare(question)) => return self.compare_unasked(now, question),
             Some(Asked::Fetch { space, goals, .. }) => self.sessions().release(key, space, &goals),
             Some(Asked::Task(_)) => {}

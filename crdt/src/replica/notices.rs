@@ -66,7 +66,7 @@ impl Core {
             Some(ScreenedAnswer::Plain(Response::Refused { code: RefusalCode::Unsupported, .. })) => {
                 self.notices.close(peer)
             }
-            _ => self.notices.settle(peer),
+            answer => self.notices.settle(peer, answer.is_some()),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Waiting until other nodes hold what this one holds.
 //!
-//! Connected members are asked: each has at most one question open, about as much of what is waited for as fits
+//! Connected members are asked: each has a few questions open at most, about as much of what is waited for as fits
 //! in. The others are asked by gossip ([`remote`]). A beacon counts too, when it shows exactly what this node
 //! holds. Every answer is signed or comes over an authenticated link.
 //!
@@ -11,17 +11,19 @@ pub(super) mod polls;
 mod remote;
 pub(super) mod state;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use self::state::{Question, Then, Waiter};
 use super::core::Core;
 use super::effect::{Refusal, Reply, Waited};
 use super::input::{Nodes, RequestTicket};
-use super::repair::{Asked, Peer};
+use super::repair::Asked;
 use super::serve::CONFIRMED_DOCUMENTS_MAX;
 use super::step::Step;
 use crate::exchange::{DocumentHeads, Request, Response};
 use crate::gossip::ScreenedAnswer;
+use crate::history::Source;
 use crate::id::{AuthorKey, DocumentName, SpaceId};
 use crate::limits::WAITERS_MAX;
 use crate::time::Moment;
@@ -30,6 +32,12 @@ use crate::time::Moment;
 /// was just written is most often on its way. The longest is no round number, or who writes at a steady pace would be
 /// met at the same moment of it each time.
 const ASK_AGAIN: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(97));
+/// Questions that one peer may have open, so that a write need not wait for the round trip of an earlier one.
+const OPEN_MAX: usize = 6;
+/// While one is open, waits collect this long for the next.
+const COLLECT: Duration = Duration::from_millis(8);
+/// A question without an answer is repeated after this time.
+const UNANSWERED: Duration = Duration::from_secs(1);
 /// A neighbour that still lacks a write at this age has probably missed its gossip, and gets a sync. If that has not
 /// helped by the end, the cause is another.
 const GOSSIP_LOST: std::ops::Range<Duration> = Duration::from_millis(250)..Duration::from_secs(2);
@@ -50,8 +58,14 @@ impl Core {
         self.may_wait(space)?;
         let mut waiter = Waiter::new(step.now.monotonic, ticket, space, nodes, timeout);
         if let Some(document) = document {
-            self.load_history(step, space, &document)?;
-            let heads = self.loaded_history(space, &document)?.view_heads();
+            let key = self.document_key(space, &document)?;
+            let heads = match self.documents.history(&key) {
+                Some(history) => history.view_heads(),
+                None => Source { store: &step.transaction, space: key.0, name: &document }
+                    .record()?
+                    .map(|record| record.heads)
+                    .unwrap_or_default(),
+            };
             if heads.is_empty() {
                 return Err(Refusal::UnknownDocument(document));
             }
@@ -96,10 +110,7 @@ impl Core {
     /// When a waiter has something to do next.
     pub(super) fn wait_wakeup(&self) -> Option<Moment> {
         let over = self.waiters.iter().map(|waiter| waiter.until).min()?;
-        let due = self.free_peers().filter_map(|(peer, from)| {
-            let due = self.waiters.iter().filter_map(|waiter| waiter.due(peer)).min()?;
-            Some(due.max(from))
-        });
+        let due = self.next_questions().map(|(_, due)| due);
         Some(due.chain(self.next_poll().map(|(at, _)| at)).fold(over, Moment::min))
     }
 
@@ -113,7 +124,7 @@ impl Core {
         }
         let now = step.now.monotonic;
         let free: Vec<AuthorKey> =
-            self.free_peers().filter(|(_, from)| *from <= now).map(|(peer, _)| peer).collect();
+            self.next_questions().filter(|(_, from)| *from <= now).map(|(peer, _)| peer).collect();
         for peer in free {
             if let Some((question, request)) = self.confirm_question(now, peer) {
                 self.sessions().ask(step, peer, Asked::Confirm(question), &request);
@@ -150,11 +161,18 @@ impl Core {
         true
     }
 
-    /// Peers that have no such question to answer, and from when on each may get one.
-    fn free_peers(&self) -> impl Iterator<Item = (AuthorKey, Moment)> {
-        let is_asked = |peer: &Peer| peer.asked.values().any(|asked| matches!(asked, Asked::Confirm(_)));
-        let free = self.repair.peers().iter().filter(move |(_, peer)| !is_asked(peer));
-        free.map(|(key, peer)| (*key, peer.confirms_from))
+    /// When each peer that may be asked is to get its next question.
+    fn next_questions(&self) -> impl Iterator<Item = (AuthorKey, Moment)> {
+        self.repair.peers().iter().filter_map(|(key, peer)| {
+            let open = peer.asked.values().filter(|asked| matches!(asked, Asked::Confirm(_))).count();
+            let due = self
+                .waiters
+                .iter()
+                .filter_map(|waiter| waiter.due(*key))
+                .min()
+                .filter(|_| open < OPEN_MAX)?;
+            Some((*key, peer.confirms_from.max(if open > 0 { due + COLLECT } else { due })))
+        })
     }
 
     /// What to ask a peer now: about one space, what has been due longest first.
@@ -175,11 +193,18 @@ impl Core {
                     documents.push(document.clone());
                 }
             }
-            let again = now + now.since(waiter.began).clamp(ASK_AGAIN.0, ASK_AGAIN.1);
-            waiter.asked.insert(peer, again);
+            waiter.asked.insert(peer, now + UNANSWERED);
         }
         // The fingerprint is always included, because the answer updates the peer's lag.
         Some((question, Request::Confirm { space, documents, items: Some(items) }))
+    }
+
+    /// Schedules the next question about what a question that has ended leaves open.
+    pub(super) fn ask_again(&mut self, now: Moment, peer: AuthorKey, question: &Question) {
+        let tickets: BTreeSet<_> = question.everything.iter().chain(&question.documents).collect();
+        for waiter in self.waiters.iter_mut().filter(|waiter| tickets.contains(&waiter.ticket)) {
+            waiter.asked.insert(peer, now + now.since(waiter.began).clamp(ASK_AGAIN.0, ASK_AGAIN.1));
+        }
     }
 
     /// Takes a peer's word. Without one it is asked again when that is due.
@@ -190,6 +215,7 @@ impl Core {
         question: &Question,
         answer: Option<ScreenedAnswer>,
     ) {
+        self.ask_again(step.now.monotonic, peer, question);
         let held = match answer {
             Some(ScreenedAnswer::Plain(Response::Confirmed(held))) => held,
             Some(ScreenedAnswer::Plain(Response::Busy { retry_after_ms })) => {

@@ -9,6 +9,7 @@ mod reachability;
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::StreamExt;
+use libp2p::core::upgrade::Version;
 use libp2p::gossipsub::{IdentTopic, MessageAcceptance, MessageId, PublishError};
 use libp2p::identity::Keypair;
 use libp2p::swarm::{Config, ConnectionId, Swarm};
@@ -118,6 +119,8 @@ impl SwarmTask {
         let (nat, circuits) = Nat::new(local, config, &queue.members);
         let protocols = Protocols::new(&keypair, config, followed.clone(), queue.members.clone(), nat)?;
         let settings = Config::with_tokio_executor()
+            // Sends a request with the name of its protocol, which saves a round trip.
+            .with_substream_upgrade_protocol_override(Version::V1Lazy)
             .with_dial_concurrency_factor(DIAL_CONCURRENCY)
             .with_idle_connection_timeout(IDLE_TIMEOUT)
             .with_max_negotiating_inbound_streams(STREAMS_NEGOTIATING_MAX);

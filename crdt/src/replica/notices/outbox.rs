@@ -12,6 +12,9 @@ use crate::limits::SPACES_MAX;
 /// Notices that wait for one peer: a view and some heartbeats for every space. Further ones are dropped.
 const QUEUED_MAX: usize = 2 * SPACES_MAX;
 
+/// Attempts to tell a peer that this node depends on its connection, or no longer does.
+const SENDS_MAX: u8 = 4;
+
 /// One queue for each connected peer that has not refused a notice as unsupported.
 #[derive(Default)]
 pub(in crate::replica) struct Outbox(BTreeMap<AuthorKey, Queue>);
@@ -22,6 +25,8 @@ struct Queue {
     in_flight: bool,
     /// What the peer was last told about this node's connections.
     well_connected: bool,
+    /// How often it is still told so again if that is lost.
+    repeats: u8,
 }
 
 impl Outbox {
@@ -68,9 +73,10 @@ impl Outbox {
     }
 
     /// The notice in flight was answered or lost.
-    pub(in crate::replica) fn settle(&mut self, peer: AuthorKey) {
+    pub(in crate::replica) fn settle(&mut self, peer: AuthorKey, is_answered: bool) {
         if let Some(queue) = self.0.get_mut(&peer) {
             queue.in_flight = false;
+            queue.repeats = if is_answered { 0 } else { queue.repeats.saturating_sub(1) };
         }
     }
 
@@ -79,8 +85,14 @@ impl Outbox {
         let idle = self.0.iter_mut().filter(|(_, queue)| !queue.in_flight);
         idle.filter_map(|(peer, queue)| {
             let is_news = std::mem::replace(&mut queue.well_connected, well_connected) != well_connected;
-            let notice =
-                if is_news { Notice::WellConnected(well_connected) } else { queue.notices.pop_front()? };
+            if is_news {
+                queue.repeats = SENDS_MAX;
+            }
+            let notice = if queue.repeats > 0 {
+                Notice::WellConnected(well_connected)
+            } else {
+                queue.notices.pop_front()?
+            };
             queue.in_flight = true;
             Some((*peer, notice))
         })
