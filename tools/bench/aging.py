@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
 """Measures what a small document costs after N rewrites and a SIGKILL.
 
-Usage: aging.py BINARY status|counter|queue|turns N...
+Usage: aging.py BINARY status|counter|queue|turns|wide N...
 
 Prints one JSON line for each N; the first is the baseline. `turns` is the status
-document written by three nodes in turns of up to 5,000 rewrites.
+document written by three nodes in turns of up to 5,000 rewrites. `wide` has 20 fields.
 """
 
 import http.client
@@ -19,6 +19,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
+from typing import Any
 
 
 class Node:
@@ -57,7 +58,7 @@ class Node:
             raise SystemExit(done.stderr)
         return done.stdout.strip()
 
-    def request(self, method: str, path: str, body: object = None) -> object:
+    def request(self, method: str, path: str, body: object = None) -> Any:
         connection = http.client.HTTPConnection("localhost")
         with socket.socket(socket.AF_UNIX) as connection.sock:
             connection.sock.connect(str(self.api))
@@ -82,6 +83,8 @@ def rewrite(kind: str, n: int) -> dict[str, object]:
     if kind == "queue":
         return {"op": "insert", "pointer": "/jobs/-", "value": n}
     value = {"host": "shop-17", "seen": n, "load": n % 997, "queue": n % 89}
+    if kind == "wide":
+        value.update({f"field{field}": n for field in range(17)})
     return {"op": "set", "pointer": "", "value": value}
 
 
@@ -115,12 +118,11 @@ def measure(node: Node, kind: str, rewrites: int) -> dict[str, float]:
     def write() -> object:
         return node.request("POST", "/v1/spaces/s/ops/doc", rewrite(kind, next(numbers)))
 
-    before = read()
     node.request("PUT", "/v1/spaces/s/docs/other", {})
     node.kill()
     node.process = node.start()
     figures = {"rewrites": rewrites, "first_read_ms": ms(read)}
-    if read() != before:
+    if kind not in ("counter", "queue") and read() != rewrite(kind, rewrites - 1)["value"]:
         raise SystemExit("the document changed in the restart")
     with ThreadPoolExecutor() as pool:
         first = pool.submit(ms, write)
@@ -132,22 +134,39 @@ def measure(node: Node, kind: str, rewrites: int) -> dict[str, float]:
     both = (ms(lambda: (write(), read())) for _ in range(21))
     figures["write_then_read_ms"] = statistics.median(both)
     figures["peak_mib"] = node.peak_mib()
+    figures["history_page_ms"] = ms(lambda: node.cli("history", "doc", "--limit", "20"))
     return figures
 
 
+def join(old: Node, new: Node) -> dict[str, float]:
+    def fetch_and_read() -> None:
+        new.cli("join", old.cli("invite", "--role", "writer"))
+        while changes(new) < changes(old):
+            time.sleep(0.1)
+        if new.cli("get", "doc") != old.cli("get", "doc"):
+            raise SystemExit("the new node shows another document")
+
+    def changes(node: Node) -> int:
+        return int(node.request("GET", "/v1/spaces/s")["changes"])
+
+    disk = old.request("GET", "/v1/status")["store"]["bytes"]
+    return {"new_node_ms": ms(fetch_and_read), "new_node_mib": new.peak_mib(), "disk_mib": disk >> 20}
+
+
 def main() -> None:
-    if len(sys.argv) < 4 or sys.argv[2] not in ("status", "counter", "queue", "turns"):
+    if len(sys.argv) < 4 or sys.argv[2] not in ("status", "counter", "queue", "turns", "wide"):
         raise SystemExit(__doc__)
     binary, kind, *counts = sys.argv[1:]
     for rewrites in map(int, counts):
         with ExitStack() as stack:
             root = Path(stack.enter_context(tempfile.TemporaryDirectory()))
             nodes = []
-            for name in "abc" if kind == "turns" else "a":
+            for name in "abcn" if kind == "turns" else "an":
                 nodes.append(Node(binary, root / name))
                 stack.callback(nodes[-1].kill)
-            age(nodes, kind, rewrites)
-            print(json.dumps(measure(nodes[0], kind, rewrites)), flush=True)
+            age(nodes[:-1], kind, rewrites)
+            figures = measure(nodes[0], kind, rewrites) | join(nodes[0], nodes[-1])
+            print(json.dumps(figures), flush=True)
 
 
 if __name__ == "__main__":

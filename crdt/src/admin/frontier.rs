@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::charter::{Accepted, Charter, Warrant};
-use crate::history::{ItemKey, chunks_up_to};
+use crate::history::{ItemKey, Source};
 use crate::id::{Actor, AuthorKey, DocumentName, StatementId};
 use crate::incarnation::Incarnation;
 use crate::store::tables::{FrontierRecord, SpaceIndex, frontier_key, named_key, record, walk_prefix};
@@ -141,14 +141,7 @@ fn shown(
     name: &DocumentName,
     tips: &Tips,
 ) -> Result<Tips, StoreError> {
-    let mut shown = Tips::new();
-    for chunk in chunks_up_to(store, index, name, tips, &BTreeMap::new(), &|_| true)? {
-        let is_later = shown.get(&chunk.actor).is_none_or(|tip| tip.seq < chunk.seq);
-        if is_later && store.value(Table::Quarantine, &index.quarantined(name, chunk.hash))?.is_none() {
-            shown.insert(chunk.actor, FrontierRecord { seq: chunk.seq, hash: chunk.hash });
-        }
-    }
-    Ok(shown)
+    Source { store, space: index, name }.shown(tips)
 }
 
 fn walk_documents(

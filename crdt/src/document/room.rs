@@ -179,6 +179,28 @@ mod tests {
     }
 
     #[test]
+    fn the_limit_follows_the_live_size_only_when_asked() {
+        let (mut whole, mut compactor) = (Document::new(), crate::document::Compactor::new());
+        for number in 0..10 {
+            let change = whole
+                .edit(commit(1, 0), &put(&format!(r#"{{"a":{number}}}"#)))
+                .expect("it fits")
+                .changes
+                .remove(0);
+            compactor.add(change.chunk, change.bytes).expect("it is valid");
+        }
+        let restored =
+            compactor.snapshot(0, std::iter::empty()).and_then(|snapshot| Document::restore(&snapshot));
+        let mut writer = Document { room: Room { ops: 10, ..Room::new() }, ..restored.expect("a snapshot") };
+        let mut receiver = writer.clone();
+        assert_eq!(writer.edit(commit(1, 0), &put("{}")), Err(EditError::Exhausted));
+        writer.limit_live_size(true);
+        let changes = writer.edit(commit(1, 0), &put("{}")).expect("the live size is small").changes;
+        assert!(refused(&mut receiver, &changes).is_empty());
+        assert_eq!(writer.edit(commit(1, 0), &put(r#"{"a":[1,2]}"#)), Err(EditError::Exhausted));
+    }
+
+    #[test]
     fn hashes_that_begin_with_a_zero_byte_are_taken_up_to_their_number() {
         // One time in 256 gives one.
         let ground = |actor| {

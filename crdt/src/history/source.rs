@@ -61,7 +61,23 @@ impl Source<'_> {
 
     /// Each actor's last change outside the quarantine, which holds every later one.
     pub(crate) fn shown_frontier(self) -> Result<Frontier, StoreError> {
-        let mut tips = self.frontier()?;
+        self.shown(&self.frontier()?)
+    }
+
+    /// The same up to these tips.
+    pub(crate) fn shown(self, tips: &Frontier) -> Result<Frontier, StoreError> {
+        let mut shown = self.probe(tips.clone())?;
+        // A commit between two probes could leave a change without its dependency.
+        while shown != *tips
+            && let again = self.probe(tips.clone())?
+            && again != shown
+        {
+            shown = again;
+        }
+        Ok(shown)
+    }
+
+    fn probe(self, mut tips: Frontier) -> Result<Frontier, StoreError> {
         if !self.has_rows(Table::Quarantine)? {
             return Ok(tips);
         }

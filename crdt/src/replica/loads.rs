@@ -40,7 +40,14 @@ impl Core {
     /// Takes the result of a load, and goes on with the writes that waited for it.
     pub(super) fn loaded(&mut self, step: &mut Step<'_>, LoadResult { load, finished }: LoadResult) {
         let is_installed = finished.is_some_and(|finished| self.install(step, &load, *finished).is_ok());
-        // After a failure the writes load the document themselves, which tells each of them the cause.
+        // A sweep may have passed over it meanwhile.
+        let (id, name) = (&load.id, &load.key.1);
+        if let Some(space) =
+            self.spaces.get_mut(id).filter(|space| space.charter.revision() > 0 || space.forks.affects(name))
+        {
+            space.review.queue.insert(name.clone());
+        }
+        // After a failure steps load the document themselves, which reports the cause.
         for (ticket, write) in self.loads.finish(&load.key, is_installed) {
             self.write(step, ticket, &write);
         }
@@ -69,13 +76,6 @@ impl Core {
                 {
                     self.documents.insert_history(key.clone(), history, pending);
                     self.save_caches(step, key);
-                }
-                if let Some(space) = self
-                    .spaces
-                    .get_mut(id)
-                    .filter(|space| space.charter.revision() > 0 || space.forks.affects(name))
-                {
-                    space.review.queue.insert(name.clone());
                 }
                 self.documents.unchecked().note(now, step.commit, key.clone());
                 self.sessions().ask_again(now, *id, name);

@@ -149,6 +149,7 @@ impl Core {
             let poison = self.refresh_view(step, space, document)?;
             if poison.is_empty() {
                 self.documents.unchecked().built(&key);
+                self.loads.succeeded(&key);
                 return Ok(());
             }
             self.quarantine(step, space, document, &poison)?;

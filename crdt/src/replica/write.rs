@@ -188,6 +188,8 @@ impl Core {
             && !is_planted("delete-by-clearing");
         let deletion = if may_mark { Deletion::Mark } else { Deletion::Clear };
         let is_live = self.limits_live_size(write)?;
+        let changes = self.loaded_history(write.space, &write.document)?.shown().changes;
+        let mut may_trim = is_live;
         loop {
             // Building can find poison among the own changes, and this process then goes on as another actor.
             let actor = self.own_actor(step, write.space)?;
@@ -203,6 +205,13 @@ impl Core {
                         return Ok((actor, Err(EditError::UnknownBase(base))));
                     }
                     self.build(step, write.space, &write.document, Some(trimmed))?;
+                }
+                // The changes since the snapshot count until they are trimmed.
+                Some(Err(EditError::Exhausted))
+                    if may_trim && trimmed < changes && view.reach().is_none() =>
+                {
+                    may_trim = false;
+                    self.build(step, write.space, &write.document, None)?;
                 }
                 Some(edited) => return Ok((actor, edited)),
                 // Once built it says so no more.
@@ -303,7 +312,7 @@ mod tests {
     use crate::store::MemoryStore;
 
     /// As many operations as a document takes, in changes side by side.
-    fn full() -> DocumentHistory {
+    fn full(bytes: u32) -> DocumentHistory {
         let mut history = DocumentHistory::default();
         for number in 1..=(DOCUMENT_OPS_MAX / CHANGE_OPS_MAX) as u8 {
             history.insert(&ChangeChunk {
@@ -317,7 +326,7 @@ mod tests {
                 message: None,
                 other_actors: Vec::new(),
                 name_bytes: 0,
-                bytes: 100,
+                bytes,
             });
         }
         history
@@ -329,7 +338,7 @@ mod tests {
         let (mut core, mut step, space) = Core::alone(&store);
         let document = DocumentName::new("d").expect("a sound name");
         let key = core.document_key(space, &document).expect("it is held");
-        core.documents.insert_history(key.clone(), full(), Vec::new());
+        core.documents.insert_history(key.clone(), full(100), Vec::new());
 
         let write = |edit| Write {
             space,
@@ -342,5 +351,11 @@ mod tests {
         assert_eq!(core.try_write(&mut step, &put), Err(Refusal::Edit(EditError::Exhausted)));
         assert!(core.documents.view(&key).is_none());
         assert_eq!(core.check_room(&step, &write(Edit::Remove)), Ok(()));
+        core.documents.insert_history(key, full(100_000), Vec::new());
+        assert_eq!(
+            core.check_room(&step, &put),
+            Ok(()),
+            "a long history has snapshots, and no member is old"
+        );
     }
 }

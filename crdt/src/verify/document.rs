@@ -1,5 +1,7 @@
 //! One document: its deltas, and every row that follows from them.
 
+mod long;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::authors::Authors;
@@ -7,16 +9,14 @@ use super::{Finding, Loss, Wrong};
 use crate::admission::screen_stored_delta;
 use crate::chunk::ChangeChunk;
 use crate::delta::VerifiedDelta;
-use crate::history::{DocumentHistory, Misfit, Source};
+use crate::history::{DocumentHistory, Misfit};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName};
-use crate::store::cache::{self, Cache};
 use crate::store::tables::{
     DeltaRecord, DocumentRecord, ForkRecord, FrontierRecord, MetaRecord, QuarantineRecord, delta_key,
     frontier_key, record, walk_prefix,
 };
 use crate::store::{StoreError, StoreRead, Table};
 use crate::time::WallTime;
-use crate::view::Size;
 
 /// What the check of one document gives.
 #[derive(Default)]
@@ -72,6 +72,9 @@ impl<'c> DocumentCheck<'c> {
     /// # Errors
     /// [`StoreError`] of the store; damage is found, no error.
     pub(crate) fn run(mut self, store: &dyn StoreRead, meta: MetaRecord) -> Result<Checked, StoreError> {
+        if let Some(checked) = Self::new(self.space, self.name.clone()).stream(store, meta)? {
+            return Ok(checked);
+        }
         self.deltas(store, meta)?;
         self.admit();
         self.covers();
@@ -87,32 +90,6 @@ impl<'c> DocumentCheck<'c> {
     fn found(&mut self, code: &'static str, what: impl Into<String>) {
         let (space, document) = (Some(self.space.space), Some(self.name.clone()));
         self.done.wrong.findings.push(Finding { code, space, document, what: what.into(), mendable: true });
-    }
-
-    /// A stale row is no damage: whether one fits the history is checked whenever it is used.
-    fn caches(&mut self, store: &dyn StoreRead) -> Result<(), StoreError> {
-        if !(Size { changes: self.history.changes(), bytes: self.history.change_bytes() }).is_long() {
-            return Ok(());
-        }
-        // A damaged history is no measure.
-        if self.done.wrong.findings.is_empty() {
-            for key in (Source { store, space: self.space.index, name: &self.name }).wrong_snapshots()? {
-                self.found("cache", "a cached snapshot differs from history; it will be rebuilt");
-                self.done.wrong.mend.batch.remove(Table::Meta, key);
-            }
-        }
-        for kind in Cache::ALL {
-            for (key, value) in kind.rows(store, self.space.index, &self.name)? {
-                if !cache::is_intact(&key, &value) {
-                    self.found(
-                        "cache",
-                        "a cached snapshot or index is damaged; it will be rebuilt from history",
-                    );
-                    self.done.wrong.mend.batch.remove(Table::Meta, key);
-                }
-            }
-        }
-        Ok(())
     }
 
     /// Verifies every stored delta; what is none is set aside.

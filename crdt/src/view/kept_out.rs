@@ -11,7 +11,7 @@ use crate::chunk::ChangeChunk;
 use crate::codec;
 use crate::delta::Delta;
 use crate::document::{PastChange, PoisonReason};
-use crate::history::{chunks_up_to, frontier, stored_delta};
+use crate::history::{Source, chunks_up_to, frontier, stored_delta};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::incarnation::Incarnation;
 use crate::proof::{ForkProof, ProvenFork};
@@ -160,7 +160,9 @@ impl Reader {
             return Ok(None);
         }
         let tips = frontier(self.store(), index, &name)?;
-        let chunks = chunks_up_to(self.store(), index, &name, &tips, &BTreeMap::new(), &|_| true)?;
+        let shown = Source { store: self.store(), space: index, name: &name }.shown(&tips)?;
+        let shown = shown.into_iter().map(|(actor, tip)| (actor, tip.seq)).collect();
+        let chunks = chunks_up_to(self.store(), index, &name, &tips, &shown, &|_| true)?;
         let found = self.kept_out_of(space, &name, rows, &chunks)?;
         Ok(Some(found))
     }

@@ -33,6 +33,8 @@ struct Wanted {
 
 /// The changes of one document that belong to a page.
 struct Part {
+    /// Whether it ends early, at a snapshot.
+    is_short: bool,
     items: Vec<ChangeItem>,
     /// The last change of the page, where more follow.
     rest_after: Option<ChangeHash>,
@@ -117,7 +119,7 @@ impl Inspector<'_> {
                 self.space,
                 name,
                 |view, _| self.part_of(view.document(), name, wanted, after, bytes_max, &mut witness),
-                super::suffices,
+                |part| super::suffices(part) && !part.as_ref().is_ok_and(|part| part.is_short),
             );
             let (part, found) = seen.map_err(|fault| unread(&fault))?;
             poison = found;
@@ -140,13 +142,13 @@ impl Inspector<'_> {
     ) -> Inspected<Part> {
         let mut chosen = chosen(document, wanted, after, witness)?;
         let more = chosen.len() > wanted.limit;
-        if !more
-            && document.trimmed_until().is_some_and(|until| wanted.since.is_none_or(|since| since <= until))
-        {
-            return Err(problem(Code::UnknownHeads, "the page reaches back beyond the snapshot"));
+        let is_short = !more
+            && document.trimmed_until().is_some_and(|until| wanted.since.is_none_or(|since| since <= until));
+        if is_short && chosen.is_empty() {
+            return Err(moment::too_old());
         }
         chosen.truncate(wanted.limit);
-        let mut part = Part { items: Vec::with_capacity(chosen.len()), rest_after: None, bytes: 0 };
+        let mut part = Part { items: Vec::with_capacity(chosen.len()), rest_after: None, bytes: 0, is_short };
         while part.items.len() < chosen.len() && part.bytes < bytes_max {
             let next = chosen[part.items.len()..].chunks(TOLD_AT_ONCE).next().unwrap_or_default();
             let signed = witness.signed(name, next.iter().copied()).map_err(|error| broken(&error))?;
@@ -166,7 +168,7 @@ impl Inspector<'_> {
             }
         }
         let cut = part.items.len() < chosen.len();
-        part.rest_after = (more || cut).then(|| chosen[part.items.len() - 1].hash);
+        part.rest_after = (more || cut || is_short).then(|| chosen[part.items.len() - 1].hash);
         Ok(part)
     }
 

@@ -43,7 +43,14 @@ pub(super) fn heads(document: &Document, text: &str) -> Inspected<Vec<ChangeHash
     check(text)?;
     match seconds(text) {
         Some(seconds) => at_time(document, text, seconds),
-        None => document.heads_named(parts(text)).map_err(|fault| unnamed(&fault)),
+        None => document.heads_named(parts(text)).map_err(|fault| match fault {
+            HeadsFault::Unknown(_) if document.trimmed_until().is_some() => {
+                Box::new(unnamed(&fault).with_hint(
+                    "give at least eight digits; the change may also be further back than a node can load",
+                ))
+            }
+            fault => unnamed(&fault),
+        }),
     }
 }
 
@@ -67,6 +74,9 @@ fn at_time(document: &Document, text: &str, seconds: i64) -> Inspected<Vec<Chang
     if !heads.is_empty() {
         return Ok(heads);
     }
+    if document.trimmed_until().is_some() {
+        return Err(too_old());
+    }
     // A later change may carry an earlier time than the one that created the document.
     let timeline = document.timeline(None).unwrap_or_default();
     let created = timeline.iter().filter(|change| change.step == 1).map(|change| change.time_seconds).min();
@@ -74,6 +84,13 @@ fn at_time(document: &Document, text: &str, seconds: i64) -> Inspected<Vec<Chang
         created.and_then(rfc3339).map(|time| format!("; it was created at {time}")).unwrap_or_default();
     let problem = Problem::new(Code::UnknownHeads, format!("the document did not exist at {text}{since}"));
     Err(Box::new(problem.with_hint("use a later time; `starling history` lists the changes")))
+}
+
+/// Makes a read go back to an older snapshot. A client sees it only if that is too far.
+pub(super) fn too_old() -> Box<Problem> {
+    let problem =
+        Problem::new(Code::UnknownHeads, "that part of the history is further back than a node can load");
+    Box::new(problem.with_hint("use a later version; older changes stay in the store and in backups"))
 }
 
 /// RFC 3339 of a claimed time; nothing for one that no calendar holds.

@@ -12,6 +12,8 @@ use crate::id::ChangeHash;
 /// Bytes and operations of the newest changes that stay outside the horizon.
 const RECENT_BYTES_MAX: usize = 64 * 1024;
 const RECENT_OPS_MAX: u64 = 2_048;
+/// An actor with so many times the recent changes outside the horizon has a long branch. Tests have short histories.
+const BRANCH_FACTOR: usize = if cfg!(test) { 2 } else { 16 };
 
 pub(crate) struct Compactor {
     index: Index,
@@ -73,11 +75,24 @@ impl Compactor {
         });
         let light = light.count();
         let recent = if light == self.added.len() { recent } else { light };
+        let mut upcoming = upcoming.peekable();
+        let is_last = upcoming.peek().is_none();
         let newest = (0..index.changes() as NodeRef).rev().take(recent + 1).map(|change| vec![change]);
         // A change with an unknown dependency follows another upcoming one.
         let next = upcoming.filter_map(|hashes| hashes.iter().map(|hash| index.node_of(hash)).collect());
         let mut horizon =
             newest.chain(next).map(|changes| index.clock(changes)).reduce(Clock::meet).unwrap_or_default();
+        // After a partition, replaying a long branch once more costs less than giving all of it to automerge.
+        for changes in index.changes_by_actor().filter(|_| is_last) {
+            if changes
+                .iter()
+                .rev()
+                .nth(BRANCH_FACTOR * (recent + 1))
+                .is_some_and(|change| !index.covers(&horizon, *change))
+            {
+                horizon.merge(&index.clock([changes[changes.len() - 1 - recent]]));
+            }
+        }
         if let Some(base) = index.base() {
             horizon.merge(&base.horizon);
         }

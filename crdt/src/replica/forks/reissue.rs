@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::replay::{self, Lost};
-use crate::document::{Commit, Document, RULES};
+use crate::document::{Commit, Document, RULES, fits};
 use crate::history::{DocumentHistory, StoredChange, changes_up_to, frontier};
 use crate::id::{ChangeHash, DocumentName, SpaceId};
 use crate::planted::is_planted;
@@ -41,7 +41,11 @@ impl Core {
         let is_lost =
             |hash: &ChangeHash| rows.get(hash).is_some_and(|row| row.code.as_deref() == Some(FORKED));
         let lost: Hashes = own.iter().copied().filter(is_lost).collect();
-        if lost.is_empty() || is_planted("forget-cut-edits") {
+        // Re-issuing builds the whole history. Where that is too long, the edits stay in quarantine.
+        if lost.is_empty()
+            || !fits(self.loaded_history(id, document)?.shown())
+            || is_planted("forget-cut-edits")
+        {
             return Ok(());
         }
         let tips = frontier(&step.transaction, index, document)?;

@@ -18,6 +18,8 @@ const ROUNDS_MAX: u32 = 32;
 struct Tracked {
     is_loading: bool,
     has_failed: bool,
+    /// The write that has waited longest, and for how many loads.
+    first: Option<RequestTicket>,
     rounds: u32,
     writes: Vec<(RequestTicket, Write)>,
     bytes: usize,
@@ -92,13 +94,22 @@ impl Loads {
             return Vec::new();
         };
         self.running = self.running.saturating_sub(1);
-        let next = Tracked { has_failed: !has_succeeded, rounds: tracked.rounds + 1, ..Tracked::default() };
+        let first = tracked.writes.first().map(|(ticket, _)| *ticket);
+        let rounds = if first == tracked.first { tracked.rounds + 1 } else { 1 };
+        let next = Tracked { has_failed: !has_succeeded, first, rounds, ..Tracked::default() };
         std::mem::replace(tracked, next).writes
     }
 
-    /// Forgets a document, unless its writes started another load.
+    /// Forgets a document, unless its load failed or its writes started another.
     pub(in crate::replica) fn settle(&mut self, key: &DocumentKey) {
-        if !self.is_loading(key) {
+        if self.documents.get(key).is_some_and(|tracked| !tracked.is_loading && !tracked.has_failed) {
+            self.documents.remove(key);
+        }
+    }
+
+    /// A step has loaded the document, so an earlier failure is over.
+    pub(in crate::replica) fn succeeded(&mut self, key: &DocumentKey) {
+        if self.documents.get(key).is_some_and(|tracked| tracked.has_failed) {
             self.documents.remove(key);
         }
     }

@@ -9,7 +9,7 @@ use crate::view::SnapshotOffer;
 use crate::view::replay::{Replay, Replayed, Stop};
 
 /// So many bytes in at least so many changes are worth a snapshot, too.
-const LONG_BYTES: u64 = 4 * 1024 * 1024;
+const LONG_BYTES: u64 = 512 * 1024;
 const LONG_CHANGES_MIN: u64 = 8;
 /// Largest snapshot that is restored with [`Effort::Brief`].
 const BRIEF_SNAPSHOT_BYTES: usize = 256 * 1024;

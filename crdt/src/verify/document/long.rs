@@ -1,0 +1,89 @@
+//! Checks a long history in bounded memory, and its cache rows.
+
+use super::{Checked, DocumentCheck, Good, verified};
+use crate::history::{Frontier, Source, Start};
+use crate::store::cache::{self, Cache};
+use crate::store::tables::{FrontierRecord, MetaRecord, QuarantineRecord, record, walk_prefix};
+use crate::store::{StoreError, StoreRead, Table};
+use crate::view::Size;
+
+impl DocumentCheck<'_> {
+    /// None unless the history is long and sound. Telling what is wrong takes all of it in memory.
+    pub(super) fn stream(
+        mut self,
+        store: &dyn StoreRead,
+        meta: MetaRecord,
+    ) -> Result<Option<Checked>, StoreError> {
+        let (authors, name) = (self.space, self.name.clone());
+        let source = Source { store, space: authors.index, name: &name };
+        if source.record()?.is_none_or(|record| record.changes < cache::interval())
+            || source.has_rows(Table::Forks)?
+        {
+            return Ok(None);
+        }
+        let (prefix, mut tips, mut is_sound, mut quarantined) =
+            (authors.index.document_rows(&name), Frontier::new(), true, 0);
+        walk_prefix(store, Table::Deltas, &prefix, |key, value| {
+            match verified(authors, &name, key, value) {
+                Ok(Good { stored, delta, .. }) => {
+                    let last = tips.insert(
+                        delta.delta().actor,
+                        FrontierRecord { seq: delta.last_seq(), hash: delta.last_hash() },
+                    );
+                    is_sound &= stored.pending_bytes() == 0
+                        && delta.delta().first_seq == last.map_or(1, |last| last.seq + 1);
+                    (self.done.deltas, self.done.arrival) =
+                        (self.done.deltas + 1, self.done.arrival.max(stored.arrival));
+                }
+                Err(_) => is_sound = false,
+            }
+            Ok(())
+        })?;
+        walk_prefix(store, Table::Quarantine, &prefix, |_, value| {
+            quarantined += 1;
+            is_sound &= record::<QuarantineRecord>(value, "quarantine record").is_ok();
+            Ok(())
+        })?;
+        if !is_sound || self.done.arrival > meta.arrival || source.frontier() != Ok(tips) {
+            return Ok(None);
+        }
+        let Ok((history, _)) =
+            source.load(authors.space, Start::Nothing, &|actor| Ok(authors.incarnation(actor).cloned()))
+        else {
+            return Ok(None);
+        };
+        (self.done.changes, self.history) = (history.changes(), history);
+        self.record(store, meta)?;
+        if !self.done.wrong.findings.is_empty() || self.history.excluded().len() != quarantined {
+            return Ok(None);
+        }
+        self.caches(store)?;
+        Ok(Some(self.done))
+    }
+
+    /// A stale row is no damage: whether one fits the history is checked whenever it is used.
+    pub(super) fn caches(&mut self, store: &dyn StoreRead) -> Result<(), StoreError> {
+        if !(Size { changes: self.history.changes(), bytes: self.history.change_bytes() }).is_long() {
+            return Ok(());
+        }
+        // A damaged history is no measure.
+        if self.done.wrong.findings.is_empty() {
+            for key in (Source { store, space: self.space.index, name: &self.name }).wrong_snapshots()? {
+                self.found("cache", "a cached snapshot differs from history; it will be rebuilt");
+                self.done.wrong.mend.batch.remove(Table::Meta, key);
+            }
+        }
+        for kind in Cache::ALL {
+            for (key, value) in kind.rows(store, self.space.index, &self.name)? {
+                if !cache::is_intact(&key, &value) {
+                    self.found(
+                        "cache",
+                        "a cached snapshot or index is damaged; it will be rebuilt from history",
+                    );
+                    self.done.wrong.mend.batch.remove(Table::Meta, key);
+                }
+            }
+        }
+        Ok(())
+    }
+}
