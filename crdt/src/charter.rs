@@ -120,6 +120,7 @@ pub struct Charter {
     frontiers: BTreeMap<usize, Vec<usize>>,
     /// Statements of each issuer beyond the ordinary bounds.
     reserve_used: BTreeMap<AuthorKey, usize>,
+    needed: capacity::Needed,
     invites: BTreeMap<StatementId, InviteState>,
     offline_keys: BTreeSet<(AuthorKey, StatementId)>,
     joins: usize,
@@ -137,6 +138,7 @@ impl Charter {
             graph: Graph::default(),
             frontiers: BTreeMap::new(),
             reserve_used: BTreeMap::new(),
+            needed: capacity::Needed::default(),
             invites: BTreeMap::new(),
             offline_keys: BTreeSet::new(),
             joins: 0,
@@ -163,6 +165,8 @@ impl Charter {
             return Err(InsertError::ForeignSpace(statement.space));
         }
         let id = statement.id();
+        // Also for a removal that already waits: its issuer may have become an admin here since.
+        self.reserve_past(&statement);
         if self.graph.holds(id) {
             return Ok(Inserted::Known);
         }

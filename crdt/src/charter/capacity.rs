@@ -1,11 +1,52 @@
 //! Bounds on the size of a charter, arranged so that filling it cannot block a revocation.
+//!
+//! Nodes can fill up with different statements, and a removal needs those that its issuer has. A full node therefore
+//! follows citations back from an admin's waiting removal, and admits exactly those IDs when a sync repeats them.
 
+use std::collections::BTreeSet;
+
+use super::graph::Graph;
 use super::{Amendment, Charter, InsertError, Statement, StatementBody, VerifiedStatement};
-use crate::id::AuthorKey;
+use crate::id::{AuthorKey, StatementId};
 use crate::limits::{
     REMOVALS_MAX, STATEMENTS_JOINS_MAX, STATEMENTS_MAX, STATEMENTS_RESERVE, STATEMENTS_STRUCK_MAX,
     STRUCK_REMOVALS_OF_KEY_MAX, SUCCESSIONS_OF_KEY_MAX,
 };
+
+/// Multiple of the ordinary bounds that admins' removals and their past may reach.
+const ADMIN_FACTOR: usize = 3;
+/// The same for the past of founders' removals. It holds this node's charter and the founder's, both filled by admins.
+const FOUNDER_FACTOR: usize = 8;
+/// IDs past which a [`Past`] starts again, because an admin can cite statements that do not exist.
+const PAST_IDS_MAX: usize = 4 * STATEMENTS_MAX;
+
+/// What waiting removals need. The founders' part is separate, so that no other admin can displace it.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Needed {
+    by_admins: Past,
+    by_founders: Past,
+}
+
+/// Missing statements that removals cite, directly or indirectly. An ID stays if the statement that cited it is evicted.
+#[derive(Debug, Clone, Default)]
+struct Past(BTreeSet<StatementId>);
+
+impl Past {
+    /// Adds the missing ones of `tips`, and their past as far as waiting statements show it.
+    fn trace(&mut self, graph: &Graph, tips: &[StatementId]) {
+        if self.0.len() >= PAST_IDS_MAX {
+            self.0.clear();
+        }
+        let mut open = graph.missing(tips);
+        while let Some(id) = open.pop() {
+            if self.0.insert(id)
+                && let Some(waiting) = graph.waiting(id)
+            {
+                open.extend(graph.missing(&waiting.tips));
+            }
+        }
+    }
+}
 
 impl Charter {
     /// Whether a statement that `from` sends may be inserted.
@@ -40,11 +81,25 @@ impl Charter {
             || self.authority.removals().filter(is_own_and_struck).count() >= STRUCK_REMOVALS_OF_KEY_MAX
     }
 
+    /// Reserves room for what a statement cites, if it is an admin's removal or in the past of one.
+    pub(super) fn reserve_past(&mut self, statement: &VerifiedStatement) {
+        let removes = is_removal(statement) && self.has_reserve(statement);
+        let is_founder = self.genesis.is_founder(statement.issuer);
+        let Needed { by_admins, by_founders } = &mut self.needed;
+        for (past, is_own) in [(by_admins, !is_founder), (by_founders, is_founder)] {
+            if (removes && is_own) || past.0.contains(&statement.id()) {
+                past.trace(&self.graph, &statement.tips);
+            }
+        }
+    }
+
     /// Checks that the charter has room for a statement.
     pub(super) fn room_for(&self, statement: &VerifiedStatement) -> Result<(), InsertError> {
-        // Nodes can fill up with different statements, and a removal needs those that its issuer has.
-        let is_needed = || self.graph.waiting().any(|waiting| self.has_reserve(waiting));
-        if self.fits(statement, 1) || self.has_reserve(statement) || (self.fits(statement, 2) && is_needed())
+        let is_in = |past: &Past| past.0.contains(&statement.id());
+        if self.fits(statement)
+            || self.has_reserve(statement)
+            || (is_in(&self.needed.by_admins) && self.is_below(ADMIN_FACTOR))
+            || (is_in(&self.needed.by_founders) && self.is_below(FOUNDER_FACTOR))
         {
             Ok(())
         } else {
@@ -54,20 +109,28 @@ impl Charter {
 
     /// Counts a statement that is about to be added.
     pub(super) fn charge(&mut self, statement: &VerifiedStatement) {
-        if !self.fits(statement, 1) {
+        self.needed.by_admins.0.remove(&statement.id());
+        self.needed.by_founders.0.remove(&statement.id());
+        // A ticket holder can make an admin witness joins, so those must not use up its reserve.
+        if !self.fits(statement) && may_use_reserve(statement) {
             *self.reserve_used.entry(statement.issuer).or_default() += 1;
         }
         self.joins += usize::from(self.counts_as_join(statement));
     }
 
-    /// Whether the statement is within `factor` times the ordinary bounds.
-    fn fits(&self, statement: &VerifiedStatement, factor: usize) -> bool {
+    /// Whether the statement is within the ordinary bounds.
+    fn fits(&self, statement: &VerifiedStatement) -> bool {
         let kind_fits = if is_removal(statement) {
-            self.authority.removals().len() < factor * REMOVALS_MAX
+            self.authority.removals().len() < REMOVALS_MAX
         } else {
-            self.joins < factor * STATEMENTS_JOINS_MAX || !self.counts_as_join(statement)
+            self.joins < STATEMENTS_JOINS_MAX || !self.counts_as_join(statement)
         };
-        kind_fits && self.len() < factor * STATEMENTS_MAX
+        kind_fits && self.len() < STATEMENTS_MAX
+    }
+
+    /// Whether the charter is below `factor` times the bounds on statements and removals.
+    fn is_below(&self, factor: usize) -> bool {
+        self.len() < factor * STATEMENTS_MAX && self.authority.removals().len() < factor * REMOVALS_MAX
     }
 
     /// Any member can issue frontier parts, so they share the bound on joins.
@@ -81,17 +144,18 @@ impl Charter {
     /// Whether the statement is part of a removal by an admin who has reserve left.
     fn has_reserve(&self, statement: &VerifiedStatement) -> bool {
         let issuer = statement.issuer;
-        let removes = match statement.amendment() {
-            Some(amendment) => !matches!(amendment, Amendment::Succession(_)),
-            None => matches!(statement.body, StatementBody::CloseInvite(_)),
-        };
         // An admin can appoint more admins, each with a reserve, so the last room is the founders'.
-        let is_bounded =
-            self.len() < 3 * STATEMENTS_MAX && self.authority.removals().len() < 3 * REMOVALS_MAX;
-        removes
+        may_use_reserve(statement)
             && self.reserve_used.get(&issuer).is_none_or(|used| *used < STATEMENTS_RESERVE)
-            && (is_bounded || self.genesis.is_founder(issuer))
+            && (self.is_below(ADMIN_FACTOR) || self.genesis.is_founder(issuer))
             && self.is_admin(issuer)
+    }
+}
+
+fn may_use_reserve(statement: &VerifiedStatement) -> bool {
+    match statement.amendment() {
+        Some(amendment) => !matches!(amendment, Amendment::Succession(_)),
+        None => matches!(statement.body, StatementBody::CloseInvite(_)),
     }
 }
 

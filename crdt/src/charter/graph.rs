@@ -205,8 +205,8 @@ impl Graph {
         &self.entries[position].parents
     }
 
-    pub(super) fn waiting(&self) -> impl Iterator<Item = &VerifiedStatement> {
-        self.waiting.values().map(|waiting| &waiting.statement)
+    pub(super) fn waiting(&self, id: StatementId) -> Option<&VerifiedStatement> {
+        self.waiting.get(&id).map(|waiting| &waiting.statement)
     }
 
     /// Which of these have not been judged: absent, or waiting themselves. What those wait for in turn is not

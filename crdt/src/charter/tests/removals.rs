@@ -92,6 +92,41 @@ fn nodes_filled_with_different_joins_still_apply_a_revocation() {
     assert!(other.is_removed(who(2).key()));
 }
 
+/// Copies of one join that the founder witnessed, each citing the one before. They are not signed, to save time.
+fn join_chain(charter: &Charter, invite: StatementId, member: u8, length: usize) -> Vec<VerifiedStatement> {
+    let body = join(charter, invite, 50, member);
+    let mut drafts = Drafts::new(charter.space(), who(1).key(), vec![invite], TIME);
+    for _ in 0..length {
+        drafts.push(body.clone());
+    }
+    drafts.finish().into_iter().map(|draft| draft.0.for_trial()).collect()
+}
+
+#[test]
+fn a_full_charter_admits_the_past_of_a_revocation_and_nothing_else() {
+    for (length, syncs) in [(3, 2), (STATEMENTS_WAITING_MAX + 10, 3)] {
+        let mut node = charter();
+        add(&mut node, 1, grant(2, Role::Writer, ""));
+        let id = add(&mut node, 1, invite(50, Role::Writer, "", None));
+        let mut sent = join_chain(&node, id, 3, length);
+        sent.extend(revocation(node.space(), vec![sent[length - 1].id()], 0));
+        let filler = join_chain(&node, id, 4, 1).remove(0);
+        let mut forged = Drafts::new(node.space(), who(2).key(), vec![filler.id()], TIME);
+        forged.push(StatementBody::CloseInvite(CloseInvite { invite: id }));
+        let forged = forged.finish().remove(0).sign(&who(2)).unwrap();
+        node.joins = STATEMENTS_JOINS_MAX;
+        for _ in 0..syncs {
+            node.insert(forged.clone()).unwrap();
+            assert!(matches!(node.insert(filler.clone()), Err(InsertError::Full(_))));
+            for statement in &sent {
+                node.insert(statement.clone()).ok();
+            }
+        }
+        assert!(node.is_removed(who(2).key()), "a past of {length}");
+        assert!(node.reserve_used.is_empty());
+    }
+}
+
 #[test]
 fn a_struck_grant_does_not_mark_a_node_as_offline() {
     let mut charter = charter();
