@@ -245,11 +245,11 @@ impl Charter {
     /// The statements in effect that no other in effect cites, sorted: what a new incarnation or
     /// statement cites. At most [`TIPS_MAX`]; of more, those that took effect here first.
     pub fn tips(&self) -> Vec<StatementId> {
-        self.graph.tips(TIPS_MAX, &[])
+        self.graph.tips(TIPS_MAX)
     }
 
     /// As [`Self::tips`], and certain to carry the rights of `author` even when there are more tips
-    /// than may be cited.
+    /// than may be cited. It then prefers the newest tips of each issuer.
     pub fn tips_for(&self, author: AuthorKey) -> Vec<StatementId> {
         self.citing(author, None)
     }
@@ -332,7 +332,7 @@ impl Charter {
     /// Tips to tell a peer, sorted, at most [`STATEMENT_TIPS_TOLD_MAX`]: whoever holds all of them holds
     /// this charter.
     pub fn told_tips(&self) -> Vec<StatementId> {
-        self.graph.tips(STATEMENT_TIPS_TOLD_MAX, &[])
+        self.graph.tips(STATEMENT_TIPS_TOLD_MAX)
     }
 
     /// The statements in effect that neither are among `tips` nor cited by them, in causal order: what to
@@ -385,7 +385,9 @@ impl Charter {
         let link_of = |right: Right| titles.clone().find(|title| title.right == right)?.links().next_back();
         let links = self.rights_of(author).into_iter().filter_map(link_of);
         let invites = invites.into_iter().filter_map(|invite| self.graph.position(invite));
-        self.graph.tips(TIPS_MAX, &invites.chain(links).collect::<Vec<_>>())
+        // A grant readmits a key only if it cites the revocation.
+        let older = self.authority.removals().len().saturating_sub(TIPS_MAX / 4);
+        self.graph.citations(TIPS_MAX, invites.chain(links).chain(self.authority.removals().skip(older)))
     }
 
     fn may(&self, author: AuthorKey, role: Role, document: &DocumentName) -> bool {

@@ -3,6 +3,7 @@
 //! Positions are places in the order in which statements took effect here. They differ between
 //! nodes; every verdict speaks of closures and identifiers only.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::{VerifiedStatement, VoidReason};
@@ -160,23 +161,40 @@ impl Graph {
         }
     }
 
-    /// Up to `max` statements to cite, sorted: the tips, and when they are more than that, the
-    /// statements at `needed` first.
-    pub(super) fn tips(&self, max: usize, needed: &[usize]) -> Vec<StatementId> {
-        let chosen: BTreeSet<usize> = if self.tips.len() <= max {
-            self.tips.clone()
-        } else {
-            let needed = needed.iter().take(max / 2).copied();
-            let mut chosen: BTreeSet<usize> = needed.collect();
-            for tip in &self.tips {
-                if chosen.len() == max {
-                    break;
-                }
-                chosen.insert(*tip);
+    /// The first `max` tips that took effect here, sorted.
+    pub(super) fn tips(&self, max: usize) -> Vec<StatementId> {
+        self.sorted_ids(self.tips.iter().copied().take(max))
+    }
+
+    /// Up to `max` statements to cite, sorted. If the tips are more than that, `needed` comes first, then the newest
+    /// tips. Issuers take turns, so that one key cannot displace the others.
+    pub(super) fn citations(&self, max: usize, needed: impl Iterator<Item = usize>) -> Vec<StatementId> {
+        if self.tips.len() <= max {
+            return self.tips(max);
+        }
+        // Positions do not show age in a charter that was loaded from a store.
+        let mut newest: Vec<usize> = self.tips.iter().copied().collect();
+        newest.sort_by_key(|at| Reverse((self.statement(*at).time.0, self.rank(*at))));
+        let mut turns: BTreeMap<AuthorKey, usize> = BTreeMap::new();
+        let mut queue = Vec::with_capacity(newest.len());
+        for at in newest {
+            let turn = turns.entry(self.statement(at).issuer).or_default();
+            queue.push((*turn, at));
+            *turn += 1;
+        }
+        queue.sort_by_key(|(turn, _)| *turn);
+        let mut chosen: BTreeSet<usize> = needed.take(max / 2).collect();
+        for (_, at) in queue {
+            if chosen.len() == max {
+                break;
             }
-            chosen
-        };
-        let mut ids: Vec<_> = chosen.into_iter().map(|at| self.statement(at).id()).collect();
+            chosen.insert(at);
+        }
+        self.sorted_ids(chosen.into_iter())
+    }
+
+    fn sorted_ids(&self, positions: impl Iterator<Item = usize>) -> Vec<StatementId> {
+        let mut ids: Vec<_> = positions.map(|at| self.statement(at).id()).collect();
         ids.sort();
         ids
     }

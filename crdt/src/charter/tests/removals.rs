@@ -169,3 +169,20 @@ fn a_holder_of_a_bootstrap_secret_cannot_evict_the_fleet_by_rotating_its_key() {
     assert_eq!(void_reason(&mut charter, backdated), VoidReason::NotAdmin);
     assert!(charter.is_member(who(2).key()));
 }
+
+#[test]
+fn a_flood_of_tips_does_not_displace_the_newest_statement_of_any_issuer() {
+    let mut charter = charter();
+    let base = add(&mut charter, 1, grant(2, Role::Admin, ""));
+    let (founder, flooder, body) = (who(1).key(), who(2).key(), grant(3, Role::Reader, ""));
+    let mut tip = |issuer: AuthorKey, time: i64| {
+        let mut drafts = Drafts::new(charter.space(), issuer, vec![base], WallTime(time));
+        let id = drafts.push(body.clone());
+        charter.insert(drafts.finish().remove(0).0.for_trial()).unwrap();
+        id
+    };
+    let flood: Vec<_> = (1..=300).map(|time| tip(flooder, time)).collect();
+    let honest = tip(founder, 0);
+    let cited = charter.tips_for(founder);
+    assert!(cited.contains(&honest) && cited.contains(&flood[299]) && !cited.contains(&flood[0]));
+}
