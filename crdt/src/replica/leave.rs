@@ -12,7 +12,7 @@ use super::effect::{Effect, Refusal};
 use super::space::still_leaving;
 use super::step::Step;
 use crate::id::SpaceId;
-use crate::store::tables::{SpaceIndex, Transaction, gossip_key_key, leaving_key};
+use crate::store::tables::{SpaceIndex, Transaction, evicted_key, gossip_key_key, leaving_key};
 use crate::store::{KeyRange, Store, StoreError, StoreRead, Table, after_prefix, cache};
 use crate::time::Moment;
 
@@ -99,7 +99,8 @@ fn remove_some(transaction: &mut Transaction<'_>, index: SpaceIndex) -> Result<b
     transaction.make_room();
     let mut room = ROWS_REMOVED_MAX;
     let own = Table::OF_SPACES.into_iter().map(|table| (table, index.all()));
-    for (table, prefix) in own.chain([(Table::Meta, cache::space_prefix(index))]) {
+    let meta = [cache::space_prefix(index), evicted_key(&index.all())];
+    for (table, prefix) in own.chain(meta.map(|prefix| (Table::Meta, prefix))) {
         room -= remove_page(transaction, table, &prefix, room)?;
         if room == 0 {
             return Ok(false);

@@ -15,7 +15,7 @@ pub use keys::{SpaceIndex, changed_key, delta_key, frontier_key, named_key};
 
 use super::{KeyRange, Row, StoreError, StoreRead, Table, WriteBatch, after_prefix};
 use crate::codec::{self, encode};
-use crate::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
+use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::time::WallTime;
 
 /// A space this node holds.
@@ -162,6 +162,31 @@ pub const FORKED: &str = "forked";
 pub const REISSUED: &str = "reissued";
 /// Replaces [`FORKED`] on the author's node if it cannot write the edit again.
 pub const NOT_REISSUED: &str = "not-reissued";
+
+/// A [`NOT_REISSUED`] edit whose change was dropped from history for a pinned branch.
+///
+/// It is stored in [`Table::Meta`], because every row of [`Table::Quarantine`] must name a change in history.
+#[derive(Debug, Encode, Decode)]
+#[cbor(map)]
+pub(crate) struct EvictedRecord {
+    #[n(0)]
+    pub(crate) change: ChangeHash,
+    #[n(1)]
+    pub(crate) row: QuarantineRecord,
+    #[n(2)]
+    pub(crate) author: AuthorKey,
+    #[n(3)]
+    pub(crate) actor: Actor,
+    #[n(4)]
+    pub(crate) seq: u64,
+    #[n(5)]
+    pub(crate) time_seconds: i64,
+}
+
+/// Turns a key or prefix of [`Table::Quarantine`] into that of an [`EvictedRecord`].
+pub(crate) fn evicted_key(quarantine_key: &[u8]) -> Vec<u8> {
+    [b"evicted/".as_slice(), quarantine_key].concat()
+}
 
 /// Two signed runs of one actor that disagree: proof of equivocation.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]

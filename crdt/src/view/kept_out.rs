@@ -1,6 +1,7 @@
 //! What is kept out of documents, and which authors contradicted themselves: evidence, as the store holds it.
 //!
-//! Promises: every answer is bounded; of a change that is told, who wrote it is checked by a signature.
+//! Promises: every answer is bounded; of a change that is told, who wrote it is checked by a signature, except for
+//! this node's own edits that are no longer in history.
 //! Leaves out why a rule is as it is, and what to do.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +16,9 @@ use crate::history::{Source, chunks_up_to, frontier, stored_delta};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::incarnation::Incarnation;
 use crate::proof::{ForkProof, ProvenFork};
-use crate::store::tables::{ForkRecord, QuarantineRecord, SpaceIndex, delta_key, record, walk_prefix};
+use crate::store::tables::{
+    EvictedRecord, ForkRecord, QuarantineRecord, SpaceIndex, delta_key, evicted_key, record, walk_prefix,
+};
 use crate::store::{KeyRange, Row, StoreError, StoreRead, Table, after_prefix};
 use crate::time::WallTime;
 
@@ -63,7 +66,7 @@ pub struct KeptOutWriter {
 pub struct KeptOutDocument {
     /// The document.
     pub document: DocumentName,
-    /// In causal order; those at fault themselves come first.
+    /// In causal order; those at fault themselves come first. Edits that are no longer in history come last.
     pub changes: Vec<KeptOut>,
     /// How many more there are.
     pub more: u64,
@@ -143,7 +146,7 @@ impl Reader {
         let name = match document {
             Some(name) if after.is_none() => name.clone(),
             Some(_) => return Ok(None),
-            None => match first_document(self.store(), index, Table::Quarantine, after)? {
+            None => match first_document(self.store(), index, after)? {
                 Some(name) => name,
                 None => return Ok(None),
             },
@@ -156,14 +159,28 @@ impl Reader {
             rows.insert(hash, record(value, "quarantine record")?);
             Ok(())
         })?;
+        let (mut changes, mut more) = (Vec::new(), 0_u64);
+        walk_prefix(self.store(), Table::Meta, &evicted_key(&prefix), |_, value| {
+            // No repair covers these rows, so a damaged one is only counted.
+            match record::<EvictedRecord>(value, "evicted edit") {
+                Ok(edit) if rows.contains_key(&edit.change) => {}
+                Ok(edit) if changes.len() < DOCUMENT_CHANGES_MAX => changes.push(evicted(edit)),
+                _ => more += 1,
+            }
+            Ok(())
+        })?;
+        changes.sort_by_key(|kept| (kept.writer.time_seconds, kept.writer.seq));
         if rows.is_empty() {
-            return Ok(None);
+            let has_any = more > 0 || !changes.is_empty();
+            return Ok(has_any.then_some(KeptOutDocument { document: name, changes, more }));
         }
         let tips = frontier(self.store(), index, &name)?;
         let shown = Source { store: self.store(), space: index, name: &name }.shown(&tips)?;
         let shown = shown.into_iter().map(|(actor, tip)| (actor, tip.seq)).collect();
         let chunks = chunks_up_to(self.store(), index, &name, &tips, &shown, &|_| true)?;
-        let found = self.kept_out_of(space, &name, rows, &chunks)?;
+        let mut found = self.kept_out_of(space, &name, rows, &chunks)?;
+        found.changes.extend(changes);
+        found.more += more;
         Ok(Some(found))
     }
 
@@ -263,24 +280,48 @@ impl Reader {
     }
 }
 
-/// The first document after another of which a table keyed by documents has rows.
+/// The first document after another that has quarantined or evicted changes.
 fn first_document(
     store: &dyn StoreRead,
     index: SpaceIndex,
-    table: Table,
     after: Option<&DocumentName>,
 ) -> Result<Option<DocumentName>, StoreError> {
-    let all = index.all();
-    let end = after_prefix(&all);
+    let (all, past) = (index.all(), after.and_then(|name| after_prefix(&index.document_rows(name))));
+    let start = past.as_deref().unwrap_or(&all);
+    let held = first_name(store, Table::Quarantine, &all, start)?;
+    let dropped = first_name(store, Table::Meta, &evicted_key(&all), &evicted_key(start))?;
+    Ok(held.into_iter().chain(dropped).min())
+}
+
+/// The document name that follows the prefix `all` in the first key from `start` on.
+fn first_name(
+    store: &dyn StoreRead,
+    table: Table,
+    all: &[u8],
+    start: &[u8],
+) -> Result<Option<DocumentName>, StoreError> {
+    let end = after_prefix(all);
     let end = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-    let past = after.and_then(|name| after_prefix(&index.document_rows(name)));
-    let start = Bound::Included(past.as_deref().unwrap_or(&all));
+    let start = Bound::Included(start);
     let first = store.rows(table, KeyRange { start, end }, 1)?;
     let Some((key, _)) = first.first() else { return Ok(None) };
     let name = key.get(all.len()..).and_then(|rest| rest.split(|byte| *byte == 0).next());
     let name =
         name.and_then(|name| std::str::from_utf8(name).ok()).and_then(|name| DocumentName::new(name).ok());
     name.map(Some).ok_or_else(|| StoreError::Corrupt("a quarantine key is malformed".into()))
+}
+
+fn evicted(edit: EvictedRecord) -> KeptOut {
+    let EvictedRecord { change, row, author, actor, seq, time_seconds } = edit;
+    KeptOut {
+        change,
+        reason: row.reason,
+        code: row.code,
+        since: row.since,
+        writer: KeptOutWriter { author, actor, seq, time_seconds },
+        rests_on: Vec::new(),
+        holds_back: None,
+    }
 }
 
 /// Of each change that is kept out, those directly on it that are kept out, too.

@@ -164,3 +164,20 @@ fn an_original_that_a_pin_brings_back_does_not_count_beside_its_reissue() {
     scene.mesh.assert_shown(&[1, 2], scene.space, "doc", Some(r#"{"l":[],"n":{"$counter":1}}"#));
     scene.ends_as(r#"{"a":1,"l":[],"n":{"$counter":11}}"#);
 }
+
+#[test]
+fn a_list_edit_stays_in_quarantine_when_a_pin_drops_its_branch() {
+    let mut scene = Scene::new(0);
+    scene.feed(0, "abc");
+    scene.feed(1, "x");
+    let insert = Edit::Insert { pointer: "/l/0".parse().unwrap(), value: Json::String("milk".into()) };
+    scene.mesh.write(1, scene.space, "doc", insert).unwrap();
+    scene.mesh.revoke(0, scene.space, 3).unwrap();
+    scene.ends_as(r#"{"a":1,"b":1,"c":1,"l":[],"n":{"$counter":0}}"#);
+    let node = &scene.mesh.nodes[1];
+    let found = node.reader.kept_out(scene.space, None, None).unwrap().unwrap();
+    let kept = found.changes.last().unwrap();
+    assert_eq!((kept.code.as_deref(), kept.writer.author), (Some("not-reissued"), node.key));
+    assert!(kept.reason.ends_with(r#"insert "milk" into /l"#), "{}", kept.reason);
+    assert_eq!(node.reader.kept_out(scene.space, None, Some(&found.document)).unwrap(), None);
+}

@@ -2,16 +2,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::id::{Actor, DocumentName, SpaceId};
+use crate::history::{chunks_up_to, frontier};
+use crate::id::{Actor, ChangeHash, DocumentName, SpaceId};
 use crate::replica::core::Core;
 use crate::replica::effect::Refusal;
+use crate::replica::review::quarantine_rows;
+use crate::replica::space::Space;
 use crate::replica::step::Step;
 use crate::store::Table;
-use crate::store::tables::{DeltaRecord, delta_key, record, walk_prefix};
+use crate::store::tables::{
+    DeltaRecord, EvictedRecord, NOT_REISSUED, delta_key, evicted_key, record, walk_prefix,
+};
 
 impl Core {
     /// Drops the cut changes of `losers` and everything that depends on them. All of that is in quarantine, and this
-    /// node's own part has been re-issued or logged.
+    /// node's own part has been re-issued or stays listed there.
     pub(super) fn evict(
         &mut self,
         step: &mut Step<'_>,
@@ -45,6 +50,7 @@ impl Core {
             Ok(())
         })?;
         let touch = self.last_touch(step, id, document)?;
+        keep_lost_edits(step, space, document, &dropped)?;
         for (key, delta) in shortened {
             match delta {
                 Some(delta) => step.transaction.put(Table::Deltas, key, &delta),
@@ -69,4 +75,34 @@ impl Core {
         step.touch(id, document, touch);
         Ok(())
     }
+}
+
+/// Keeps the values of this node's edits among `dropped` that it could not write again.
+fn keep_lost_edits(
+    step: &mut Step<'_>,
+    space: &Space,
+    document: &DocumentName,
+    dropped: &BTreeSet<ChangeHash>,
+) -> Result<(), Refusal> {
+    let index = space.index;
+    let mut rows = quarantine_rows(&step.transaction, index, document)?;
+    rows.retain(|hash, row| dropped.contains(hash) && row.code.as_deref() == Some(NOT_REISSUED));
+    if rows.is_empty() {
+        return Ok(());
+    }
+    let tips = frontier(&step.transaction, index, document)?;
+    for chunk in chunks_up_to(&step.transaction, index, document, &tips, &BTreeMap::new(), &|_| true)? {
+        let Some(row) = rows.remove(&chunk.hash) else { continue };
+        let author = space.author(&step.transaction, chunk.actor)?;
+        let edit = EvictedRecord {
+            change: chunk.hash,
+            row,
+            author,
+            actor: chunk.actor,
+            seq: chunk.seq,
+            time_seconds: chunk.time,
+        };
+        step.transaction.put(Table::Meta, evicted_key(&index.quarantined(document, chunk.hash)), &edit);
+    }
+    Ok(())
 }
