@@ -84,7 +84,8 @@ fn a_withdrawn_secret_keeps_its_hosts_and_admits_no_more() {
     until("a knows b's version", TIMEOUT, || json(&a, "members")["items"][1]["version"].is_string());
     let key = home.path("admin.pem");
     let as_admin = |args: &[&str]| a.run(&[args, &["--admin-key", &key]].concat()).expect(0);
-    as_admin(&["invite", "close", &home.invite]);
+    let closed = as_admin(&["invite", "close", &home.invite]).stdout;
+    assert!(closed.contains("revoked the bootstrap secret's key ("), "{closed}");
     b.kill();
     let b = home.start("b", "bootstrap");
     replicates(&b, &a, "after");

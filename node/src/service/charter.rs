@@ -148,6 +148,7 @@ fn plan_removal(planner: &Planner<'_>, roster: &Roster, asked: &Revoke) -> Plann
 
     let plan = planner.remove(&removal)?;
     let mut change = describe(&plan, roster, named);
+    name_bootstrap_keys(charter, &mut change);
     let remains = |key: &AuthorKey| plan.removed.binary_search(key).is_err();
     let admitted = charter.members().filter(|member| match member.admitted {
         Admitted::Founder => false,
@@ -163,6 +164,20 @@ fn plan_removal(planner: &Planner<'_>, roster: &Roster, asked: &Revoke) -> Plann
         return Ok((change, plan.drafts));
     }
     Err(would_stall(change.outdated.into_iter().map(|holder| holder.name)))
+}
+
+/// A bootstrap secret's key runs no node, so the roster has no name for it.
+fn name_bootstrap_keys(charter: &Charter, change: &mut CharterChange) {
+    let keys = charter.invites().map(|state| state.invite().invite_key);
+    let keys: Vec<String> = keys
+        .filter(|key| charter.is_offline_key(*key) && !charter.is_admin(*key))
+        .map(|key| key.to_string())
+        .collect();
+    for holder in change.members.iter_mut().chain(&mut change.revoked) {
+        if keys.contains(&holder.key) {
+            "the bootstrap secret's key".clone_into(&mut holder.name);
+        }
+    }
 }
 
 /// The error for a removal that these members, on an older release, would not understand.
