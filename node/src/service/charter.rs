@@ -50,23 +50,7 @@ impl Service {
         let (node, space) = self.authorize_space(Role::Admin, space, Part::Whole)?;
         let signing =
             Signing { issuer: asked.issuer.as_deref().map(key).transpose()?, dry_run: asked.dry_run };
-        let prefix = asked.prefix.map(Prefix::new).transpose().map_err(malformed)?;
-        let name = asked.name.map(Label::new).transpose().map_err(malformed)?;
-        let role = report::role_for_core(asked.role.unwrap_or(Role::Writer));
-        let plan = move |planner: &Planner<'_>, roster: &Roster| {
-            let member = find_member(planner.charter(), roster, &asked.member)?;
-            let plan = planner.grant(charter::Grant { member, role, prefix, name })?;
-            let mut change = describe(&plan, roster, [member]);
-            // Older releases understand a grant, unless it cites a revocation or a rotation.
-            let would_wait = !plan.drafts.is_empty()
-                && planner.charter().statements().any(|statement| statement.amendment().is_some());
-            change.outdated = roster.holders(roster.outdated().filter(|_| would_wait));
-            if change.outdated.is_empty() || asked.force || asked.dry_run {
-                return Ok((change, plan.drafts));
-            }
-            Err(would_stall(change.outdated.into_iter().map(|holder| holder.name)))
-        };
-        signing.run(node, space, plan).await
+        signing.run(node, space, move |planner, roster| plan_grant(planner, roster, asked)).await
     }
 
     /// Adds statements that were signed elsewhere, up to the first one that is not authorised.
@@ -121,6 +105,23 @@ impl Signing {
         }
         Ok(change)
     }
+}
+
+fn plan_grant(planner: &Planner<'_>, roster: &Roster, asked: Grant) -> Planned {
+    let prefix = asked.prefix.map(Prefix::new).transpose().map_err(malformed)?;
+    let name = asked.name.map(Label::new).transpose().map_err(malformed)?;
+    let role = report::role_for_core(asked.role.unwrap_or(Role::Writer));
+    let member = find_member(planner.charter(), roster, &asked.member)?;
+    let plan = planner.grant(charter::Grant { member, role, prefix, name })?;
+    let mut change = describe(&plan, roster, [member]);
+    // Older releases understand a grant, unless it cites a revocation or a rotation.
+    let would_wait = !plan.drafts.is_empty()
+        && planner.charter().statements().any(|statement| statement.amendment().is_some());
+    change.outdated = roster.holders(roster.outdated().filter(|_| would_wait));
+    if change.outdated.is_empty() || asked.force || asked.dry_run {
+        return Ok((change, plan.drafts));
+    }
+    Err(would_stall(change.outdated.into_iter().map(|holder| holder.name)))
 }
 
 fn plan_removal(planner: &Planner<'_>, roster: &Roster, asked: &Revoke) -> Planned {
@@ -262,5 +263,42 @@ impl From<PlanError> for ServiceError {
             _ => (Code::WithoutEffect, "`starling charter` shows who has which right"),
         };
         Problem::new(code, error.to_string()).with_hint(hint).into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use starling_crdt::replica::{LocalRequest, Reply};
+    use starling_crdt::time::WallTime;
+    use starling_testkit::mesh::Mesh;
+
+    use super::*;
+
+    #[test]
+    fn a_grant_needs_force_only_if_an_old_member_would_stall() {
+        let mut mesh = Mesh::new(3, 1);
+        let space = mesh.shared_space();
+        mesh.run(Duration::from_secs(30));
+        let Ok(Reply::Members(reports)) = mesh.request(0, LocalRequest::Members { space }) else {
+            panic!("no members")
+        };
+        let member = reports.into_iter().find(|report| report.member.key == mesh.nodes[1].key).unwrap();
+        let outdated = |mesh: &Mesh, version: &str, adjust: fn(&mut Grant)| {
+            let (node, mut report, mut asked) = (&mesh.nodes[0], member.clone(), Grant::default());
+            version.clone_into(&mut report.last_word.as_mut().unwrap().version);
+            asked.member = AuthorKey([9; 32]).to_string();
+            adjust(&mut asked);
+            let record = node.reader.space(space).unwrap();
+            let planner = Planner::new(node.store(), &record, node.key, WallTime(0)).unwrap();
+            plan_grant(&planner, &Roster::new([report]), asked)
+                .map(|(change, _)| change.outdated.len())
+                .map_err(|error| format!("{error:?}"))
+        };
+        assert_eq!(outdated(&mesh, "0.1.0", |_| {}), Ok(0));
+        mesh.revoke(0, space, 2).unwrap();
+        assert!(outdated(&mesh, "0.1.0", |_| {}).unwrap_err().contains("would stall"));
+        assert_eq!(outdated(&mesh, "0.1.0", |asked| asked.force = true), Ok(1));
+        assert_eq!(outdated(&mesh, "0.1.0", |asked| asked.dry_run = true), Ok(1));
+        assert_eq!(outdated(&mesh, env!("CARGO_PKG_VERSION"), |_| {}), Ok(0));
     }
 }

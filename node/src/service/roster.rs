@@ -21,7 +21,11 @@ pub(super) struct Roster(BTreeMap<AuthorKey, MemberReport>);
 impl Roster {
     pub(super) async fn load(node: &Backend, space: SpaceId) -> Result<Self, ServiceError> {
         let (current, former) = tokio::try_join!(node.members(space), node.former_members(space))?;
-        Ok(Self(current.into_iter().chain(former).map(|report| (report.member.key, report)).collect()))
+        Ok(Self::new(current.into_iter().chain(former)))
+    }
+
+    pub(super) fn new(reports: impl IntoIterator<Item = MemberReport>) -> Self {
+        Self(reports.into_iter().map(|report| (report.member.key, report)).collect())
     }
 
     pub(super) fn holder(&self, key: AuthorKey) -> Holder {
