@@ -1,8 +1,11 @@
 #!/usr/bin/env python3
-"""Measures revoking the author of many documents: revocation.py BINARY [DOCUMENTS].
+"""Measures revoking the author of many documents: revocation.py BINARY [DOCUMENTS [LATE_CHANGES]].
 
 Three nodes run on loopback. One writes every document and is then revoked, while a client keeps writing to each of the
 other two. The same clients first run without a revocation, as the baseline.
+
+The author's late changes reach only the member, because the admin blocks both until it has revoked the author. Times
+count from the start of `revoke`, so all but the first include reconnecting.
 """
 
 import http.client
@@ -17,6 +20,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
+from typing import Any
 
 WINDOW_S = 4
 TIMEOUT_S = 300
@@ -42,6 +46,12 @@ class Node:
 
     def run(self, *args: str, stdin: str = "") -> str:
         return subprocess.check_output([*self.command, *args], input=stdin, text=True).strip()
+
+    def query(self, *args: str) -> Any:
+        return json.loads(self.run("--output", "json", *args))
+
+    def quarantined(self) -> int:
+        return len(self.run("quarantine").splitlines())
 
     def slowest_write_ms(self, stop: threading.Event) -> float:
         client = http.client.HTTPConnection("localhost")
@@ -75,6 +85,7 @@ def main() -> None:
     if len(sys.argv) < 2:
         sys.exit(__doc__)
     documents = int(sys.argv[2]) if len(sys.argv) > 2 else 100_000
+    late = int(sys.argv[3]) if len(sys.argv) > 3 else 1_000
     with ExitStack() as stack:
         home = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         admin, member, author = (Node(home / name, stack) for name in ("admin", "member", "author"))
@@ -85,15 +96,33 @@ def main() -> None:
         author.run("batch", stdin="\n".join(lines))
         author.run("wait", "--nodes", "3", "--timeout", f"{TIMEOUT_S}s")
 
+        probe("baseline", [admin, member], lambda: None)
+
+        address = member.query("id")["addresses"][0]
+        author.run("peers", "add", address)
+        for name in ("member", "author"):
+            admin.run("peers", "block", name)
+        until(lambda: admin.query("status")["peers"] == 0)
+        lines = (json.dumps({"op": "put", "doc": f"d/{n}", "value": {"late": n}}) for n in range(late))
+        author.run("batch", stdin="\n".join(lines))
+        author.run("wait", "--nodes", "2", "--timeout", f"{TIMEOUT_S}s")
+
         def revoke() -> None:
             start = time.monotonic()
-            with subprocess.Popen([*admin.command, "revoke", "author", "--yes"]):
-                until(lambda: "author" not in admin.run("members"))
-                print(f"in effect on the admin after {time.monotonic() - start:.2f} s")
-                until(lambda: "author" not in member.run("members"))
-                print(f"in effect on the member after {time.monotonic() - start:.2f} s")
 
-        probe("baseline", [admin, member], lambda: None)
+            def report(label: str, condition: Callable[[], bool]) -> None:
+                until(condition)
+                print(f"{label} after {time.monotonic() - start:.2f} s")
+
+            with subprocess.Popen([*admin.command, "revoke", "author", "--yes"]):
+                report("in effect on the admin", lambda: "author" not in admin.run("members"))
+                admin.run("peers", "unblock", "member")
+                admin.run("peers", "add", address)
+                report("reconnected", lambda: admin.query("status")["peers"] > 0)
+                report("in effect on the member", lambda: "author" not in member.run("members"))
+                report(f"{late} late changes quarantined on the member", lambda: member.quarantined() == late)
+                report(f"{late} late changes quarantined on the admin", lambda: admin.quarantined() == late)
+
         probe("revocation", [admin, member], revoke)
 
 
