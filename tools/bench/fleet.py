@@ -155,8 +155,8 @@ class Benchmark:
         self.report("findings of doctor at a leaf", len(findings), 0)
         for finding in findings[:3]:
             print(f"  {finding['message']}")
-        failed = sum(leaf.cli("compare", other.name).returncode != 0 for other in self.leaves[-3:])
-        self.report("failed comparisons between leaves, of 3", failed, 0)
+        failed = sum(leaf.cli("compare", other.name).returncode != 0 for other in self.leaves[1:11])
+        self.report("failed comparisons with up to ten other leaves", failed, 0)
 
     def partition(self) -> None:
         network.cut(leaf.address for leaf in self.leaves[len(self.leaves) // 2 :])

@@ -186,6 +186,11 @@ impl SwarmTask {
             if was_useless && by == ClosedBy::Peer && self.closed_to_us.again(peer, Instant::now()) {
                 self.outbox.mention(Event::TurnedAway { peer });
             }
+        } else if ends_all && connections.iter().any(|link| link.relayed) {
+            // In hole punching each end may keep the connection that the other one drops. The circuit still works.
+            for link in connections.iter().filter(|link| !link.relayed) {
+                self.swarm.close_connection(link.id);
+            }
         } else if ends_all {
             // An error means that the rest is closing already.
             let _ = self.swarm.disconnect_peer_id(*peer_id);
