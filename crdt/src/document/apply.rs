@@ -16,7 +16,7 @@ const UNHASHED_BYTES: usize = 8;
 
 /// Version of the rules by which changes are kept out of documents, automerge's part included. Raised with each release in
 /// which one of them changed or a defect was mended, it has whatever earlier ones kept out judged anew.
-pub const RULES: u32 = 2;
+pub const RULES: u32 = 3;
 
 /// A change that a document was built without.
 #[derive(Debug, Clone, PartialEq, Eq)]

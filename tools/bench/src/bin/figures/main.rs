@@ -6,7 +6,8 @@
 //! `cargo run --release -p starling-bench -F drivers -- PROGRAM DIRECTORY [FIGURE…]`, where PROGRAM is
 //! the `starling` to measure, DIRECTORY lies on the disk to measure and FIGURE is `writes`, `peers`, `bulk`,
 //! `fairness`, `watch`, `catch_up`, `idle`, `traffic`, `open`, `inspect` or `top`; without one all but `peers`, which
-//! needs `etcd` and `redis-server`, are measured. Ends 1 if a figure misses its bound.
+//! needs `etcd` and `redis-server`, are measured. Ends 1 if a figure misses its bound. `trace` reads stdin, and runs
+//! only when it is named.
 
 mod bulk;
 mod catch_up;
@@ -15,6 +16,7 @@ mod idle;
 mod inspect;
 mod open;
 mod peers;
+mod trace;
 mod watch;
 
 use std::collections::BTreeMap;
@@ -187,7 +189,7 @@ async fn main() -> Outcome<()> {
     let mut arguments = std::env::args_os().skip(1);
     let (Some(program), Some(directory)) = (arguments.next(), arguments.next()) else {
         return Err("usage: figures PROGRAM DIRECTORY \
-             [writes|peers|bulk|fairness|watch|catch_up|idle|traffic|open|inspect|top]…"
+             [writes|peers|bulk|fairness|watch|catch_up|idle|traffic|open|inspect|top|trace]…"
             .into());
     };
     let (program, directory) = (PathBuf::from(program), PathBuf::from(directory).join("figures"));
@@ -199,6 +201,9 @@ async fn main() -> Outcome<()> {
     }
     if figures.iter().any(|figure| figure == "peers") {
         peers::peers(&program, &directory).await?;
+    }
+    if figures.iter().any(|figure| figure == "trace") {
+        trace::trace()?;
     }
     if wanted("bulk") {
         held &= bulk::bulk(&program, &directory).await?;
