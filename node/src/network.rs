@@ -30,6 +30,7 @@ mod instances;
 mod introductions;
 mod lasting;
 mod limits;
+mod linger;
 mod listen;
 mod liveness;
 mod members;

@@ -120,9 +120,9 @@ class Benchmark:
     def all_alive(self) -> float:
         return seconds_until(self.nodes, lambda node: node.alive() == len(self.nodes))
 
-    def idle(self) -> None:
+    def idle(self, settle: float) -> None:
         """Also lets connections grow old enough to be pruned."""
-        time.sleep(60)
+        time.sleep(settle)
         before = [leaf.sent_bytes() for leaf in self.leaves]
         time.sleep(30)
         sent = [leaf.sent_bytes() - then for leaf, then in zip(self.leaves, before, strict=True)]
@@ -204,6 +204,7 @@ def main() -> int:
     parser.add_argument("--writes", type=int, default=100)
     parser.add_argument("--loss", type=float, default=0, help="percent of packets lost in each direction")
     parser.add_argument("--delay", type=float, default=0, help="one-way delay in milliseconds")
+    parser.add_argument("--settle", type=float, default=60, help="seconds before idle traffic is measured")
     parser.add_argument("--keep", type=Path, help="a new directory in which to keep data and logs")
     args = parser.parse_args()
     if args.hubs < 0 or not 4 <= args.leaves <= 250 - args.hubs or args.writes < 1:
@@ -215,7 +216,7 @@ def main() -> int:
         benchmark = Benchmark(args.binary, args.keep or Path(scratch), args.hubs, args.leaves)
         if impaired := bool(args.loss or args.delay):
             network.impair(args.loss / 100, args.delay / 1000)
-        benchmark.idle()
+        benchmark.idle(args.settle)
         benchmark.writes(args.writes)
         benchmark.confirmations(args.writes)
         benchmark.inspection()

@@ -168,6 +168,7 @@ impl Inspector<'_> {
             }
         }
         let cut = part.items.len() < chosen.len();
+        part.is_short &= !cut;
         part.rest_after = (more || cut || is_short).then(|| chosen[part.items.len() - 1].hash);
         Ok(part)
     }

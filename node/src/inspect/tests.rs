@@ -84,6 +84,7 @@ fn a_page_of_long_changes_reads_few_of_those_that_have_no_room_in_it() {
     let mut inspector = Inspector::new(&reader, space, BTreeMap::new());
     let name = "doc".parse().expect("a name");
     inspector.heads(&name, "now").expect("it is built");
+    reader.view(space, &name, |_, _| ()).expect("its past is built too");
     store.deltas.store(0, Ordering::Relaxed);
     let (mut query, mut told) = (HistoryQuery::default(), Vec::new());
     loop {

@@ -20,6 +20,7 @@ use starling_crdt::id::AuthorKey;
 use tokio::time::{Sleep, sleep};
 
 use super::limits::CLOSE_TIMEOUT;
+use super::linger::linger;
 use super::peer;
 
 /// Bytes over the connections that stand with one peer.
@@ -98,7 +99,7 @@ impl<M: Unpin> CountedMuxer<M> {
 impl<M> StreamMuxer for CountedMuxer<M>
 where
     M: StreamMuxer + Unpin,
-    M::Substream: Unpin,
+    M::Substream: Unpin + Send + 'static,
 {
     type Substream = CountedStream<M::Substream>;
     type Error = M::Error;
@@ -109,7 +110,7 @@ where
     ) -> Poll<Result<Self::Substream, Self::Error>> {
         let counts = self.counts.clone();
         let inner = ready!(self.inner().poll_inbound(cx))?;
-        Poll::Ready(Ok(CountedStream { inner, counts }))
+        Poll::Ready(Ok(CountedStream { inner: Some(inner), counts, on_drop: None }))
     }
 
     fn poll_outbound(
@@ -118,7 +119,7 @@ where
     ) -> Poll<Result<Self::Substream, Self::Error>> {
         let counts = self.counts.clone();
         let inner = ready!(self.inner().poll_outbound(cx))?;
-        Poll::Ready(Ok(CountedStream { inner, counts }))
+        Poll::Ready(Ok(CountedStream { inner: Some(inner), counts, on_drop: Some(linger) }))
     }
 
     /// libp2p tells that a connection is closed only after this, which flushes what waits: to a host that
@@ -138,13 +139,23 @@ where
 
 /// One stream of such a connection.
 pub(super) struct CountedStream<S> {
-    inner: S,
+    inner: Option<S>,
     counts: Arc<Counts>,
+    /// Set on an outbound stream until something is read from it.
+    on_drop: Option<fn(S)>,
+}
+
+impl<S> Drop for CountedStream<S> {
+    fn drop(&mut self) {
+        if let Some((on_drop, stream)) = self.on_drop.zip(self.inner.take()) {
+            on_drop(stream);
+        }
+    }
 }
 
 impl<S: Unpin> CountedStream<S> {
     fn inner(self: Pin<&mut Self>) -> Pin<&mut S> {
-        Pin::new(&mut self.get_mut().inner)
+        Pin::new(self.get_mut().inner.as_mut().expect("only dropping takes it"))
     }
 }
 
@@ -152,6 +163,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for CountedStream<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, to: &mut [u8]) -> Poll<io::Result<usize>> {
         let bytes = ready!(self.as_mut().inner().poll_read(cx, to))?;
         self.counts.receive(bytes);
+        self.on_drop = None;
         Poll::Ready(Ok(bytes))
     }
 
@@ -162,6 +174,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for CountedStream<S> {
     ) -> Poll<io::Result<usize>> {
         let bytes = ready!(self.as_mut().inner().poll_read_vectored(cx, to))?;
         self.counts.receive(bytes);
+        self.on_drop = None;
         Poll::Ready(Ok(bytes))
     }
 }

@@ -77,6 +77,7 @@ fn a_host_that_only_has_nothing_to_say_keeps_its_connection() {
 
 #[test]
 fn a_second_process_with_one_key_is_told_of_by_its_peer_and_by_itself() {
+    let _turn = super::node::heavy_load();
     let node = |seed| {
         let mut settings = config(seed, &[TCP]);
         settings.connections.per_peer = 1;

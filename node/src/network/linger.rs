@@ -1,0 +1,26 @@
+//! Keeps a one-way stream open until the peer has taken it.
+//!
+//! A stream's first message is sent with the name of its protocol. Kademlia's registrations and identify's updates
+//! expect no answer, so libp2p drops their streams at once. The peer could then not confirm the protocol, and would
+//! discard the message.
+
+use std::time::Duration;
+
+use futures::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, sink};
+use tokio::runtime::Handle;
+use tokio::time::timeout;
+
+const TIME_MAX: Duration = Duration::from_secs(5);
+/// More than the confirmation of a protocol takes.
+const BYTES_MAX: u64 = 256;
+
+/// Closes a stream in the background. Until then it counts against its connection's limit on streams.
+pub(super) fn linger(mut stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) {
+    let drain = async move {
+        stream.close().await?;
+        copy(stream.take(BYTES_MAX), &mut sink()).await
+    };
+    if let Ok(runtime) = Handle::try_current() {
+        runtime.spawn(async { timeout(TIME_MAX, drain).await });
+    }
+}
