@@ -134,6 +134,18 @@ impl Document {
         tips.map(|(actor, tip)| (actor, FrontierRecord { seq: tip.seq, hash: tip.hash })).collect()
     }
 
+    /// Each actor's last change in or below these. None if trimming may have dropped one.
+    pub(crate) fn tips_below(&self, heads: &[ChangeHash]) -> Option<Frontier> {
+        let index = &self.index;
+        let clock = index.clock(heads.iter().map(|hash| index.node_of(hash)).collect::<Option<Vec<_>>>()?);
+        let tips = index.changes_by_actor().filter_map(|changes| {
+            let last = changes.iter().rfind(|change| index.covers(&clock, **change))?;
+            let PastChange { actor, seq, hash, .. } = index.past_change(&index.node(*last).hash)?;
+            Some((actor, FrontierRecord { seq, hash }))
+        });
+        index.base().is_none_or(|base| clock.includes(&base.horizon)).then(|| tips.collect())
+    }
+
     /// Whether every head is a deletion: at the given heads, or now. A document without changes is
     /// not deleted but absent.
     pub fn is_deleted(&self, at: Option<&[ChangeHash]>) -> bool {

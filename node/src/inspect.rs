@@ -67,7 +67,9 @@ impl<'a> Inspector<'a> {
     /// # Errors
     /// A problem, when it stands for none or for several.
     pub fn heads(&mut self, name: &DocumentName, text: &str) -> Inspected<Vec<ChangeHash>> {
-        moment::check(text)?;
+        if let Some((_, heads)) = self.version(name, text)? {
+            return Ok(heads);
+        }
         self.look(name, |document, _| moment::heads(document, text))?
     }
 
@@ -82,7 +84,11 @@ impl<'a> Inspector<'a> {
         at: Option<&str>,
         pointer: Option<&starling_crdt::document::Pointer>,
     ) -> Inspected<(Json, Vec<ChangeHash>)> {
-        at.map_or(Ok(()), moment::check)?;
+        if let Some(text) = at
+            && let Some((version, heads)) = self.version(name, text)?
+        {
+            return Ok((version.read(pointer, None).map_err(|error| unreadable(&error))?, heads));
+        }
         self.look(name, |document, known| {
             let Some(text) = at else {
                 if known.deleted {

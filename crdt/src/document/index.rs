@@ -365,6 +365,9 @@ impl Index {
             return *creates;
         }
         let dependencies = self.node(change).dependencies.iter().copied();
+        if !dependencies.clone().any(|node| self.node(node).deletion) {
+            return dependencies.len() == 0;
+        }
         let (deletions, others): (Vec<_>, Vec<_>) = dependencies.partition(|node| self.node(*node).deletion);
         // The author's previous change is a dependency even if it was not a head.
         let deleted = self.clock(deletions);

@@ -62,10 +62,15 @@ impl<'a> Scope<'a> {
     /// Covers a change and its causal past.
     pub(super) fn clock(&self, change: NodeRef) -> Rc<Clock> {
         let mut clocks = self.clocks.borrow_mut();
+        if let Some(known) = clocks.get(&change) {
+            return known.clone();
+        }
+        let clock = Rc::new(self.index.clock_from(change, |below| clocks.get(below).map(Rc::as_ref)));
         if clocks.len() >= CLOCKS_MAX {
             clocks.clear();
         }
-        clocks.entry(change).or_insert_with(|| Rc::new(self.index.clock([change]))).clone()
+        clocks.insert(change, clock.clone());
+        clock
     }
 
     /// Whether `other` is `change` or in its causal past.

@@ -38,10 +38,13 @@ pub(crate) struct Snapshot {
     pub(crate) held: Held,
     /// The latest time that any change claims.
     #[n(2)]
-    pub(super) latest_time: i64,
+    pub(crate) latest_time: i64,
     /// In causal order. Each actor's last change is among them.
     #[n(3)]
     pub(super) changes: Vec<KeptChange>,
+    /// Whether it ends in long branches, so that the next one may be much smaller.
+    #[n(4)]
+    pub(super) has_branches: bool,
 }
 
 #[derive(Debug, Clone, Encode, Decode)]
@@ -191,7 +194,7 @@ impl Snapshot {
     }
 
     pub(crate) fn extent(&self) -> Extent {
-        let settled = self.changes.iter().filter(|change| change.in_horizon);
+        let settled = self.changes.iter().filter(|change| change.in_horizon && !self.has_branches);
         let kept_bytes = settled.map(|change| u64::from(change.counted().bytes)).sum();
         Extent { changes: self.held.changes, bytes: self.held.bytes, kept_bytes }
     }

@@ -77,24 +77,35 @@ impl Source<'_> {
         Ok(shown)
     }
 
-    fn probe(self, mut tips: Frontier) -> Result<Frontier, StoreError> {
+    fn probe(self, tips: Frontier) -> Result<Frontier, StoreError> {
         if !self.has_rows(Table::Quarantine)? {
             return Ok(tips);
         }
+        self.shorten(tips, |chunk| self.is_shown(chunk))
+    }
+
+    pub(super) fn is_shown(self, chunk: &ChangeChunk) -> Result<bool, StoreError> {
+        Ok(self.store.value(Table::Quarantine, &self.space.quarantined(self.name, chunk.hash))?.is_none())
+    }
+
+    /// Lowers each tip to the last change that `stays`, which must hold for all of the actor's earlier ones too.
+    pub(crate) fn shorten(
+        self,
+        mut tips: Frontier,
+        stays: impl Fn(&ChangeChunk) -> Result<bool, StoreError>,
+    ) -> Result<Frontier, StoreError> {
+        let missing = || StoreError::Corrupt(format!("document {:?}: a delta is missing", self.name));
         for (actor, tip) in &mut tips {
-            let (mut probe, mut excluded) = (*tip, tip.seq + 1);
+            let (mut seq, mut gone) = (tip.seq, tip.seq + 1);
             tip.seq = 0;
-            loop {
-                match self.store.value(Table::Quarantine, &self.space.quarantined(self.name, probe.hash))? {
-                    Some(_) => excluded = probe.seq,
-                    None => *tip = probe,
+            while seq != tip.seq {
+                let chunk = self.chunk(*actor, seq)?.ok_or_else(missing)?;
+                if stays(&chunk)? {
+                    *tip = FrontierRecord { seq, hash: chunk.hash };
+                } else {
+                    gone = seq;
                 }
-                probe.seq = tip.seq.midpoint(excluded);
-                if probe.seq == tip.seq {
-                    break;
-                }
-                let missing = || StoreError::Corrupt(format!("document {:?}: a delta is missing", self.name));
-                probe.hash = self.chunk(*actor, probe.seq)?.ok_or_else(missing)?.hash;
+                seq = tip.seq.midpoint(gone);
             }
         }
         tips.retain(|_, tip| tip.seq > 0);

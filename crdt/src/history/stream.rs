@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::load::{StoredChange, causal_order, delta_changes};
 use super::{Frontier, Source};
+use crate::chunk::ChangeChunk;
 use crate::id::{Actor, ChangeHash};
 use crate::store::StoreError;
 use crate::store::tables::FrontierRecord;
@@ -46,9 +47,9 @@ impl<'a> Stream<'a> {
         Ok(Some(group))
     }
 
-    /// The dependencies of each actor's next change.
-    pub(crate) fn upcoming(&self) -> impl Iterator<Item = &[ChangeHash]> {
-        self.cursors.values().filter_map(|(changes, _)| Some(changes.front()?.chunk.dependencies.as_slice()))
+    /// Each actor's next change.
+    pub(crate) fn upcoming(&self) -> impl Iterator<Item = &ChangeChunk> {
+        self.cursors.values().filter_map(|(changes, _)| Some(&changes.front()?.chunk))
     }
 
     fn advance(&mut self, actor: Actor, after: u64, (mut changes, tip): Cursor) -> Result<(), StoreError> {

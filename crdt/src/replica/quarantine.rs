@@ -15,6 +15,9 @@ use crate::store::tables::{QuarantineRecord, document_record, record, walk_prefi
 use crate::store::{StoreRead, Table};
 use crate::view::{BuiltView, Effort, Size, WriterView};
 
+/// Rebuilds of one document in one step. Writes that alternate with late changes would each need one.
+const REBUILDS_MAX: u32 = 2;
+
 impl Core {
     /// Puts changes that cannot be applied, and what rests on them, out of the view.
     pub(super) fn quarantine(
@@ -197,9 +200,13 @@ impl Core {
             let view = self.documents.view(&key).ok_or(Refusal::Internal)?;
             let source = Source { store: &step.transaction, space: key.0, name: document };
             let waits = effort == Effort::Brief && is_slow && is_new && !source.has_snapshot()?;
+            let is_spent = effort == Effort::Brief
+                && step.rebuilds.get(&key).is_some_and(|count| *count >= REBUILDS_MAX);
+            let (effort, trimmed) = (if is_spent { Effort::CatchUp } else { effort }, view.extent().changes);
             if !waits && !is_long {
                 poison = view.refresh(source.store, key.0, document)?;
             } else if !waits && let Some(refreshed) = view.refresh_recent(source, effort)? {
+                *step.rebuilds.entry(key.clone()).or_default() += u32::from(view.extent().changes != trimmed);
                 poison = refreshed.poison;
                 self.store_snapshot(step, refreshed.offer);
             } else {

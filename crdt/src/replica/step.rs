@@ -29,6 +29,8 @@ pub(super) struct Step<'s> {
     pub(super) runs: BTreeMap<(SpaceId, DocumentName), Run>,
     /// Documents whose quarantine must be decided again.
     pub(super) unreviewed: BTreeSet<(SpaceId, DocumentName)>,
+    /// How often each long document was rebuilt.
+    pub(super) rebuilds: BTreeMap<DocumentKey, u32>,
     /// Documents that had no record before.
     pub(super) made: Vec<DocumentKey>,
     /// Peers that brought what this step keeps, or holds until something else comes.
@@ -83,6 +85,7 @@ impl<'s> Step<'s> {
             runs: BTreeMap::new(),
             unreviewed: BTreeSet::new(),
             made: Vec::new(),
+            rebuilds: BTreeMap::new(),
             brought_by: BTreeSet::new(),
             tries_store: false,
             kept_out_since: BTreeMap::new(),

@@ -10,6 +10,7 @@ use super::step::{Run, Step, Touch};
 use crate::codec;
 use crate::document::{Commit, Deletion, Edit, EditError, Edited, LocalChange, fits, has_room, percent_used};
 use crate::feature::Feature;
+use crate::history::Source;
 use crate::id::{Actor, DocumentName, Position, SpaceId};
 use crate::incarnation::VerifiedIncarnation;
 use crate::limits::{DOCUMENT_OBJECTS_ADVISED, REQUEST_ID_BYTES_MAX, REQUEST_MEMORY};
@@ -201,10 +202,17 @@ impl Core {
             match view.edit_with(commit, &write.edit, deletion).transpose() {
                 Some(Err(EditError::UnknownBase(base))) if can_go_back => {
                     self.load_history_for(step, (write.space, &write.document), &[], &[base])?;
-                    if !self.loaded_history(write.space, &write.document)?.contains(&base) {
+                    let history = self.loaded_history(write.space, &write.document)?;
+                    let Some((author, seq)) = history.actor_of(&base).zip(history.seq_of(&base)) else {
                         return Ok((actor, Err(EditError::UnknownBase(base))));
-                    }
-                    self.build(step, write.space, &write.document, Some(trimmed))?;
+                    };
+                    let source = Source {
+                        store: &step.transaction,
+                        space: self.space(write.space)?.index,
+                        name: &write.document,
+                    };
+                    let below = source.floor(|floor| floor.seq(author) <= seq)?.held.changes;
+                    self.build(step, write.space, &write.document, Some(trimmed.min(below + 1)))?;
                 }
                 // The changes since the snapshot count until they are trimmed.
                 Some(Err(EditError::Exhausted))

@@ -196,6 +196,12 @@ impl Reader {
         let mut told: Vec<&ChangeChunk> = chunks.iter().filter(|chunk| kept.contains(&chunk.hash)).collect();
         // Stable: causal order within both kinds.
         told.sort_by_key(|chunk| rows.get(&chunk.hash).is_none_or(|row| row.code.is_none()));
+        // The newest one stays, because readmitting it restores the others.
+        let newest =
+            told.iter().rposition(|chunk| rows.get(&chunk.hash).is_some_and(QuarantineRecord::is_overruled));
+        if let Some(newest) = newest.filter(|newest| *newest >= DOCUMENT_CHANGES_MAX) {
+            told.swap(DOCUMENT_CHANGES_MAX - 1, newest);
+        }
         told.truncate(DOCUMENT_CHANGES_MAX);
         let past = told.iter().map(|chunk| PastChange {
             hash: chunk.hash,

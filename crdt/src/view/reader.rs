@@ -4,6 +4,7 @@
 //! it within a budget, and brings it up to date by what was added since.
 
 mod long;
+mod versions;
 mod views;
 
 pub use long::{ExportedHistory, LongDocument};

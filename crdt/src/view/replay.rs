@@ -83,7 +83,9 @@ impl Replay<'_> {
             let working = compactor.working();
             let is_full = percent_used(working) >= FULL_PERCENT.max(percent_used(&kept) + 2);
             if is_full || (counter >= trim_from && has_doubled(&kept, working)) {
-                let snapshot = compactor.snapshot(recent, stream.upcoming()).ok_or(Stop::Defect)?;
+                let snapshot = compactor
+                    .snapshot(recent, stream.upcoming().map(|chunk| chunk.dependencies.as_slice()))
+                    .ok_or(Stop::Defect)?;
                 compactor = Compactor::resume(&snapshot).ok_or(Stop::Defect)?;
                 kept = *compactor.working();
                 self.offer.add(self.source, &snapshot);

@@ -182,3 +182,26 @@ fn verify_finds_a_snapshot_with_a_right_checksum_and_a_wrong_value() {
     let findings = verify(mesh.nodes[0].store(), None).unwrap().findings;
     assert!(matches!(&findings[..], [only] if only.what.contains("differs from history")), "{findings:?}");
 }
+
+#[test]
+fn an_old_version_is_built_without_the_changes_after_it_or_beside_it() {
+    let (mut mesh, space) = parted();
+    mesh.run(Duration::from_secs(2));
+    mesh.set(1, space, "status", "/l/-", "2");
+    mesh.heal();
+    mesh.run(Duration::from_secs(10));
+    rewrite(&mut mesh, 0, space, 0..3);
+    let reader = &mesh.nodes[0].reader;
+    let whole = reader.view(space, &name(), |view, _| view.document().clone()).unwrap().0;
+    let timeline = whole.timeline(None).unwrap();
+    for change in [0, 3, 200, 522, 523, 524].map(|rank| timeline[rank]) {
+        let found = reader.changes_named(space, &name(), &change.hash.to_string()[..7]).unwrap();
+        assert_eq!(found, Some(vec![change.hash]));
+        let version = reader.version(space, &name(), &[change.hash]).unwrap().unwrap();
+        assert_eq!(version.read(None, None), whole.read(None, Some(&[change.hash])));
+        let version = reader.version_at(space, &name(), change.time_seconds).unwrap().unwrap();
+        assert_eq!(version.heads(), whole.heads_up_to(change.time_seconds));
+    }
+    assert_eq!(reader.changes_named(space, &name(), "deadbeef00").unwrap(), Some(Vec::new()));
+    assert_eq!(reader.version_at(space, &name(), 0).unwrap().unwrap().heads(), []);
+}

@@ -28,6 +28,16 @@ impl Inspector<'_> {
         let pointer = pointer.map_err(|error| problem(Code::BadPointer, error.to_string()))?;
         query.at.as_deref().map_or(Ok(()), moment::check)?;
         let mut witness = self.reader.witness(self.space).map_err(|fault| unread(&fault))?;
+        if let Some(text) = &query.at
+            && let Some((version, heads)) = self.version(name, text)?
+        {
+            let at = Some(Vec::from_iter(heads.iter().map(ToString::to_string)).join(","));
+            let page =
+                self.blame_of(&version, name, &pointer, &BlameQuery { at, ..query.clone() }, &mut witness);
+            if super::suffices(&page) {
+                return page;
+            }
+        }
         let look = |view: &BuiltView, known: &DocumentRecord| {
             if known.deleted && query.at.is_none() {
                 return Err(super::deleted(name));

@@ -2,11 +2,11 @@
 
 use starling_api::past::{Diff, DiffQuery, Difference, PatchOp};
 use starling_crdt::{
-    document::{self, Document, compare},
+    document::{self, compare},
     id::DocumentName,
 };
 
-use super::{Inspected, Inspector, heads_of, moment, plain, unreadable};
+use super::{Inspected, Inspector, heads_of, moment, plain};
 
 impl Inspector<'_> {
     /// A JSON Patch from one state of a document to another.
@@ -16,18 +16,11 @@ impl Inspector<'_> {
     pub fn diff(&mut self, name: &DocumentName, query: &DiffQuery) -> Inspected<Diff> {
         moment::check(&query.from)?;
         query.to.as_deref().map_or(Ok(()), moment::check)?;
-        self.look(name, |document, _| between(document, query))?
+        let (before, from) = self.read(name, Some(&query.from), None)?;
+        let (after, to) = self.read(name, Some(query.to.as_deref().unwrap_or(moment::NOW)), None)?;
+        let patch = compare(&before, &after).iter().map(difference).collect::<Inspected<_>>()?;
+        Ok(Diff { from: heads_of(&from), to: heads_of(&to), patch })
     }
-}
-
-fn between(document: &Document, query: &DiffQuery) -> Inspected<Diff> {
-    let from = moment::heads(document, &query.from)?;
-    let to = query.to.as_deref().map(|text| moment::heads(document, text)).transpose()?;
-    let before = document.read(None, Some(&from)).map_err(|error| unreadable(&error))?;
-    let after = document.read(None, to.as_deref()).map_err(|error| unreadable(&error))?;
-    let patch = compare(&before, &after).iter().map(difference).collect::<Inspected<_>>()?;
-    let to = to.unwrap_or_else(|| document.heads());
-    Ok(Diff { from: heads_of(&from), to: heads_of(&to), patch })
 }
 
 fn difference(found: &document::Difference) -> Inspected<Difference> {

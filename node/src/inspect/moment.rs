@@ -1,16 +1,18 @@
 //! From what people write to heads: hashes, beginnings of hashes, or a time.
 
+use std::collections::BTreeSet;
+
 use jiff::{Timestamp, civil, tz::TimeZone};
 use starling_api::{Code, Problem, heads::HEADS_MAX};
 use starling_crdt::{
     document::{Document, HeadsFault},
-    id::ChangeHash,
+    id::{ChangeHash, DocumentName},
 };
 
 use super::{Inspected, problem};
 
 /// What stands for the present state.
-const NOW: &str = "now";
+pub(super) const NOW: &str = "now";
 
 /// Refuses what can stand for no state of any document, before one is looked for.
 ///
@@ -31,6 +33,45 @@ pub(super) fn check(text: &str) -> Inspected<()> {
     }
 }
 
+impl super::Inspector<'_> {
+    /// A version of a long history as a document of its own, with the heads that the text stands for. None where the
+    /// present document, or an older snapshot of it, must answer.
+    pub(super) fn version(
+        &self,
+        name: &DocumentName,
+        text: &str,
+    ) -> Inspected<Option<(Document, Vec<ChangeHash>)>> {
+        check(text)?;
+        let (reader, space, failed) = (self.reader, self.space, |fault| super::unread(&fault));
+        if text.trim() == NOW {
+            return Ok(None);
+        }
+        if let Some(seconds) = seconds(text) {
+            let Some(document) = reader.version_at(space, name, seconds).map_err(failed)? else {
+                return Ok(None);
+            };
+            return match document.heads() {
+                heads if heads.is_empty() => at_time(&Document::new(), text, seconds).map(|_| None),
+                heads => Ok(Some((document, heads))),
+            };
+        }
+        let mut heads = BTreeSet::new();
+        for digits in parts(text).into_iter().map(str::to_ascii_lowercase) {
+            check(&digits)?;
+            let Some(candidates) = reader.changes_named(space, name, &digits).map_err(failed)? else {
+                return Ok(None);
+            };
+            heads.insert(match candidates[..] {
+                [only] => only,
+                [] => return Err(unnamed(&HeadsFault::Unknown(digits))),
+                _ => return Err(unnamed(&HeadsFault::Ambiguous { digits, candidates })),
+            });
+        }
+        let heads = Vec::from_iter(heads);
+        Ok(reader.version(space, name, &heads).map_err(failed)?.map(|document| (document, heads)))
+    }
+}
+
 fn parts(text: &str) -> Vec<&str> {
     text.split(',').map(str::trim).filter(|part| !part.is_empty()).collect()
 }
@@ -43,14 +84,7 @@ pub(super) fn heads(document: &Document, text: &str) -> Inspected<Vec<ChangeHash
     check(text)?;
     match seconds(text) {
         Some(seconds) => at_time(document, text, seconds),
-        None => document.heads_named(parts(text)).map_err(|fault| match fault {
-            HeadsFault::Unknown(_) if document.trimmed_until().is_some() => {
-                Box::new(unnamed(&fault).with_hint(
-                    "give at least eight digits; the change may also be further back than a node can load",
-                ))
-            }
-            fault => unnamed(&fault),
-        }),
+        None => document.heads_named(parts(text)).map_err(|fault| unnamed(&fault)),
     }
 }
 
@@ -90,7 +124,7 @@ fn at_time(document: &Document, text: &str, seconds: i64) -> Inspected<Vec<Chang
 pub(super) fn too_old() -> Box<Problem> {
     let problem =
         Problem::new(Code::UnknownHeads, "that part of the history is further back than a node can load");
-    Box::new(problem.with_hint("use a later version; older changes stay in the store and in backups"))
+    Box::new(problem.with_hint("`starling get DOC --at TIME` reads a version of any age"))
 }
 
 /// RFC 3339 of a claimed time; nothing for one that no calendar holds.

@@ -4,7 +4,7 @@
 //! writer. Nothing here checks access.
 
 mod reads;
-mod turns;
+pub(super) mod turns;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

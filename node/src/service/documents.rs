@@ -10,6 +10,7 @@ use starling_crdt::id::ChangeHash;
 
 use super::{
     Service, ServiceError,
+    backend::turns::Place,
     read::{self, AutomergeFile, Found, Scan, Selection},
 };
 use crate::inspect::Inspector;
@@ -36,7 +37,8 @@ impl Service {
     /// Reads a document, or a part or earlier version of it.
     pub async fn get(&self, space: &str, name: &str, selection: Selection) -> Result<Found, ServiceError> {
         let (node, space, name) = self.authorize_document(Role::Reader, space, name)?;
-        let place = (space, Some(name.clone()));
+        let place =
+            if selection.at.is_some() { Place::Past } else { Place::Present }(space, Some(name.clone()));
         node.inspect(place, BTreeMap::new(), move |inspector| {
             read::get(inspector, &name, &selection).map_err(|error| error.0)
         })

@@ -12,7 +12,9 @@ use starling_api::{
 };
 use starling_crdt::id::{AuthorKey, ChangeHash, SpaceId};
 
-use super::{Service, ServiceError, access::Part, backend::Backend, report, roster::Roster};
+use super::{
+    Service, ServiceError, access::Part, backend::Backend, backend::turns::Place, report, roster::Roster,
+};
 
 impl Service {
     /// One page of a document's changes.
@@ -23,7 +25,7 @@ impl Service {
         query: HistoryQuery,
     ) -> Result<HistoryPage, ServiceError> {
         let (node, space, name) = self.authorize_document(Role::Reader, space, name)?;
-        let place = (space, Some(name.clone()));
+        let place = Place::Past(space, Some(name.clone()));
         let roster = Roster::load(node, space).await?;
         let query = HistoryQuery { author: query.author.map(|text| roster.prefer_live(text)), ..query };
         node.inspect(place, roster.names(), move |inspector| inspector.history(&name, &query)).await
@@ -34,13 +36,16 @@ impl Service {
         let (node, space) = self.authorize_space(Role::Reader, space, Part::Whole)?;
         let roster = Roster::load(node, space).await?;
         let query = HistoryQuery { author: query.author.map(|text| roster.prefer_live(text)), ..query };
-        node.inspect((space, None), roster.names(), move |inspector| inspector.space_history(&query)).await
+        node.inspect(Place::Past(space, None), roster.names(), move |inspector| {
+            inspector.space_history(&query)
+        })
+        .await
     }
 
     /// Who wrote each value of a document.
     pub async fn blame(&self, space: &str, name: &str, query: BlameQuery) -> Result<BlamePage, ServiceError> {
         let (node, space, name) = self.authorize_document(Role::Reader, space, name)?;
-        let place = (space, Some(name.clone()));
+        let place = Place::Past(space, Some(name.clone()));
         node.inspect(place, member_names(node, space).await?, move |inspector| inspector.blame(&name, &query))
             .await
     }
@@ -48,7 +53,7 @@ impl Service {
     /// The difference between two versions of a document.
     pub async fn diff(&self, space: &str, name: &str, query: DiffQuery) -> Result<Diff, ServiceError> {
         let (node, space, name) = self.authorize_document(Role::Reader, space, name)?;
-        let place = (space, Some(name.clone()));
+        let place = Place::Past(space, Some(name.clone()));
         node.inspect(place, BTreeMap::new(), move |inspector| inspector.diff(&name, &query)).await
     }
 
@@ -99,7 +104,7 @@ impl Service {
         at: String,
     ) -> Result<Vec<ChangeHash>, ServiceError> {
         let (node, space, name) = self.authorize_document(Role::Reader, space, name)?;
-        let place = (space, Some(name.clone()));
+        let place = Place::Past(space, Some(name.clone()));
         node.inspect(place, BTreeMap::new(), move |inspector| inspector.heads(&name, &at)).await
     }
 }

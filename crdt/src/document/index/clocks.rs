@@ -43,6 +43,22 @@ impl Index {
         self.walk(changes.into_iter().collect(), |_, _| false).unwrap_or_default()
     }
 
+    /// The clock of a change, from those of its dependencies where they are `known`.
+    pub(in crate::document) fn clock_from<'a>(
+        &self,
+        change: NodeRef,
+        known: impl Fn(&NodeRef) -> Option<&'a Clock>,
+    ) -> Clock {
+        if let Some(clock) = self.clocks.get(&change) {
+            return clock.clone();
+        }
+        let node = self.node(change);
+        let mut clock = self.clock(node.dependencies.iter().copied().filter(|below| known(below).is_none()));
+        node.dependencies.iter().filter_map(known).for_each(|below| clock.merge(below));
+        clock.raise(node.actor, node.seq);
+        clock
+    }
+
     pub(in crate::document) fn covers(&self, clock: &Clock, change: NodeRef) -> bool {
         let node = self.node(change);
         clock.0.get(node.actor as usize).is_some_and(|seq| node.seq <= u64::from(*seq))

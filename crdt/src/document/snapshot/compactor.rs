@@ -23,11 +23,19 @@ pub(crate) struct Compactor {
     actions: Vec<KeptAction>,
     /// The changes after the snapshot.
     added: Vec<(ChangeChunk, Vec<u8>)>,
+    /// Whether any of them was concurrent with another change.
+    is_shared: bool,
 }
 
 impl Compactor {
     pub(crate) fn new() -> Self {
-        Self { index: Index::new(), targets: Vec::new(), actions: Vec::new(), added: Vec::new() }
+        Self {
+            index: Index::new(),
+            targets: Vec::new(),
+            actions: Vec::new(),
+            added: Vec::new(),
+            is_shared: false,
+        }
     }
 
     /// None for a snapshot that makes no sense.
@@ -37,7 +45,7 @@ impl Compactor {
             .zip(snapshot.ops())
             .flat_map(|(op, kept)| kept.predecessors.iter().map(move |value| (op, *value)));
         let actions = snapshot.ops().map(|op| op.action.clone()).collect();
-        Some(Self { index, targets: targets.collect(), actions, added: Vec::new() })
+        Some(Self { index, targets: targets.collect(), actions, added: Vec::new(), is_shared: false })
     }
 
     /// Totals of what is in memory.
@@ -58,17 +66,21 @@ impl Compactor {
         }
         validate::admit(&mut self.index, &chunk, &bytes)?;
         self.targets.extend(self.index.last_targets().iter().map(|(value, op)| (*op, *value)));
+        self.is_shared |= self.index.heads_count() > 1;
         self.added.push((chunk, bytes));
         Ok(())
     }
 
     /// Its horizon is what both the `recent` newest changes and the changes with the `upcoming` dependencies have seen.
+    /// With concurrent writers more changes count as recent, because the next one may lag behind.
     pub(crate) fn snapshot<'a>(
         &self,
         recent: usize,
         upcoming: impl Iterator<Item = &'a [ChangeHash]>,
     ) -> Option<Snapshot> {
         let (index, mut ops, mut bytes) = (&self.index, 0, 0);
+        let (branch, mut has_branches) = (BRANCH_FACTOR * (recent + 1), false);
+        let recent = if self.is_shared { recent * BRANCH_FACTOR / 2 } else { recent };
         let light = self.added.iter().rev().take(recent).take_while(|(chunk, change)| {
             (ops, bytes) = (ops + chunk.ops, bytes + change.len());
             ops <= RECENT_OPS_MAX && bytes <= RECENT_BYTES_MAX
@@ -84,21 +96,19 @@ impl Compactor {
             newest.chain(next).map(|changes| index.clock(changes)).reduce(Clock::meet).unwrap_or_default();
         // After a partition, replaying a long branch once more costs less than giving all of it to automerge.
         for changes in index.changes_by_actor().filter(|_| is_last) {
-            if changes
-                .iter()
-                .rev()
-                .nth(BRANCH_FACTOR * (recent + 1))
-                .is_some_and(|change| !index.covers(&horizon, *change))
-            {
+            if changes.iter().rev().nth(branch).is_some_and(|change| !index.covers(&horizon, *change)) {
+                has_branches = true;
                 horizon.merge(&index.clock([changes[changes.len() - 1 - recent]]));
             }
         }
         if let Some(base) = index.base() {
             horizon.merge(&base.horizon);
         }
-        extract::snapshot(index, &horizon, &prune(index, &horizon, &self.targets), |change| {
-            self.actions(change)
-        })
+        let snapshot =
+            extract::snapshot(index, &horizon, &prune(index, &horizon, &self.targets), |change| {
+                self.actions(change)
+            })?;
+        Some(Snapshot { has_branches, ..snapshot })
     }
 
     /// What each operation of a change in the index writes.

@@ -51,6 +51,10 @@ pub(super) fn snapshot(
     for change in 0..index.changes() as NodeRef {
         let below = match index.dependencies(change) {
             [only] => nearest[*only as usize].clone(),
+            // Finding the latest takes clocks, and is only needed to keep the lists of dropped changes short.
+            several if several.iter().chain([&change]).all(|one| from.changes.of(*one).is_some()) => {
+                several.into()
+            }
             several => from
                 .scope
                 .latest(several.iter().flat_map(|one| nearest[*one as usize].iter().copied()).collect())
@@ -74,7 +78,13 @@ pub(super) fn snapshot(
             changes[position as usize].settlements.insert(settlement);
         }
     }
-    Some(Snapshot { rules: RULES, held: *index.held(), latest_time: index.latest_time(), changes })
+    Some(Snapshot {
+        rules: RULES,
+        held: *index.held(),
+        latest_time: index.latest_time(),
+        changes,
+        has_branches: false,
+    })
 }
 
 fn kept_changes(scope: &Scope<'_>, horizon: &Clock, pruned: &Pruned) -> BTreeSet<NodeRef> {

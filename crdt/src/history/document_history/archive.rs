@@ -3,6 +3,8 @@
 //! Before a partial history is asked about a change, that change must be recalled; the answer is then the one the whole
 //! history would give. Before it excludes changes, it must be extended to a floor below them.
 
+mod search;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use minicbor::bytes::ByteSlice;
@@ -14,7 +16,7 @@ use crate::history::{Floor, Frontier, Growth, Held, Source, Stream};
 use crate::id::{Actor, ChangeHash, DocumentName};
 use crate::store::cache::{self, Cache};
 use crate::store::tables::{FrontierRecord, SpaceIndex, Transaction, walk_prefix};
-use crate::store::{KeyRange, Row, StoreError, StoreRead, Table};
+use crate::store::{Row, StoreError, StoreRead, Table};
 
 /// Bytes kept of each old hash. A match is confirmed by reading the change.
 const PREFIX_BYTES: usize = 4;
@@ -73,16 +75,6 @@ struct Run<'a> {
     first_seq: u64,
     #[b(2)]
     prefixes: &'a ByteSlice,
-}
-
-impl Run<'_> {
-    /// The actor and sequence number of each change that has one of the sorted prefixes.
-    fn find(&self, wanted: &[u32]) -> impl Iterator<Item = (Actor, u64)> {
-        let prefixes = self.prefixes.as_chunks::<PREFIX_BYTES>().0.iter().zip(self.first_seq..);
-        let found =
-            prefixes.filter(|(prefix, _)| wanted.binary_search(&u32::from_be_bytes(**prefix)).is_ok());
-        found.map(|(_, seq)| (self.actor, seq))
-    }
 }
 
 fn run_key(space: SpaceIndex, name: &DocumentName, actor: Actor, first_seq: u64) -> Vec<u8> {
@@ -283,7 +275,9 @@ impl DocumentHistory {
         {
             return Ok(true);
         }
-        self.archive.find(source, &unknown)?.map_or(Ok(false), |places| self.fetch(source, places))
+        self.archive
+            .find(source, |prefix| unknown.binary_search(&prefix).is_ok())?
+            .map_or(Ok(false), |places| self.fetch(source, places))
     }
 
     /// Whether a change certainly depends on one that has not arrived.
@@ -301,42 +295,5 @@ impl DocumentHistory {
             }
         }
         Ok(true)
-    }
-}
-
-impl Archive {
-    /// Searches each actor's last stored row.
-    fn find_recent(&self, source: Source<'_>, wanted: &[u32]) -> Result<Vec<(Actor, u64)>, StoreError> {
-        let mut found = Vec::new();
-        for actor in self.seqs.keys().take_while(|_| self.is_stored && !wanted.is_empty()) {
-            let [start, end] = [0, u64::MAX].map(|seq| run_key(source.space, source.name, *actor, seq));
-            if let Some((key, value)) = source.store.last_row(Table::Meta, KeyRange::between(&start, &end))?
-                && let Some(run) = cache::open::<Run<'_>>(&key, &value)
-            {
-                found.extend(run.find(wanted));
-            }
-        }
-        Ok(found)
-    }
-
-    /// Searches all rows. None unless they cover every archived change.
-    fn find(&self, source: Source<'_>, wanted: &[u32]) -> Result<Option<Vec<(Actor, u64)>>, StoreError> {
-        let (prefix, mut found, mut covered) =
-            (Cache::Hashes.key(source.space, source.name, &[]), Vec::new(), BTreeMap::new());
-        let mut search = |key: &[u8], value: &[u8]| {
-            if let Some(run) = cache::open::<Run<'_>>(key, value) {
-                let last = covered.entry(run.actor).or_insert(0);
-                if run.first_seq == *last + 1 {
-                    *last += (run.prefixes.len() / PREFIX_BYTES) as u64;
-                    found.extend(run.find(wanted));
-                }
-            }
-            Ok(())
-        };
-        if self.is_stored {
-            walk_prefix(source.store, Table::Meta, &prefix, &mut search)?;
-        }
-        self.unsaved.range(prefix..).try_for_each(|(key, value)| search(key, value))?;
-        Ok((covered == self.seqs).then_some(found))
     }
 }

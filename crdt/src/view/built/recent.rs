@@ -17,6 +17,8 @@ const BRIEF_SNAPSHOT_BYTES: usize = 256 * 1024;
 /// How long a refresh may take.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Effort {
+    /// It may only add changes to what is built.
+    CatchUp,
     /// Tens of milliseconds: on the replica's thread.
     Brief,
     Full,
@@ -70,8 +72,7 @@ struct Goal<'a> {
 }
 
 impl<'a> Goal<'a> {
-    fn new(source: Source<'a>, effort: Effort) -> Result<Self, StoreError> {
-        let frontier = source.shown_frontier()?;
+    fn new(source: Source<'a>, frontier: Frontier, effort: Effort) -> Result<Self, StoreError> {
         let changes = frontier.values().map(|tip| tip.seq).sum();
         // The record counts quarantined changes too, and lacks those of the open step.
         let bytes = source.record()?.map_or(0, |record| {
@@ -82,7 +83,7 @@ impl<'a> Goal<'a> {
     }
 
     fn is_too_far(&self, from: Extent) -> bool {
-        self.effort == Effort::Brief && self.size.after(from).is_slow()
+        self.effort != Effort::Full && self.size.after(from).is_slow()
     }
 }
 
@@ -108,15 +109,19 @@ impl BuiltView {
         source: Source<'_>,
         effort: Effort,
     ) -> Result<Option<Refreshed>, StoreError> {
-        let (goal, before) = (Goal::new(source, effort)?, self.before);
+        let (goal, before) = (Goal::new(source, source.shown_frontier()?, effort)?, self.before);
         // A failure leaves refusals behind, which are no verdicts.
         let mut view = std::mem::replace(self, Self { before, ..Self::empty() });
-        let is_current = before.is_some() || !goal.size.outgrows(view.document.extent());
+        let is_current =
+            before.is_some() || effort == Effort::CatchUp || !goal.size.outgrows(view.document.extent());
         if is_current && !view.known.is_empty() && view.catch_up(&goal)? {
             *self = view;
             return Ok(Some(Refreshed::default()));
         }
         drop(view);
+        if effort == Effort::CatchUp {
+            return Ok(None);
+        }
         let built = match before {
             Some(changes) => Self::reach_back(&goal, changes)?,
             None => Self::rebuild(&goal)?,
@@ -125,6 +130,14 @@ impl BuiltView {
             *self = Self { before, ..view };
             refreshed
         }))
+    }
+
+    /// The document at a frontier. None if the history has a change that cannot be applied.
+    pub(crate) fn version(source: Source<'_>, frontier: Frontier) -> Result<Option<Document>, StoreError> {
+        let goal = Goal::new(source, frontier, Effort::Full)?;
+        Ok(Self::rebuild(&goal)?
+            .map(|(view, _)| view.document)
+            .filter(|document| document.tips() == goal.frontier))
     }
 
     /// Replays from the newest snapshot that all later changes fit on.

@@ -49,7 +49,7 @@ impl Backend {
         name: DocumentName,
     ) -> Result<AutomergeFile, ServiceError> {
         let document = name.clone();
-        let turn = self.turns.for_documents((space, Some(name.clone()))).await;
+        let turn = self.turns.for_documents(Place::Past(space, Some(name.clone()))).await;
         let (file, poison) =
             self.on_a_thread(turn, move |reader| read::automerge_file(reader, space, &document)).await??;
         self.quarantine(space, name, poison);
@@ -60,11 +60,12 @@ impl Backend {
     /// the node.
     pub(in crate::service) async fn inspect<T: Send + 'static>(
         &self,
-        place: Place,
+        place: impl Into<Place>,
         names: BTreeMap<AuthorKey, String>,
         look: impl FnOnce(&mut Inspector<'_>) -> Inspected<T> + Send + 'static,
     ) -> Result<T, ServiceError> {
-        let space = place.0;
+        let place = place.into();
+        let (Place::Present(space, _) | Place::Past(space, _)) = place;
         let turn = self.turns.for_documents(place).await;
         let (seen, unbuilt) = self
             .on_a_thread(turn, move |reader| {

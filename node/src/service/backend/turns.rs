@@ -1,7 +1,7 @@
 //! Whose turn it is to read: who has a thread, and who waits without one.
 //!
 //! Promises: a bounded number reads at once, and has its turn until it has ended, also when nobody waits for it any
-//! more; of one document only one reads. So what takes long to build keeps its own readers waiting and no others, and
+//! more; of one document only one reads the present, and one the past. So what takes long to build keeps its own readers waiting and no others, and
 //! as many documents are built at once as there are turns. Leaves out how many may wait: requests have a bound of their own.
 
 use std::{
@@ -15,7 +15,18 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::service::limits::{DOCUMENTS_READ_MAX, ROWS_READ_MAX};
 
 /// A document or, without a name, those that a page of the whole space looks into.
-pub(in crate::service) type Place = (SpaceId, Option<DocumentName>);
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::service) enum Place {
+    Present(SpaceId, Option<DocumentName>),
+    /// Reads of the past can take long, so those of the present do not wait for them.
+    Past(SpaceId, Option<DocumentName>),
+}
+
+impl From<(SpaceId, Option<DocumentName>)> for Place {
+    fn from((space, name): (SpaceId, Option<DocumentName>)) -> Self {
+        Self::Present(space, name)
+    }
+}
 
 /// See the module.
 pub(super) struct Turns {
@@ -43,8 +54,8 @@ impl Turns {
 
     /// Waits for the turn of a read that may build a document: first for those before it at the same place, so that they
     /// take one thread together.
-    pub(super) async fn for_documents(&self, place: Place) -> Vec<OwnedSemaphorePermit> {
-        let place = turn(&self.place(place)).await;
+    pub(super) async fn for_documents(&self, place: impl Into<Place>) -> Vec<OwnedSemaphorePermit> {
+        let place = turn(&self.place(place.into())).await;
         place.into_iter().chain(turn(&self.documents).await).collect()
     }
 
@@ -83,6 +94,8 @@ mod tests {
         reading.pop();
         assert!(turn(0).is_none(), "somebody reads it");
         assert!(turn(DOCUMENTS_READ_MAX).is_some());
+        let past = Place::Past(SpaceId([1; 32]), DocumentName::new("d/0").ok());
+        assert!(turns.for_documents(past).now_or_never().is_some());
         assert!(turns.for_rows().now_or_never().is_some());
         reading.clear();
         assert!(turn(0).is_some());

@@ -1,0 +1,102 @@
+//! Finds old changes by the beginnings of their hashes.
+
+use std::collections::BTreeMap;
+
+use super::{Archive, DocumentHistory, PREFIX_BYTES, Run, Summary, run_key};
+use crate::chunk::ChangeChunk;
+use crate::history::{Source, Stream};
+use crate::id::{Actor, ChangeHash};
+use crate::store::cache::{self, Cache};
+use crate::store::tables::walk_prefix;
+use crate::store::{KeyRange, StoreError, Table};
+
+/// Changes that one search returns.
+const FOUND_MAX: usize = 8;
+
+impl Source<'_> {
+    /// Shown changes whose hashes begin with these hex digits. None if the cache is incomplete.
+    pub(crate) fn find(self, digits: &str) -> Result<Option<Vec<ChangeChunk>>, StoreError> {
+        let [Ok(first), Ok(last)] =
+            [format!("{digits:0<64}"), format!("{digits:f<64}")].map(|bound| bound.parse::<ChangeHash>())
+        else {
+            return Ok(None);
+        };
+        let history = Summary::of(self)?.map(|summary| DocumentHistory::saved(summary).0).unwrap_or_default();
+        let is_wanted = |prefix: u32| {
+            (&first.0[..PREFIX_BYTES]..=&last.0[..PREFIX_BYTES]).contains(&prefix.to_be_bytes().as_slice())
+        };
+        let (tips, mut found) = (self.frontier()?, Vec::new());
+        let mut check = |chunk: ChangeChunk| {
+            if (first..=last).contains(&chunk.hash) && found.len() < FOUND_MAX && self.is_shown(&chunk)? {
+                found.push(chunk);
+            }
+            Ok::<_, StoreError>(())
+        };
+        let places = self.starts_with(&tips, &history.tips())?.then(|| history.archive.find(self, is_wanted));
+        let Some(places) = places.transpose()?.flatten() else { return Ok(None) };
+        for (actor, seq) in places {
+            self.chunk(actor, seq)?.into_iter().try_for_each(&mut check)?;
+        }
+        let mut stream = Stream::new(self, &history.tips(), &tips)?;
+        while let Some(group) = stream.next_group()? {
+            group.into_iter().try_for_each(|change| check(change.chunk))?;
+        }
+        Ok(Some(found))
+    }
+}
+
+impl Run<'_> {
+    /// The actor and sequence number of each change with a wanted prefix.
+    fn find(&self, is_wanted: impl Fn(u32) -> bool) -> impl Iterator<Item = (Actor, u64)> {
+        let prefixes = self.prefixes.as_chunks::<PREFIX_BYTES>().0.iter().zip(self.first_seq..);
+        let found = prefixes.filter(move |(prefix, _)| is_wanted(u32::from_be_bytes(**prefix)));
+        found.map(|(_, seq)| (self.actor, seq))
+    }
+}
+
+impl Archive {
+    /// Searches each actor's last stored row.
+    pub(super) fn find_recent(
+        &self,
+        source: Source<'_>,
+        wanted: &[u32],
+    ) -> Result<Vec<(Actor, u64)>, StoreError> {
+        let mut found = Vec::new();
+        for actor in self.seqs.keys().take_while(|_| self.is_stored && !wanted.is_empty()) {
+            let [start, end] = [0, u64::MAX].map(|seq| run_key(source.space, source.name, *actor, seq));
+            if let Some((key, value)) = source.store.last_row(Table::Meta, KeyRange::between(&start, &end))?
+                && let Some(run) = cache::open::<Run<'_>>(&key, &value)
+            {
+                found.extend(run.find(|prefix| wanted.binary_search(&prefix).is_ok()));
+            }
+        }
+        Ok(found)
+    }
+
+    /// Searches all rows. None unless they cover every archived change.
+    pub(super) fn find(
+        &self,
+        source: Source<'_>,
+        is_wanted: impl Fn(u32) -> bool,
+    ) -> Result<Option<Vec<(Actor, u64)>>, StoreError> {
+        let (prefix, mut found, mut covered) =
+            (Cache::Hashes.key(source.space, source.name, &[]), Vec::new(), BTreeMap::new());
+        let mut search = |key: &[u8], value: &[u8]| {
+            if let Some(run) = cache::open::<Run<'_>>(key, value) {
+                let last = covered.entry(run.actor).or_insert(0);
+                // A reader may see rows that are newer than its summary.
+                if run.first_seq == *last + 1 && self.seqs.get(&run.actor).is_some_and(|saved| *last < *saved)
+                {
+                    *last += (run.prefixes.len() / PREFIX_BYTES) as u64;
+                    found.extend(run.find(&is_wanted));
+                }
+            }
+            Ok(())
+        };
+        if self.is_stored {
+            walk_prefix(source.store, Table::Meta, &prefix, &mut search)?;
+        }
+        self.unsaved.range(prefix..).try_for_each(|(key, value)| search(key, value))?;
+        Ok(self.seqs.iter().all(|(actor, seq)| covered.get(actor) == Some(seq)).then_some(found))
+    }
+}
