@@ -120,6 +120,11 @@ impl Document {
         self.index.contains(change)
     }
 
+    /// Whether a new change can depend on this one. That holds for each actor's last change, even if it was trimmed.
+    pub(crate) fn can_follow(&self, change: &ChangeHash) -> bool {
+        self.index.can_follow(change)
+    }
+
     /// Number of changes.
     pub fn changes(&self) -> usize {
         self.index.held().changes as usize
@@ -143,7 +148,9 @@ impl Document {
             let PastChange { actor, seq, hash, .. } = index.past_change(&index.node(*last).hash)?;
             Some((actor, FrontierRecord { seq, hash }))
         });
-        index.base().is_none_or(|base| clock.includes(&base.horizon)).then(|| tips.collect())
+        let mut all = index.base().map(|base| base.retired.clone()).unwrap_or_default();
+        all.extend(tips);
+        index.base().is_none_or(|base| clock.includes(&base.horizon)).then_some(all)
     }
 
     /// Whether every head is a deletion: at the given heads, or now. A document without changes is

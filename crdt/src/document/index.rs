@@ -29,6 +29,8 @@ const CHANGE_BYTES: usize = 360;
 pub(crate) const OP_BYTES: usize = 68;
 /// The same of the name of a member, beside its text.
 const NAME_BYTES: usize = 48;
+/// The same of a retired actor.
+const RETIRED_BYTES: usize = 128;
 
 /// An operation's place in [`Index::ops`].
 pub(super) type OpRef = u32;
@@ -300,6 +302,7 @@ impl Index {
             + names
             + self.races.approximate_bytes()
             + self.working.bytes as usize
+            + self.base().map_or(0, |base| base.retired.len()) * RETIRED_BYTES
     }
 
     /// Whether there are heads and each of them is a known deletion.
@@ -315,12 +318,11 @@ impl Index {
 
     /// The sequence numbers of those of the given changes that an actor made.
     pub(super) fn own_seqs(&self, actor: Actor, changes: &[ChangeHash]) -> Vec<u64> {
-        let Some(actor) = self.actor(actor) else {
-            return Vec::new();
+        let place = |hash| match self.node_of(hash) {
+            Some(change) => Some((self.actor_of(change), self.node(change).seq)),
+            None => self.retired(hash),
         };
-        let nodes = changes.iter().filter_map(|hash| self.by_hash.get(hash));
-        let nodes = nodes.map(|node| &self.nodes[*node as usize]);
-        nodes.filter(|node| node.actor == actor).map(|node| node.seq).collect()
+        changes.iter().filter_map(place).filter(|(author, _)| *author == actor).map(|(_, seq)| seq).collect()
     }
 
     /// The actor that made a change.
@@ -333,8 +335,10 @@ impl Index {
     }
 
     pub(super) fn tip(&self, actor: Actor) -> Option<Tip> {
-        let last = self.node(*self.authors[self.actor(actor)? as usize].1.last()?);
-        Some(Tip { seq: last.seq, hash: last.hash })
+        match self.actor(actor).and_then(|actor| self.authors[actor as usize].1.last()) {
+            Some(last) => Some(Tip { seq: self.node(*last).seq, hash: self.node(*last).hash }),
+            None => self.base()?.retired.get(&actor).map(|tip| Tip { seq: tip.seq, hash: tip.hash }),
+        }
     }
 
     /// Each actor's changes, oldest first.
@@ -532,6 +536,8 @@ impl Index {
         };
         self.held.add(&counted);
         self.working.add(&counted);
+        let was_retired = change.seq > 1 && self.authors[actor as usize].1.is_empty();
+        self.working.actors += u64::from(was_retired);
         self.link(node, clock, &change.tag.settlements);
     }
 

@@ -3,6 +3,9 @@
 //! What is kept has its original ids and causal order, so the validator and the merge rules work on it unchanged. A
 //! document restored from a snapshot is *trimmed*. It accepts only changes that have seen the snapshot's *horizon* and
 //! name nothing that was dropped. What it refuses is no verdict: the caller goes back to an older snapshot.
+//!
+//! Every run of a node is an actor, and clocks have one number for each. An actor of which nothing is left is *retired*:
+//! it has no place in clocks, and only its last change is remembered, so that it can write again.
 //! See `docs/decisions/0061-snapshots.md`.
 
 mod compactor;
@@ -27,6 +30,8 @@ pub(super) use restore::Aliases;
 /// Estimated bytes of a change and of an operation as they are stored, without names and values.
 const CHANGE_BYTES: usize = 64;
 const OP_BYTES: usize = 4;
+/// The same of a retired actor.
+const RETIRED_BYTES: u64 = 56;
 
 /// See the module. Operations and changes are named by their positions in it.
 #[derive(Debug, Clone, Encode, Decode)]
@@ -39,12 +44,15 @@ pub(crate) struct Snapshot {
     /// The latest time that any change claims.
     #[n(2)]
     pub(crate) latest_time: i64,
-    /// In causal order. Each actor's last change is among them.
+    /// In causal order. Each actor's last change is among them, unless the actor is retired.
     #[n(3)]
     pub(super) changes: Vec<KeptChange>,
     /// Whether it ends in long branches, so that the next one may be much smaller.
     #[n(4)]
     pub(super) has_branches: bool,
+    /// The actors with no kept change within the horizon, each with its last one there.
+    #[n(5)]
+    pub(super) retired: BTreeMap<Actor, FrontierRecord>,
 }
 
 #[derive(Debug, Clone, Encode, Decode)]
@@ -190,19 +198,25 @@ impl Snapshot {
     pub(crate) fn working(&self) -> Held {
         let mut held = Held::default();
         self.changes.iter().for_each(|change| held.add(&change.counted()));
-        Held { actors: self.held.actors, ..held }
+        let actors = self.changes.iter().map(|change| change.actor).collect::<BTreeSet<_>>().len() as u64;
+        Held { actors, bytes: held.bytes + self.retired_bytes(), ..held }
+    }
+
+    fn retired_bytes(&self) -> u64 {
+        self.retired.len() as u64 * RETIRED_BYTES
     }
 
     pub(crate) fn extent(&self) -> Extent {
         let settled = self.changes.iter().filter(|change| change.in_horizon && !self.has_branches);
-        let kept_bytes = settled.map(|change| u64::from(change.counted().bytes)).sum();
+        let kept_bytes =
+            settled.map(|change| u64::from(change.counted().bytes)).sum::<u64>() + self.retired_bytes();
         Extent { changes: self.held.changes, bytes: self.held.bytes, kept_bytes }
     }
 
     /// Where it ends.
     pub(crate) fn floor(&self) -> Floor {
         let below: BTreeSet<_> = self.changes.iter().flat_map(|change| &change.dependencies).collect();
-        let (mut tips, mut heads) = (BTreeMap::new(), Vec::new());
+        let (mut tips, mut heads) = (self.retired.clone(), Vec::new());
         for (position, change) in (0..).zip(&self.changes) {
             tips.insert(change.actor, FrontierRecord { seq: change.seq, hash: change.hash });
             heads.extend((!below.contains(&position)).then_some(change.hash));

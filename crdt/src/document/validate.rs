@@ -18,16 +18,17 @@ use crate::limits::{COUNTER_START_MAX, COUNTER_STEP_MAX, DOCUMENT_DEPTH_MAX, OP_
 /// Checks a change, given what was parsed of its bytes, and adds it to the index, or leaves the index as it was.
 pub(super) fn admit(index: &mut Index, chunk: &ChangeChunk, bytes: &[u8]) -> Result<(), PoisonReason> {
     let dependencies = &chunk.dependencies;
-    if let Some(missing) = dependencies.iter().find(|hash| !index.contains(hash)) {
+    if let Some(missing) = dependencies.iter().find(|hash| !index.can_follow(hash)) {
         return Err(PoisonReason::Dependency(*missing));
     }
-    let start_op = check_place(index, chunk)?;
-    let mut operations = chunk.operations(bytes).map_err(malformed)?;
+    // A retired actor's change adds nothing to a past that includes the horizon.
     let clock = index.past(dependencies);
     if index.base().is_some_and(|base| !clock.includes(&base.horizon)) {
         // Not a verdict: an older snapshot, or the whole history, decides.
         return Err(PoisonReason::Dependency(index.node(0).hash));
     }
+    let start_op = check_place(index, chunk)?;
+    let mut operations = chunk.operations(bytes).map_err(malformed)?;
     let mark = index.mark();
     let actor = index.enter_actor(chunk.actor);
     let actors = operations.actors().iter().map(|actor| index.actor(*actor)).collect();

@@ -79,7 +79,7 @@ impl Held {
         }
     }
 
-    /// What was added since the earlier totals. All actors count.
+    /// What was added since the earlier totals.
     pub(crate) fn without(&self, earlier: &Self) -> Self {
         Self {
             ops: self.ops.saturating_sub(earlier.ops),
@@ -87,7 +87,7 @@ impl Held {
             changes: self.changes.saturating_sub(earlier.changes),
             merges: self.merges.saturating_sub(earlier.merges),
             bytes: self.bytes.saturating_sub(earlier.bytes),
-            actors: self.actors,
+            actors: self.actors.saturating_sub(earlier.actors),
             ..Self::default()
         }
     }

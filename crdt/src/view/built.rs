@@ -97,7 +97,7 @@ impl BuiltView {
         if known.and_then(|known| known.bytes).is_none_or(|bytes| bytes <= bytes_max) {
             return Ok(vec![frontier]);
         }
-        let held = |hash: &ChangeHash| self.document.contains(hash) || self.quarantined.contains(hash);
+        let held = |hash: &ChangeHash| self.document.can_follow(hash) || self.quarantined.contains(hash);
         let (mut parts, mut tips, mut bytes) = (Vec::new(), BTreeMap::new(), 0);
         for chunk in chunks_up_to(store, space, name, &frontier, &self.known, &held)? {
             tips.insert(chunk.actor, FrontierRecord { seq: chunk.seq, hash: chunk.hash });
@@ -119,7 +119,7 @@ impl BuiltView {
         name: &DocumentName,
         tips: &BTreeMap<Actor, FrontierRecord>,
     ) -> Result<Vec<Poison>, StoreError> {
-        let held = |hash: &ChangeHash| self.document.contains(hash) || self.quarantined.contains(hash);
+        let held = |hash: &ChangeHash| self.document.can_follow(hash) || self.quarantined.contains(hash);
         let changes = changes_up_to(store, space, name, tips, &self.known, &held)?;
         let shown: Vec<&[u8]> = changes
             .iter()

@@ -36,7 +36,7 @@ impl Revival {
     pub(in crate::document) fn evidence(scope: &Scope<'_>) -> impl Iterator<Item = NodeRef> {
         after_deletions(scope, &scope.latest(scope.index.deletions().collect()))
             .into_iter()
-            .flatten()
+            .flat_map(|[first, unaware]| [first.filter(|first| scope.index.creates(*first)), unaware])
             .flatten()
     }
 

@@ -74,7 +74,9 @@ impl Index {
 
     /// Every actor that made a change.
     pub(in crate::document) fn all_actors(&self) -> impl Iterator<Item = Actor> + '_ {
-        self.actors.keys().copied().filter(|actor| self.tip(*actor).is_some())
+        let retired = self.base().into_iter().flat_map(|base| base.retired.keys());
+        let all: BTreeSet<Actor> = self.actors.keys().chain(retired).copied().collect();
+        all.into_iter().filter(|actor| self.tip(*actor).is_some())
     }
 
     /// Heads of the largest part of the graph of which every change claims a time up to this one: a

@@ -1,10 +1,12 @@
 //! An index that starts from a snapshot. The kept changes come first, each depending on its nearest kept ancestors.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::{Clock, Effect, Index, NONE, Node, NodeRef, Object, Op, OpRef, ROOT, Run};
 use crate::document::snapshot::{Aliases, Extent, KeptAction, KeptChange, KeptKey, KeptOp, Snapshot};
+use crate::history::Frontier;
+use crate::id::{Actor, ChangeHash};
 
 #[derive(Debug, Clone, Default)]
 pub(in crate::document) struct Base {
@@ -20,6 +22,9 @@ pub(in crate::document) struct Base {
     pub(super) creates: Vec<bool>,
     /// Removed objects and counters whose contents were dropped.
     stubs: BTreeSet<OpRef>,
+    /// As [`Snapshot::retired`].
+    pub(in crate::document) retired: Frontier,
+    retired_by_hash: BTreeMap<ChangeHash, (Actor, u64)>,
     extent: Extent,
 }
 
@@ -38,6 +43,16 @@ impl Index {
 
     pub(in crate::document) fn is_stub(&self, op: OpRef) -> bool {
         self.base().is_some_and(|base| base.stubs.contains(&op))
+    }
+
+    /// The actor and sequence number of a retired actor's last change.
+    pub(in crate::document) fn retired(&self, change: &ChangeHash) -> Option<(Actor, u64)> {
+        self.base()?.retired_by_hash.get(change).copied()
+    }
+
+    /// Whether a new change can depend on this one.
+    pub(in crate::document) fn can_follow(&self, change: &ChangeHash) -> bool {
+        self.contains(change) || self.retired(change).is_some()
     }
 
     pub(in crate::document) fn latest_time(&self) -> i64 {
@@ -91,8 +106,18 @@ impl Index {
 
     pub(in crate::document) fn restore(snapshot: &Snapshot, aliases: Aliases) -> Option<Self> {
         let mut index = Self { held: snapshot.held, working: snapshot.working(), ..Self::new() };
-        let mut base =
-            Base { aliases, latest_time: snapshot.latest_time, extent: snapshot.extent(), ..Base::default() };
+        let mut base = Base {
+            aliases,
+            latest_time: snapshot.latest_time,
+            extent: snapshot.extent(),
+            retired: snapshot.retired.clone(),
+            retired_by_hash: snapshot
+                .retired
+                .iter()
+                .map(|(actor, tip)| (tip.hash, (*actor, tip.seq)))
+                .collect(),
+            ..Base::default()
+        };
         for kept in &snapshot.changes {
             index.restore_change(kept, &mut base)?;
         }

@@ -91,7 +91,13 @@ impl Compactor {
         let is_last = upcoming.peek().is_none();
         let newest = (0..index.changes() as NodeRef).rev().take(recent + 1).map(|change| vec![change]);
         // A change with an unknown dependency follows another upcoming one.
-        let next = upcoming.filter_map(|hashes| hashes.iter().map(|hash| index.node_of(hash)).collect());
+        let next = upcoming.filter_map(|hashes| {
+            hashes
+                .iter()
+                .filter(|hash| index.retired(hash).is_none())
+                .map(|hash| index.node_of(hash))
+                .collect()
+        });
         let mut horizon =
             newest.chain(next).map(|changes| index.clock(changes)).reduce(Clock::meet).unwrap_or_default();
         // After a partition, replaying a long branch once more costs less than giving all of it to automerge.

@@ -10,6 +10,8 @@ use crate::document::conflicts::Revival;
 use crate::document::index::{Clock, Effect, Index, Kind, NONE, NodeRef, OpRef};
 use crate::document::merge::Scope;
 use crate::document::tag::Settlement;
+use crate::history::Frontier;
+use crate::store::tables::FrontierRecord;
 
 /// The new position of each kept change or operation.
 struct Positions(Vec<Option<u32>>);
@@ -39,7 +41,8 @@ pub(super) fn snapshot(
     actions: impl Fn(NodeRef) -> Option<Vec<KeptAction>>,
 ) -> Option<Snapshot> {
     let scope = Scope::new(index, None);
-    let kept = kept_changes(&scope, horizon, pruned);
+    let mut kept = needed_changes(&scope, pruned);
+    let retired = keep_tips(index, horizon, &mut kept);
     let from = Extraction {
         changes: Positions::new((0..index.changes() as NodeRef).map(|change| kept.contains(&change))),
         ops: Positions::new(pruned.keep.iter().map(|keep| *keep != Keep::Nothing)),
@@ -84,20 +87,44 @@ pub(super) fn snapshot(
         latest_time: index.latest_time(),
         changes,
         has_branches: false,
+        retired,
     })
 }
 
-fn kept_changes(scope: &Scope<'_>, horizon: &Clock, pruned: &Pruned) -> BTreeSet<NodeRef> {
+/// Keeps each actor's changes from its last one within the horizon on, or retires the actor. Returns all that are retired.
+fn keep_tips(index: &Index, horizon: &Clock, kept: &mut BTreeSet<NodeRef>) -> Frontier {
+    // The heads of the horizon stay, since they tell whether a change has seen it.
+    let mut is_inner = vec![false; index.changes()];
+    for change in (0..index.changes() as NodeRef).filter(|change| index.covers(horizon, *change)) {
+        index.dependencies(change).iter().for_each(|below| is_inner[*below as usize] = true);
+    }
+    let mut retired = index.base().map(|base| base.retired.clone()).unwrap_or_default();
+    for changes in index.changes_by_actor() {
+        let (within, outside) =
+            changes.split_at(changes.partition_point(|change| index.covers(horizon, *change)));
+        kept.extend(outside);
+        let Some(&last) = within.last() else { continue };
+        let KeptChange { actor, seq, hash, .. } = index.kept_change(last);
+        if outside.is_empty() && is_inner[last as usize] && !within.iter().any(|change| kept.contains(change))
+        {
+            retired.insert(actor, FrontierRecord { seq, hash });
+        } else {
+            retired.remove(&actor);
+            kept.insert(last);
+        }
+    }
+    retired
+}
+
+/// The changes that the kept operations and the merge rules refer to.
+fn needed_changes(scope: &Scope<'_>, pruned: &Pruned) -> BTreeSet<NodeRef> {
     let index = scope.index;
     let mut kept: BTreeSet<NodeRef> = index.deletions().chain(Revival::evidence(scope)).collect();
-    for changes in index.changes_by_actor() {
-        let within = changes.partition_point(|change| index.covers(horizon, *change));
-        kept.extend(&changes[within.saturating_sub(1)..]);
-    }
     let (mut values, has_settlements) = (BTreeSet::new(), index.settlements().next().is_some());
     for (op, keep) in (0..).zip(&pruned.keep).filter(|(_, keep)| **keep != Keep::Nothing) {
         kept.insert(scope.change(op));
-        kept.extend(scope.last_edits(op).filter(|_| *keep == Keep::Whole));
+        let is_needed = |edit: &NodeRef| *keep == Keep::Whole && !pruned.old_edits.contains(&(op, *edit));
+        kept.extend(scope.last_edits(op).filter(is_needed));
         values.extend(has_settlements.then(|| scope.short_id(op)));
     }
     let applies = |settlement: &Settlement| match settlement {

@@ -3,13 +3,14 @@
 //! A value *expires* once a change within the horizon has removed it, unless it has a lost edit. No later change can
 //! name it. The merge rules still look at expired operations that a remaining value had not seen, so some of those stay.
 
+mod counters;
 mod sequence;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use crate::document::conflicts::Revival;
-use crate::document::index::{Clock, Effect, Index, Kind, NONE, ObjectRef, OpRef, ROOT};
+use crate::document::index::{Clock, Effect, Index, Kind, NONE, NodeRef, ObjectRef, OpRef, ROOT};
 use crate::document::merge::Scope;
 
 /// Values at one place up to which each is compared with each expired operation there.
@@ -35,6 +36,8 @@ pub(super) struct Pruned {
     pub(super) anchors: BTreeMap<OpRef, OpRef>,
     /// Removed values that may have a lost edit.
     pub(super) raced: BTreeSet<OpRef>,
+    /// Objects and counters, each with an actor's last edit of it that a later edit stands for.
+    pub(super) old_edits: BTreeSet<(OpRef, NodeRef)>,
 }
 
 /// What may be dropped in one part of the document.
@@ -109,11 +112,32 @@ impl Pruner<'_> {
 
     /// Whether every version that still matters and has `earlier` has `later` too.
     fn supersedes(&self, bound: &Bound, later: OpRef, earlier: OpRef) -> bool {
-        self.covers(&bound.horizon, later)
-            && self
-                .laggards
-                .iter()
-                .all(|[first, last]| self.covers(first, later) || !self.covers(last, earlier))
+        self.change_supersedes(bound, self.scope.change(later), self.scope.change(earlier))
+    }
+
+    fn change_supersedes(&self, bound: &Bound, later: NodeRef, earlier: NodeRef) -> bool {
+        let covers = |clock: &Clock, change| self.index.covers(clock, change);
+        covers(&bound.horizon, later)
+            && self.laggards.iter().all(|[first, last]| covers(first, later) || !covers(last, earlier))
+    }
+
+    /// Forgets all but the latest editors of a value among the `ops` of its place, unless a conflict may list them.
+    fn forget_editors(&mut self, value: OpRef, ops: &[OpRef], bound: &Bound) {
+        let (index, scope) = (self.index, &self.scope);
+        let edits: BTreeSet<_> =
+            scope.last_edits(value).filter(|edit| index.covers(&bound.horizon, *edit)).collect();
+        let may_supersede =
+            |op: &OpRef| self.effect(*op).is_value() && !self.is_live(*op) && !scope.saw(value, *op);
+        if edits.len() < 2 || !self.is_live(value) || ops.iter().any(may_supersede) {
+            return;
+        }
+        let latest = scope.latest(edits.clone());
+        let is_old = |edit: &NodeRef| {
+            let follows = |later: &NodeRef| later != edit && scope.knows(*later, *edit);
+            latest.iter().any(|later| follows(later) && self.change_supersedes(bound, *later, *edit))
+        };
+        let old = Vec::from_iter(edits.into_iter().filter(is_old));
+        self.pruned.old_edits.extend(old.into_iter().map(|edit| (value, edit)));
     }
 
     /// Maps at one path are taken together, since they may read as one. Recursion is bounded by the depth rule.
@@ -213,41 +237,26 @@ impl Pruner<'_> {
         unseen.retain(|op| needed.contains(op));
     }
 
-    /// Sums an actor's consecutive increments of the same counters, unless a write saw only some of them.
-    fn sum_increments(&mut self, ops: &[OpRef], bound: &Bound) {
-        let kept = ops.iter().filter(|op| self.kept(**op) == Keep::Whole);
-        let (increments, writes): (Vec<OpRef>, Vec<OpRef>) =
-            kept.partition(|op| self.effect(**op) == Effect::Increment);
-        if increments.is_empty() || writes.len() > COMPARED_MAX {
-            return;
-        }
-        let clocks: Vec<_> = writes.iter().map(|write| self.scope.clock(self.scope.change(*write))).collect();
-        for op in increments {
-            let previous = self.index.op(op).previous;
-            if previous != NONE
-                && (self.effect(previous), self.kept(previous)) == (Effect::Increment, Keep::Whole)
-                && self.supersedes(bound, op, previous)
-                && partners(self.targets, op).eq(partners(self.targets, previous))
-                && partners(self.targets, op).all(|value| self.effect(value) == Effect::Counter)
-                && clocks.iter().all(|clock| self.covers(clock, op) == self.covers(clock, previous))
-            {
-                let before = self.pruned.sums.remove(&previous).unwrap_or(self.index.op(previous).content);
-                self.pruned.sums.insert(op, before.wrapping_add(self.index.op(op).content));
-                self.pruned.keep[previous as usize] = Keep::Nothing;
-            }
-        }
-    }
-
     fn descend(&mut self, ops: &[OpRef], bound: &Bound) {
         let index = self.index;
         let objects = ops.iter().filter(|op| self.kept(**op) == Keep::Whole).filter_map(|op| index.made(*op));
         let (maps, mut sequences): (Vec<_>, Vec<_>) =
             objects.partition(|object| index.object(*object).kind == Kind::Map);
         self.maps(&maps, bound);
+        for &op in ops {
+            if self.effect(op) == Effect::Counter
+                || index.made(op).is_some_and(|made| maps.binary_search(&made).is_ok())
+            {
+                self.forget_editors(op, ops, bound);
+            }
+        }
         let content = |object: &ObjectRef| index.op(index.object(*object).maker).content;
         sequences.sort_by_key(content);
         for equal in sequences.chunk_by(|one, next| content(one) == content(next)) {
-            equal.iter().for_each(|object| self.sequence(*object, bound, equal.len() > 1));
+            for &object in equal {
+                let inner = self.sequence(object, bound, equal.len() > 1);
+                self.forget_editors(index.object(object).maker, ops, &inner);
+            }
         }
     }
 

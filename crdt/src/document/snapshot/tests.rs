@@ -12,8 +12,13 @@ use crate::document::{BlameRange, Commit, Deletion, Edit, Json, LocalChange, Poi
 const START: &str =
     r#"{"a":1,"m":{"a":1},"n":{"$counter":1},"l":[{"id":1},2,{"$counter":0}],"t":{"$text":"a b"}}"#;
 
+/// Each run of a node is three actors further.
 fn commit(actor: usize) -> Commit<'static> {
-    Commit { actor: Actor([actor as u8 + 1; 16]), time_seconds: 0, message: None }
+    Commit {
+        actor: Actor([(actor as u8).wrapping_mul(101).wrapping_add(1); 16]),
+        time_seconds: 0,
+        message: None,
+    }
 }
 
 fn json(text: &str) -> Json {
@@ -38,7 +43,7 @@ struct Pair {
 
 impl Pair {
     fn edit(&mut self, actor: usize, edit: &Edit) {
-        let deletion = if actor == 2 { Deletion::Clear } else { Deletion::Mark };
+        let deletion = if actor % 3 == 2 { Deletion::Clear } else { Deletion::Mark };
         let edited = self.whole.edit_with(commit(actor), edit, deletion);
         assert_eq!(self.trimmed.edit_with(commit(actor), edit, deletion), edited, "{edit:?}");
         self.log.extend(edited.into_iter().flat_map(|edited| edited.changes));
@@ -121,6 +126,7 @@ impl Pair {
         let all = BlameRange { skip: 0, limit: usize::MAX, weight: usize::MAX };
         let (whole, trimmed) = (&self.whole, &self.trimmed);
         assert_eq!((trimmed.heads(), trimmed.changes()), (whole.heads(), whole.changes()));
+        assert_eq!(trimmed.tips(), whole.tips());
         assert_eq!(trimmed.read(None, None), whole.read(None, None));
         assert_eq!(trimmed.conflicts(), whole.conflicts());
         assert_eq!(trimmed.blame(&Pointer::root(), None, all), whole.blame(&Pointer::root(), None, all));
@@ -130,6 +136,9 @@ impl Pair {
         for change in self.log.iter().rev().take(3) {
             if let Ok(version) = trimmed.read(None, Some(&[change.chunk.hash])) {
                 assert_eq!(Ok(version), whole.read(None, Some(&[change.chunk.hash])));
+            }
+            if let Some(tips) = trimmed.tips_below(&[change.chunk.hash]) {
+                assert_eq!(Some(tips), whole.tips_below(&[change.chunk.hash]));
             }
         }
     }
@@ -180,6 +189,7 @@ enum Step {
         from: usize,
     },
     SyncAll,
+    Restart(usize),
     Trim {
         node: usize,
         recent: usize,
@@ -193,6 +203,7 @@ fn steps(places: &'static str) -> impl Strategy<Value = Vec<Step>> {
         12 => (proptest::sample::select(&[1, 1, 1, 1, 2, 2, 4, 3, 5, 7][..]), edit(places)).prop_map(|(writers, edit)| Step::Edit(writers, edit)),
         4 => (node(), node()).prop_map(|(to, from)| Step::Receive { to, from }),
         2 => Just(Step::SyncAll),
+        2 => node().prop_map(Step::Restart),
         4 => (node(), 0_usize..3).prop_map(|(node, recent)| Step::Trim { node, recent }),
         1 => (node(), edit(places), (0_u8..3, 1_u64..24, node())).prop_map(|(node, edit, how)| Step::Forge(node, edit, how)),
     ];
@@ -209,7 +220,7 @@ fn sync_all(pairs: &mut [Pair]) {
 }
 
 fn run(creators: usize, steps: &[Step]) {
-    let mut pairs = vec![Pair::default(); 3];
+    let (mut pairs, mut actors) = (vec![Pair::default(); 3], [0, 1, 2]);
     let start = [Step::Edit(creators, set("", START)), Step::SyncAll];
     for step in start.iter().chain(steps).chain(&[
         Step::SyncAll,
@@ -217,22 +228,23 @@ fn run(creators: usize, steps: &[Step]) {
         Step::Trim { node: 0, recent: 0 },
     ]) {
         match step {
-            Step::Edit(writers, edit) => {
-                (0..3).filter(|node| writers >> node & 1 == 1).for_each(|node| pairs[node].edit(node, edit))
-            }
+            Step::Edit(writers, edit) => (0..3)
+                .filter(|node| writers >> node & 1 == 1)
+                .for_each(|node| pairs[node].edit(actors[node], edit)),
             Step::Receive { to, from } => {
                 let log = pairs[*from].log.clone();
                 pairs[*to].receive(&log);
             }
             Step::SyncAll => sync_all(&mut pairs),
+            Step::Restart(node) => actors[*node] += 3,
             Step::Trim { node, recent } => pairs[*node].trim(*recent),
-            Step::Forge(node, edit, how) => pairs[*node].forge(*node, edit, *how),
+            Step::Forge(node, edit, how) => pairs[*node].forge(actors[*node], edit, *how),
         }
     }
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { max_shrink_iters: 4_096, ..ProptestConfig::with_cases(ProptestConfig::default().cases / 16) })]
+    #![proptest_config(ProptestConfig { max_shrink_iters: 4_096, ..ProptestConfig::with_cases(ProptestConfig::default().cases / 4) })]
 
     #[test]
     fn values_conflicts_blame_verdicts_and_local_changes_equal_those_of_the_whole_history(
@@ -289,4 +301,53 @@ fn overlapping_writers_and_a_late_change_do_not_make_a_document_grow() {
         }
     };
     assert_eq!(size_after(8, &set("/a", "0"), queue), size_after(16, &set("/a", "0"), queue));
+}
+
+#[test]
+fn restarts_do_not_make_a_document_grow() {
+    let edits = |run: usize| {
+        [
+            set("/a", &run.to_string()),
+            set("/m/a", &run.to_string()),
+            Edit::Increment { pointer: at("/n"), by: 2 },
+            Edit::Insert { pointer: at("/l/-"), value: json("7") },
+            Edit::Unset { pointer: at("/l/3") },
+        ]
+    };
+    let size_after = |runs| {
+        let mut pair = Pair::default();
+        [set("", START), Edit::Remove, set("", START)].iter().for_each(|edit| pair.edit(0, edit));
+        pair.edit(1, &set("/a", "0"));
+        for run in 2..runs {
+            edits(run).iter().for_each(|edit| pair.edit(run, edit));
+            pair.trim(0);
+        }
+        let size = (pair.size(), pair.trimmed.index.working().actors);
+        // A node that has run for long writes again.
+        assert!(
+            pair.snapshot.as_ref().is_some_and(|snapshot| snapshot.retired.contains_key(&commit(1).actor))
+        );
+        pair.edit(1, &set("/a", "-1"));
+        pair.trim(0);
+        size
+    };
+    assert_eq!(size_after(6), size_after(12));
+}
+
+#[test]
+fn a_replay_keeps_what_the_next_change_of_a_retired_actor_has_not_seen() {
+    let mut pair = Pair::default();
+    pair.edit(0, &set("", r#"{"a":0}"#));
+    (1..3).for_each(|actor| pair.edit(actor, &set("/a", &actor.to_string())));
+    pair.trim(0);
+    let mut behind = pair.clone();
+    behind.edit(1, &set("/b", "1"));
+    let (late, base) = (behind.log.pop().expect("a change"), pair.snapshot.clone().expect("a snapshot"));
+    assert!(base.retired.contains_key(&late.chunk.actor));
+    pair.edit(2, &set("/a", "3"));
+    let (mut compactor, next) = (Compactor::resume(&base).expect("it restores"), pair.log.remove(3));
+    compactor.add(next.chunk, next.bytes).expect("it is valid");
+    let snapshot =
+        compactor.snapshot(0, [late.chunk.dependencies.as_slice()].into_iter()).expect("a snapshot");
+    assert_eq!(Compactor::resume(&snapshot).expect("it restores").add(late.chunk, late.bytes), Ok(()));
 }

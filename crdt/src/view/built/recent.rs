@@ -2,7 +2,7 @@
 
 use super::BuiltView;
 use crate::document::{Document, Extent, Poison, PoisonReason, Snapshot, fits};
-use crate::history::{Frontier, Source};
+use crate::history::{Frontier, Held, Source};
 use crate::limits::{BUILD_BYTES_MAX, CHECK_BYTES_MAX};
 use crate::store::{StoreError, cache};
 use crate::view::SnapshotOffer;
@@ -199,7 +199,8 @@ impl BuiltView {
             if goal.is_too_far(snapshot.extent()) {
                 return Ok(None);
             }
-            if fits(&newest.without(&snapshot.held))
+            let added = newest.without(&snapshot.held);
+            if fits(&Held { actors: added.actors + snapshot.working().actors, ..added })
                 && let Some(mut view) = Self::restore(&snapshot)
                 && view.catch_up(goal)?
             {
@@ -240,7 +241,7 @@ impl BuiltView {
             }
         }
         Ok(self.document.held().changes == goal.size.changes
-            && goal.frontier.values().all(|tip| self.document.contains(&tip.hash))
+            && goal.frontier.values().all(|tip| self.document.can_follow(&tip.hash))
             && !self.document.is_damaged())
     }
 }

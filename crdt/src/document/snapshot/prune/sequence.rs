@@ -6,7 +6,8 @@ use super::{Bound, Keep, Pruner};
 use crate::document::index::{Clock, Effect, NONE, NodeRef, ObjectRef, OpRef};
 
 impl Pruner<'_> {
-    pub(super) fn sequence(&mut self, object: ObjectRef, outer: &Bound, has_copies: bool) {
+    /// Returns what could be dropped in it.
+    pub(super) fn sequence(&mut self, object: ObjectRef, outer: &Bound, has_copies: bool) -> Bound {
         let index = self.index;
         let horizon =
             if has_copies { Clock::default() } else { self.sequence_horizon(object, &outer.horizon) };
@@ -25,6 +26,7 @@ impl Pruner<'_> {
                 self.keep(index.op(op).link, Keep::Stub);
             }
         }
+        bound
     }
 
     /// What every version of a list or text has seen that the merge rules compare, now or after further changes.

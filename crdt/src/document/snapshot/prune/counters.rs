@@ -1,0 +1,44 @@
+//! Replaces the increments of a counter by their sums.
+
+use std::collections::BTreeMap;
+
+use super::{Bound, Keep, Pruner, partners};
+use crate::document::index::{Effect, OpRef};
+
+impl Pruner<'_> {
+    /// Adds an increment to a later one of the same counters that has seen it, unless a write saw only one of them.
+    pub(super) fn sum_increments(&mut self, ops: &[OpRef], bound: &Bound) {
+        let kept = ops.iter().filter(|op| self.kept(**op) == Keep::Whole);
+        let (mut increments, writes): (Vec<OpRef>, Vec<OpRef>) =
+            kept.partition(|op| self.effect(**op) == Effect::Increment);
+        if increments.is_empty() || writes.len() > super::COMPARED_MAX {
+            return;
+        }
+        increments.retain(|op| {
+            self.covers(&bound.horizon, *op)
+                && partners(self.targets, *op).all(|value| self.effect(value) == Effect::Counter)
+        });
+        let clocks: Vec<_> = writes.iter().map(|write| self.scope.clock(self.scope.change(*write))).collect();
+        let mut groups = BTreeMap::<_, Vec<OpRef>>::new();
+        for op in increments {
+            let seen = Vec::from_iter(clocks.iter().map(|clock| self.covers(clock, op)));
+            groups.entry((Vec::from_iter(partners(self.targets, op)), seen)).or_default().push(op);
+        }
+        groups.into_values().for_each(|group| self.sum_group(&group, bound));
+    }
+
+    /// Goes from the newest to the oldest, so that only the increments that stay need their clocks.
+    fn sum_group(&mut self, group: &[OpRef], bound: &Bound) {
+        let mut sums: Vec<OpRef> = Vec::new();
+        for &op in group.iter().rev() {
+            let takes = |later: &OpRef| self.scope.saw(*later, op) && self.supersedes(bound, *later, op);
+            let Some(later) = sums.iter().rev().take(super::COMPARED_MAX).copied().find(takes) else {
+                sums.push(op);
+                continue;
+            };
+            let sum = self.pruned.sums.entry(later).or_insert(self.index.op(later).content);
+            *sum = sum.wrapping_add(self.index.op(op).content);
+            self.pruned.keep[op as usize] = Keep::Nothing;
+        }
+    }
+}
