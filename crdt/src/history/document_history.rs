@@ -121,6 +121,8 @@ pub struct DocumentHistory {
     shown: Held,
     /// Including those that are only in the archive.
     changes: u64,
+    /// The highest operation counter.
+    max_op: u64,
     archive: Archive,
     /// Of a partial history: every change above it is in memory.
     floor: Option<Box<Floor>>,
@@ -203,6 +205,7 @@ impl DocumentHistory {
         if self.by_actor.insert((node.actor, node.seq), hash).is_none() {
             self.bytes += 200 + ChangeHash::LEN * node.dependencies.len();
         }
+        self.max_op = self.max_op.max(node.max_op);
         self.nodes.insert(hash, node);
     }
 

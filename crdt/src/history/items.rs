@@ -41,10 +41,15 @@ impl ItemKey {
         *document
     }
 
+    /// Below every other key of its document.
+    pub(crate) fn first_of_document(mut self) -> Self {
+        self.0[8..].fill(0);
+        self
+    }
+
     /// Where the items of one document begin, and what follows them.
     pub fn range_of(document: &DocumentName) -> (Self, Option<Self>) {
-        let mut start = Self::of(document, Actor([0; 16]));
-        start.0[8..].fill(0);
+        let start = Self::of(document, Actor([0; 16])).first_of_document();
         let (prefix, _) = start.0.split_first_chunk::<8>().unwrap_or((&[0; 8], &[]));
         let end = u64::from_be_bytes(*prefix).checked_add(1).map(|prefix| {
             let mut end = [0; 16];

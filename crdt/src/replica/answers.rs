@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::core::Core;
 use super::effect::{Counted, Note};
 use super::receive::Taken;
-use super::repair::{Asked, Goal, Goals, Pull, Task};
+use super::repair::{Asked, Goal, Goals, Pull, Round, Task};
 use super::serve::UNSUPPORTED;
 use super::step::Step;
 use crate::budget::Offence;
@@ -194,13 +194,13 @@ impl Core {
                 }
             }
             (
-                Asked::Fetch { space, goals, rest, at },
+                Asked::Fetch { space, goals, rest, round, at },
                 ScreenedAnswer::Deltas { incarnations, deltas, more },
             ) => {
                 if more || !rest.is_empty() {
                     self.repair.fetch_filled(key, step.now.monotonic.since(at));
                 }
-                self.take_deltas(step, key, space, incarnations, deltas, (goals, rest, more));
+                self.take_deltas(step, key, space, incarnations, deltas, (goals, rest, round, more));
             }
             _ => return Ok(false),
         }
@@ -236,7 +236,7 @@ impl Core {
         space: SpaceId,
         incarnations: Vec<VerifiedIncarnation>,
         deltas: Vec<ScreenedDelta>,
-        (mut goals, rest, more): (Goals, Goals, bool),
+        (mut goals, rest, round, more): (Goals, Goals, Option<Box<Round>>, bool),
     ) {
         for incarnation in incarnations {
             if incarnation.space() == space {
@@ -272,6 +272,10 @@ impl Core {
             && let Some(held) = self.spaces.get_mut(&space)
         {
             held.views.on_fetched(step.now.monotonic);
+        }
+        if let Some(mut round) = round {
+            round.answered(goals, &told, !grown.is_empty());
+            return self.sessions().round_on(key, space, !grown.is_empty(), round);
         }
         let in_vain = |item: &ItemKey| told.contains(item) && !grown.contains(&item.document());
         let (again, goals): (Goals, Goals) = goals.into_iter().partition(|(item, _)| in_vain(item));

@@ -12,6 +12,7 @@ mod pace;
 mod peer;
 mod questions;
 mod rest;
+mod rounds;
 mod standoff;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -21,6 +22,7 @@ pub(super) use greetings::greetings_for;
 pub(super) use peer::Peer;
 use rand_chacha::ChaCha8Rng;
 use rest::Rest;
+pub(super) use rounds::Round;
 use standoff::Holdings;
 
 use super::effect::Counted;
@@ -75,6 +77,7 @@ pub(super) enum Task {
     Offer { space: SpaceId, items: Vec<OfferedItem> },
     Fetch { space: SpaceId, goals: Goals },
     FetchAgain { space: SpaceId, goals: Goals, brought: u64 },
+    Round { space: SpaceId, round: Box<Round> },
 }
 
 /// How far the statements of a peer were asked for. The tips stay those of the first question, so that
@@ -106,7 +109,7 @@ pub(super) enum Goal {
 pub(super) enum Asked {
     Notice,
     Task(Task),
-    Fetch { space: SpaceId, goals: Goals, rest: Goals, at: Moment },
+    Fetch { space: SpaceId, goals: Goals, rest: Goals, round: Option<Box<Round>>, at: Moment },
     Confirm(wait::state::Question),
     Compare(compare::state::Question),
 }

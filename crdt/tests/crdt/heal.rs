@@ -3,9 +3,12 @@
 use std::time::Duration;
 
 use starling_crdt::id::SpaceId;
+use starling_crdt::incarnation::VerifiedIncarnation;
+use starling_crdt::limits::FETCH_WANTS_MAX;
 use starling_crdt::replica::{LocalRequest, Reply};
 use starling_crdt::store::{KeyRange, Table};
 use starling_testkit::mesh::Mesh;
+use starling_testkit::mesh::rogue::Rogue;
 
 /// Bytes of the signed runs a node holds.
 fn held(mesh: &Mesh, index: usize) -> u64 {
@@ -212,5 +215,28 @@ fn what_one_node_lacks_of_another_comes_once_whoever_compares() {
         mesh.assert_converged(space);
         let (cost, missing) = (exchanged(&mesh) - said, held(&mesh, absent) - before);
         assert!(cost * 10 <= missing * 11, "{cost} bytes for {missing} that node {absent} lacked");
+    }
+}
+
+#[test]
+fn a_document_with_more_runs_than_one_request_takes_reaches_a_node_that_has_none_of_it() {
+    let mut mesh = Mesh::new(3, 1);
+    let space = mesh.shared_space();
+    mesh.partition(&[0, 1], &[2]);
+    let (mut rogue, mut heads) = (Rogue::of(&mesh.nodes[0], space, 0), Vec::new());
+    let tips = rogue.incarnation.tips().to_vec();
+    let payloads = (1..=FETCH_WANTS_MAX as u64 + 200).map(|run| {
+        rogue.incarnation =
+            VerifiedIncarnation::sign(&rogue.identity, space, u128::from(run).to_be_bytes(), tips.clone());
+        let change = rogue.change(1, 1, &heads, Vec::new());
+        heads = vec![change.hash];
+        (rogue.topic(), rogue.payload("doc", &[&change]))
+    });
+    let (payloads, author) = (Vec::from_iter(payloads), mesh.nodes[0].key);
+    mesh.gossip_batch(1, author, &payloads);
+    mesh.heal();
+    mesh.run(Duration::from_secs(10));
+    for node in 0..3 {
+        assert_eq!(mesh.nodes[node].reader.document(space, &"doc".parse().unwrap()).unwrap().heads, heads);
     }
 }

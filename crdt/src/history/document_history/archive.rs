@@ -81,6 +81,11 @@ fn run_key(space: SpaceIndex, name: &DocumentName, actor: Actor, first_seq: u64)
     Cache::Hashes.key(space, name, &[actor.0.as_slice(), &first_seq.to_be_bytes()].concat())
 }
 
+/// The stored beginnings of these hashes, in order.
+fn prefixes(hashes: &BTreeSet<ChangeHash>) -> Vec<u32> {
+    hashes.iter().filter_map(|hash| hash.0.first_chunk().copied()).map(u32::from_be_bytes).collect()
+}
+
 /// What the cache holds of a history.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Archive {
@@ -91,6 +96,8 @@ pub(super) struct Archive {
     is_stored: bool,
     unsaved: BTreeMap<Vec<u8>, Vec<u8>>,
     missed: BTreeSet<ChangeHash>,
+    /// Hashes that a search did not find since the last save, so that they are not searched for again.
+    absent: BTreeSet<ChangeHash>,
 }
 
 impl DocumentHistory {
@@ -168,7 +175,7 @@ impl DocumentHistory {
         space: SpaceIndex,
         name: &DocumentName,
     ) -> Result<(), StoreError> {
-        if self.changes >= self.archive.changes + cache::interval()
+        if self.changes >= self.archive.changes + self.save_interval()
             && self.pending.is_empty()
             && !(Source { store: transaction, space, name }).has_rows(Table::Forks)?
         {
@@ -184,6 +191,11 @@ impl DocumentHistory {
             transaction.put_bytes(Table::Meta, key, value);
         }
         Ok(())
+    }
+
+    /// A save takes time for each actor, so it is rarer where there are thousands. Loading the rest must stay quick.
+    fn save_interval(&self) -> u64 {
+        (self.archive.seqs.len() as u64 / 4).clamp(cache::interval(), 4 * cache::interval())
     }
 
     fn archive(&mut self, space: SpaceIndex, name: &DocumentName) {
@@ -218,6 +230,7 @@ impl DocumentHistory {
         rows.push(cache::seal(Cache::Summary.key(space, name, &[]), &summary));
         self.archive.unsaved.extend(rows);
         (self.archive.seqs, self.archive.changes) = (seqs, self.changes);
+        self.archive.absent.clear();
     }
 
     /// Whether each of these hashes is in memory or was asked for before. A peer that asks for an unknown one is nearly
@@ -255,35 +268,40 @@ impl DocumentHistory {
             .flat_map(|chunk| &chunk.dependencies)
             .chain(hashes)
             .filter(|hash| !given.contains(hash));
-        let unknown = |history: &Self| {
-            let unknown = wanted.clone().filter(|hash| !history.contains(hash));
-            Vec::from_iter(
-                unknown
-                    .filter_map(|hash| hash.0.first_chunk().copied())
-                    .map(u32::from_be_bytes)
-                    .collect::<BTreeSet<_>>(),
-            )
+        let unknown = |history: &Self| -> BTreeSet<ChangeHash> {
+            let is_unknown =
+                |hash: &&ChangeHash| !history.contains(hash) && !history.archive.absent.contains(hash);
+            wanted.clone().filter(is_unknown).copied().collect()
         };
         let mut places: Vec<(Actor, u64)> = old.iter().map(|chunk| (chunk.actor, chunk.seq)).collect();
-        places.extend(self.archive.find_recent(source, &unknown(self))?);
+        let is_early = hashes.is_empty() && chunks.first().is_some_and(|chunk| self.is_early(chunk));
+        if !is_early {
+            places.extend(self.find_recent(source, &prefixes(&unknown(self)))?);
+        }
         if !self.fetch(source, places)? {
             return Ok(false);
         }
-        let unknown = unknown(self);
-        if unknown.is_empty()
-            || (hashes.is_empty() && chunks.first().is_some_and(|chunk| self.is_early(chunk)))
-        {
+        let sought = prefixes(&unknown(self));
+        if sought.is_empty() || is_early {
             return Ok(true);
         }
-        self.archive
-            .find(source, |prefix| unknown.binary_search(&prefix).is_ok())?
-            .map_or(Ok(false), |places| self.fetch(source, places))
+        let Some(places) = self.archive.find(source, |prefix| sought.binary_search(&prefix).is_ok())? else {
+            return Ok(false);
+        };
+        if !self.fetch(source, places)? {
+            return Ok(false);
+        }
+        let absent = unknown(self);
+        if self.archive.absent.len() >= MISSED_MAX {
+            self.archive.absent.clear();
+        }
+        self.archive.absent.extend(absent.into_iter().take(MISSED_MAX));
+        Ok(true)
     }
 
     /// Whether a change certainly depends on one that has not arrived.
     fn is_early(&self, chunk: &ChangeChunk) -> bool {
-        chunk.seq > self.tip(chunk.actor).map_or(0, |(seq, _)| seq) + 1
-            || self.nodes.values().all(|node| chunk.start_op > node.max_op + 1)
+        chunk.seq > self.tip(chunk.actor).map_or(0, |(seq, _)| seq) + 1 || chunk.start_op > self.max_op + 1
     }
 
     /// Returns whether all of these changes could be read.

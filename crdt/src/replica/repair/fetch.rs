@@ -1,7 +1,7 @@
 //! Fetching runs of changes: what is asked of whom, and what to ask after an answer.
 
 use super::Sessions;
-use super::{Asked, Goal, Goals, Task};
+use super::{Asked, Goal, Goals, Round, Task};
 use crate::exchange::{OfferedItem, Request, Want};
 use crate::history::ItemKey;
 use crate::id::{AuthorKey, SpaceId};
@@ -26,24 +26,75 @@ impl Sessions<'_> {
         let items = &self.context.spaces.get(&space)?.items;
         let tip = |key: ItemKey| items.item(key).map_or(0, |item| item.tip.seq);
         let asked = self.state.peers.get_mut(&peer)?;
-        // Others may have brought it meanwhile, or are about to. So may this peer: it can offer what is under way.
+        goals.retain(|key, goal| !matches!(goal, Goal::Reach(seq) if tip(*key) >= *seq));
+        let rounds = Round::split_off(&mut goals).into_iter();
+        asked.tasks.extend(rounds.map(|round| Task::Round { space, round: Box::new(round) }));
+        // Others may be about to bring it. So may this peer: it can offer what is under way.
         goals.retain(|key, goal| {
             let by = self.state.fetching.get(&(space, *key)).copied();
-            let comes = match goal {
-                Goal::Reach(seq) => by == Some(peer) || tip(*key) >= *seq,
-                Goal::Contradict(_) => false,
-            };
+            let comes = matches!(goal, Goal::Reach(_)) && by == Some(peer);
             let elsewhere = by.is_some_and(|by| by != peer);
             !comes && (!elsewhere || !asked.leaves(self.context.now, (space, *key)))
         });
         if goals.is_empty() {
             return None;
         }
-        let bytes_max = asked.pace.bytes_max();
-        let rest = match goals.keys().nth(FETCH_WANTS_MAX).copied() {
-            Some(from) => goals.split_off(&from),
-            None => Goals::new(),
-        };
+        let rest = split_off_from(&mut goals, FETCH_WANTS_MAX);
+        self.fetch_page(peer, space, [goals, rest], None)
+    }
+
+    /// Asks for the next page of a round, or plans what follows it.
+    pub(super) fn round_question(
+        &mut self,
+        peer: AuthorKey,
+        space: SpaceId,
+        mut round: Box<Round>,
+    ) -> Option<(Asked, Request)> {
+        let items = &self.context.spaces.get(&space).filter(|_| !self.is_full(space))?.items;
+        let asked = self.state.peers.get_mut(&peer)?;
+        // The runs depend on each other, so the whole document is left to a peer that has been asked for a part of it.
+        if let Some(first) = round.first()
+            && let Some((item, by)) = self.state.fetching.range((space, first.first_of_document())..).next()
+            && (item.0, item.1.document()) == (space, first.document())
+            && (*by == peer || asked.leaves(self.context.now, *item))
+        {
+            return None;
+        }
+        let tip = |key: ItemKey| items.item(key).map_or(0, |item| item.tip.seq);
+        while let Some(mut page) = round.next_page() {
+            page.retain(|key, goal| !matches!(goal, Goal::Reach(seq) if tip(*key) >= *seq));
+            if !page.is_empty() {
+                return self.fetch_page(peer, space, [page, Goals::new()], Some(round));
+            }
+        }
+        asked.tasks.push_back(Task::Fetch { space, goals: round.rest() });
+        None
+    }
+
+    /// Goes on with a round after an answer.
+    pub(in crate::replica) fn round_on(
+        &mut self,
+        key: AuthorKey,
+        space: SpaceId,
+        grew: bool,
+        round: Box<Round>,
+    ) {
+        if let Some(peer) = self.state.peers.get_mut(&key) {
+            peer.brought += u64::from(grew);
+            peer.tasks.push_back(Task::Round { space, round });
+        }
+    }
+
+    fn fetch_page(
+        &mut self,
+        peer: AuthorKey,
+        space: SpaceId,
+        [goals, rest]: [Goals; 2],
+        round: Option<Box<Round>>,
+    ) -> Option<(Asked, Request)> {
+        let items = &self.context.spaces.get(&space)?.items;
+        let tip = |key: ItemKey| items.item(key).map_or(0, |item| item.tip.seq);
+        let bytes_max = self.state.peers.get(&peer)?.pace.bytes_max();
         let wants = goals
             .iter()
             .map(|(key, goal)| match goal {
@@ -53,7 +104,7 @@ impl Sessions<'_> {
             .collect();
         self.state.fetching.extend(goals.keys().map(|key| ((space, *key), peer)));
         Some((
-            Asked::Fetch { space, goals, rest, at: self.context.now },
+            Asked::Fetch { space, goals, rest, round, at: self.context.now },
             Request::Fetch { space, wants, bytes_max },
         ))
     }
@@ -133,8 +184,13 @@ impl Sessions<'_> {
 
 /// Parts what is wanted between two documents: what one lacks may rest on another run of the same.
 fn halves(mut goals: Goals) -> (Goals, Goals) {
-    let middle = goals.keys().nth(goals.len() / 2).map(|item| item.document());
-    let from = goals.keys().find(|item| Some(item.document()) == middle).copied();
-    let other = from.map(|from| goals.split_off(&from)).unwrap_or_default();
+    let middle = goals.len() / 2;
+    let other = split_off_from(&mut goals, middle);
     (goals, other)
+}
+
+/// Takes the document of the goal at this position, and all later ones.
+fn split_off_from(goals: &mut Goals, position: usize) -> Goals {
+    let from = goals.keys().nth(position).map(|item| item.first_of_document());
+    from.map(|from| goals.split_off(&from)).unwrap_or_default()
 }

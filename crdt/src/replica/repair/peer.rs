@@ -113,7 +113,7 @@ impl Peer {
 
     /// Whether a fetch is planned that brings something new.
     pub(super) fn plans_fetch(&self) -> bool {
-        self.tasks.iter().any(|task| matches!(task, Task::Fetch { .. }))
+        self.tasks.iter().any(|task| matches!(task, Task::Fetch { .. } | Task::Round { .. }))
     }
 
     /// Whether a fetch may go beside another one: not after a failure, which may be for want of time on a slow line.

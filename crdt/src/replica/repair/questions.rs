@@ -51,6 +51,7 @@ impl Sessions<'_> {
             | Task::Offer { space, .. }
             | Task::Fetch { space, .. }
             | Task::FetchAgain { space, .. }
+            | Task::Round { space, .. }
                 if self.context.spaces.get(&space).is_some_and(|space| !space.charter.syncs_with(peer)) =>
             {
                 None
@@ -91,6 +92,7 @@ impl Sessions<'_> {
                 Some((Asked::Task(Task::Offer { space, items: rest }), request))
             }
             Task::Fetch { space, goals } => self.fetch_question(peer, space, goals),
+            Task::Round { space, round } => self.round_question(peer, space, round),
             // What came of these runs rests on something else: that may have come since, or comes with what is planned.
             again @ Task::FetchAgain { .. } if self.state.peers.get(&peer)?.plans_fetch() => {
                 self.state.peers.get_mut(&peer)?.tasks.push_back(again);

@@ -1,6 +1,7 @@
 //! Finds old changes by the beginnings of their hashes.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Archive, DocumentHistory, PREFIX_BYTES, Run, Summary, run_key};
 use crate::chunk::ChangeChunk;
@@ -12,6 +13,8 @@ use crate::store::{KeyRange, StoreError, Table};
 
 /// Changes that one search returns.
 const FOUND_MAX: usize = 8;
+/// Actors whose last rows are searched before all rows are.
+const RECENT_ACTORS_MAX: usize = 128;
 
 impl Source<'_> {
     /// Shown changes whose hashes begin with these hex digits. None if the cache is incomplete.
@@ -54,15 +57,21 @@ impl Run<'_> {
     }
 }
 
-impl Archive {
-    /// Searches each actor's last stored row.
+impl DocumentHistory {
+    /// Searches the last stored row of each actor that wrote lately.
     pub(super) fn find_recent(
         &self,
         source: Source<'_>,
         wanted: &[u32],
     ) -> Result<Vec<(Actor, u64)>, StoreError> {
-        let mut found = Vec::new();
-        for actor in self.seqs.keys().take_while(|_| self.is_stored && !wanted.is_empty()) {
+        if !self.archive.is_stored || wanted.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut newest = Vec::from_iter(self.nodes.values().map(|node| (Reverse(node.max_op), node.actor)));
+        newest.sort_unstable();
+        let (mut actors, mut found) = (BTreeSet::new(), Vec::new());
+        let recent = newest.iter().map(|(_, actor)| actor).filter(|actor| actors.insert(**actor));
+        for actor in recent.take(RECENT_ACTORS_MAX) {
             let [start, end] = [0, u64::MAX].map(|seq| run_key(source.space, source.name, *actor, seq));
             if let Some((key, value)) = source.store.last_row(Table::Meta, KeyRange::between(&start, &end))?
                 && let Some(run) = cache::open::<Run<'_>>(&key, &value)
@@ -72,7 +81,9 @@ impl Archive {
         }
         Ok(found)
     }
+}
 
+impl Archive {
     /// Searches all rows. None unless they cover every archived change.
     pub(super) fn find(
         &self,
