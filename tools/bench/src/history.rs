@@ -106,6 +106,13 @@ impl Author {
         self.number
     }
 
+    /// Gives it the actor of another run.
+    pub fn restart(&mut self, run: u64) {
+        let (nonce, tips) = (u128::from(run).to_be_bytes(), self.incarnation.tips().to_vec());
+        self.incarnation =
+            VerifiedIncarnation::sign(&identity(self.number), self.incarnation.space(), nonce, tips);
+    }
+
     fn run(
         &self,
         side: &mut Document,

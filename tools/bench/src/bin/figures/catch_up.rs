@@ -10,7 +10,7 @@ use futures::future::try_join_all;
 use starling_api::Client;
 use starling_api::client::WriteOptions;
 use starling_api::space::{CreateInvite, JoinState, Role};
-use starling_crdt::id::StoreId;
+use starling_crdt::id::{SpaceId, StoreId};
 use starling_node::identity::IDENTITY_FILE;
 use starling_node::node::STORE_FILE;
 use starling_store::{RedbStore, StoreOptions};
@@ -26,7 +26,7 @@ const DOCUMENTS: u64 = 100;
 const CHANGES: u64 = 1_000;
 const RUN: u64 = 10;
 /// What the founder calls the space.
-const SPACE: &str = "bench";
+pub(super) const SPACE: &str = "bench";
 /// Times that a new node joins; the middle one counts.
 const ROUNDS: usize = 5;
 /// Documents read at a time.
@@ -83,16 +83,22 @@ pub(super) async fn catch_up(program: &Path, directory: &Path) -> Outcome<bool> 
     Ok(writes(program, directory, &ticket).await? && held)
 }
 
-/// Fills a data directory with histories as others would have sent them.
-fn written(place: &Path) -> Outcome<Vec<History>> {
+/// A replica with a new space, in a data directory that a node can start on.
+pub(super) fn founded(place: &Path, clock: &Clock) -> Outcome<(support::Node<RedbStore>, SpaceId)> {
     DirBuilder::new().recursive(true).mode(0o700).create(place)?;
     let identity = place.join(IDENTITY_FILE);
     fs::write(&identity, support::identity(1).to_file().as_bytes())?;
     fs::set_permissions(&identity, Permissions::from_mode(0o600))?;
-    let clock = Clock::new();
     let store = RedbStore::open(&place.join(STORE_FILE), StoreOptions::create(StoreId([1; 16])))?;
-    let mut node = support::Node::open(store, 1, &clock)?;
+    let mut node = support::Node::open(store, 1, clock)?;
     let space = node.create_space()?;
+    Ok((node, space))
+}
+
+/// Fills a data directory with histories as others would have sent them.
+fn written(place: &Path) -> Outcome<Vec<History>> {
+    let clock = Clock::new();
+    let (mut node, space) = founded(place, &clock)?;
     let authors = authors(&mut node, space, AUTHORS, &clock)?;
     let histories = (0..DOCUMENTS).map(|number| History::new(&authors, space, number, CHANGES, RUN));
     let histories = histories.collect::<Outcome<Vec<_>>>()?;
@@ -101,7 +107,7 @@ fn written(place: &Path) -> Outcome<Vec<History>> {
 }
 
 /// Changes that a node holds.
-async fn held(client: &Client) -> Outcome<u64> {
+pub(super) async fn held(client: &Client) -> Outcome<u64> {
     Ok(client.spaces().await?.items.iter().map(|space| space.changes).sum())
 }
 

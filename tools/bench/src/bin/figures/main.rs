@@ -6,8 +6,8 @@
 //! `cargo run --release -p starling-bench -F drivers -- PROGRAM DIRECTORY [FIGURE…]`, where PROGRAM is
 //! the `starling` to measure, DIRECTORY lies on the disk to measure and FIGURE is `writes`, `peers`, `bulk`,
 //! `fairness`, `watch`, `catch_up`, `idle`, `traffic`, `open`, `inspect` or `top`; without one all but `peers`, which
-//! needs `etcd` and `redis-server`, are measured. Ends 1 if a figure misses its bound. `trace` reads stdin, and runs
-//! only when it is named.
+//! needs `etcd` and `redis-server`, are measured. Ends 1 if a figure misses its bound. `shops`, and `trace`, which
+//! reads stdin, run only when they are named.
 
 mod bulk;
 mod catch_up;
@@ -16,6 +16,7 @@ mod idle;
 mod inspect;
 mod open;
 mod peers;
+mod shops;
 mod trace;
 mod watch;
 
@@ -189,7 +190,7 @@ async fn main() -> Outcome<()> {
     let mut arguments = std::env::args_os().skip(1);
     let (Some(program), Some(directory)) = (arguments.next(), arguments.next()) else {
         return Err("usage: figures PROGRAM DIRECTORY \
-             [writes|peers|bulk|fairness|watch|catch_up|idle|traffic|open|inspect|top|trace]…"
+             [writes|peers|bulk|fairness|watch|catch_up|idle|traffic|open|inspect|top|shops|trace]…"
             .into());
     };
     let (program, directory) = (PathBuf::from(program), PathBuf::from(directory).join("figures"));
@@ -204,6 +205,9 @@ async fn main() -> Outcome<()> {
     }
     if figures.iter().any(|figure| figure == "trace") {
         trace::trace()?;
+    }
+    if figures.iter().any(|figure| figure == "shops") {
+        shops::shops(&program, &directory).await?;
     }
     if wanted("bulk") {
         held &= bulk::bulk(&program, &directory).await?;
