@@ -22,6 +22,7 @@ use std::time::Duration;
 use rand_chacha::ChaCha8Rng;
 
 pub use block::BlockError;
+pub(crate) use known::StoredPeer;
 pub use known::{AddressSource, PeerRecord};
 pub use retry::{RETRY_FIRST, RETRY_MAX};
 
@@ -204,7 +205,11 @@ impl ConnectPolicy {
 
     /// Forgets a seed; returns whether there was one. A connection that stands stays, and a member is still dialled.
     pub fn remove_seed(&mut self, address: &Address) -> bool {
-        self.seeds.remove(address).is_some()
+        let Some(seed) = self.seeds.remove(address) else { return false };
+        if let Some(stranger) = seed.peer.filter(|peer| !self.wanted.contains(*peer)) {
+            self.known.forget_reached(stranger);
+        }
+        true
     }
 
     /// The seeds, with who answered there last.
@@ -229,6 +234,37 @@ impl ConnectPolicy {
         if self.known.learn(now, rng, peer, addresses, source, keep) {
             self.wake(now);
         }
+    }
+
+    /// Another peer than the expected one answered at one of these addresses.
+    pub(crate) fn on_found(
+        &mut self,
+        now: Moment,
+        rng: &mut ChaCha8Rng,
+        peer: AuthorKey,
+        addresses: &[Address],
+    ) {
+        // It was one of its own, if this node knows any of them.
+        let own =
+            Vec::from_iter(addresses.iter().filter(|address| self.known.has_address(peer, address)).cloned());
+        let is_replaced = |former: &AuthorKey| {
+            *former != peer
+                && !self.wanted.contains(*former)
+                && addresses.iter().all(|address| self.known.has_address(*former, address))
+        };
+        for former in Vec::from_iter(self.known.reached().filter(is_replaced)) {
+            self.known.forget_reached(former);
+        }
+        if own.is_empty() && self.connected.contains_key(&peer) {
+            return;
+        }
+        self.on_addresses(
+            now,
+            rng,
+            peer,
+            if own.is_empty() { addresses } else { &own },
+            AddressSource::Dialled,
+        );
     }
 
     /// A connection stands; for each peer the first one counts.

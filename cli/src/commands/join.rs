@@ -10,7 +10,7 @@ use crate::args::Global;
 use crate::commands::input;
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
-use crate::output::{Output, hint};
+use crate::output::{Output, hint, note};
 
 /// Longest ticket that is read from standard input.
 const TICKET_BYTES_MAX: u64 = 64 * 1024;
@@ -61,7 +61,7 @@ pub(crate) async fn run(global: &Global, args: JoinArgs, out: &mut Output) -> Ou
     match joined.state {
         JoinState::Joined => hint("joined; documents are syncing. next: `starling ls`"),
         JoinState::Joining => {
-            hint("no member has confirmed the join yet; the node keeps trying. next: `starling space list`")
+            note("no member has confirmed the join yet; the node keeps trying. next: `starling space list`")
         }
     }
     Ok(Exit::Done)

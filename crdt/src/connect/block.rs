@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::{ConnectPolicy, PeerRecord};
+use super::{ConnectPolicy, PeerRecord, StoredPeer};
 use crate::id::AuthorKey;
 use crate::limits::PEERS_BLOCKED_MAX;
 use crate::time::{Moment, Now, WallTime};
@@ -114,6 +114,22 @@ impl ConnectPolicy {
             blocked: block.is_some(),
             blocked_until: block.copied().flatten().map(until),
         })
+    }
+
+    /// As [`Self::record`], in the form that is stored.
+    pub(crate) fn stored(&self, now: Now, peer: AuthorKey) -> Option<StoredPeer> {
+        let PeerRecord { addresses, last_contact, blocked, blocked_until } = self.record(now, peer)?;
+        let reached = self.known.proven(peer).map(|_| true);
+        Some(StoredPeer { addresses, last_contact, blocked, blocked_until, reached })
+    }
+
+    /// As [`Self::restore`], from the form that is stored.
+    pub(crate) fn restore_stored(&mut self, now: Now, peer: AuthorKey, stored: StoredPeer) {
+        let StoredPeer { addresses, last_contact, blocked, blocked_until, reached } = stored;
+        self.restore(now, peer, PeerRecord { addresses, last_contact, blocked, blocked_until });
+        if reached == Some(true) {
+            self.known.restore_reached(peer);
+        }
     }
 
     /// Takes in what was stored about a peer. A block that ended meanwhile is not restored.

@@ -58,6 +58,23 @@ pub struct PeerRecord {
     pub blocked_until: Option<WallTime>,
 }
 
+/// A [`PeerRecord`] as it is stored.
+#[derive(Encode, Decode)]
+#[cbor(map)]
+pub(crate) struct StoredPeer {
+    #[cbor(n(0), decode_with = "decode_addresses")]
+    pub(super) addresses: Vec<Address>,
+    #[n(1)]
+    pub(super) last_contact: Option<WallTime>,
+    #[n(2)]
+    pub(super) blocked: bool,
+    #[n(3)]
+    pub(super) blocked_until: Option<WallTime>,
+    /// Present if this node has ever dialled it successfully. Release 0.1.0 ignores it.
+    #[n(4)]
+    pub(super) reached: Option<bool>,
+}
+
 #[derive(Debug, Clone, Default)]
 struct Known {
     addresses: BTreeMap<Address, (AddressSource, Moment)>,
@@ -71,13 +88,11 @@ struct Known {
     relayed: Vec<Address>,
     /// Whether it has ever announced any.
     behind_nat: bool,
+    /// Whether a dial has ever reached it.
+    reached: bool,
 }
 
 impl Known {
-    fn was_dialled(&self) -> bool {
-        self.addresses.values().any(|(source, _)| *source >= AddressSource::Dialled)
-    }
-
     /// Adds or refreshes one address; whether it is new.
     fn add(&mut self, address: &Address, source: AddressSource, now: Moment) -> bool {
         if let Some((held, seen)) = self.addresses.get_mut(address) {
@@ -113,14 +128,49 @@ impl KnownPeers {
     /// When a peer with an address may be dialled next, and how many dials failed before.
     pub(super) fn prospect(&self, peer: AuthorKey) -> Option<(Moment, u32)> {
         let known = self.peers.get(&peer).filter(|known| !known.addresses.is_empty())?;
-        let is_futile = known.behind_nat && known.retry.failures() > 1 && !known.was_dialled();
+        let is_futile = known.behind_nat && known.retry.failures() > 1 && !known.reached;
         let pause = if is_futile { BEHIND_NAT_PAUSE } else { Duration::ZERO };
         Some((known.retry.due() + pause, known.retry.failures()))
     }
 
     /// The back-off of a peer that this node has dialled successfully before.
     pub(super) fn proven(&self, peer: AuthorKey) -> Option<&Retry> {
-        self.peers.get(&peer).filter(|known| known.was_dialled()).map(|known| &known.retry)
+        self.peers.get(&peer).filter(|known| known.reached).map(|known| &known.retry)
+    }
+
+    /// The peers that this node has dialled successfully before.
+    pub(super) fn reached(&self) -> impl Iterator<Item = AuthorKey> {
+        self.peers.iter().filter(|(_, known)| known.reached).map(|(peer, _)| *peer)
+    }
+
+    pub(super) fn restore_reached(&mut self, peer: AuthorKey) {
+        self.peers.entry(peer).and_modify(|known| known.reached = true);
+    }
+
+    pub(super) fn forget_reached(&mut self, peer: AuthorKey) {
+        if self.peers.get_mut(&peer).is_some_and(|known| std::mem::take(&mut known.reached)) {
+            self.mark(peer);
+        }
+    }
+
+    /// The addresses at which a dial has reached a peer, and of which it has been heard lately.
+    pub(super) fn answers_at(&self, now: Moment, peer: AuthorKey) -> impl Iterator<Item = &Address> {
+        let addresses = self.peers.get(&peer).into_iter().flat_map(|known| &known.addresses);
+        addresses
+            .filter(move |(_, (source, seen))| {
+                *source == AddressSource::Dialled && now.since(*seen) < ADDRESS_TRUSTED
+            })
+            .map(|(address, _)| address)
+    }
+
+    pub(super) fn has_address(&self, peer: AuthorKey, address: &Address) -> bool {
+        self.peers.get(&peer).is_some_and(|known| known.addresses.contains_key(address))
+    }
+
+    pub(super) fn has_address_outside(&self, peer: AuthorKey, taken: &BTreeSet<&Address>) -> bool {
+        self.peers
+            .get(&peer)
+            .is_some_and(|known| known.addresses.keys().any(|address| !taken.contains(address)))
     }
 
     pub(super) fn relayed(&self, peer: AuthorKey) -> &[Address] {
@@ -158,7 +208,7 @@ impl KnownPeers {
         }
         let known = self.peers.entry(peer).or_default();
         known.fresh = now;
-        let mut new = false;
+        let mut new = source >= AddressSource::Dialled && !std::mem::replace(&mut known.reached, true);
         let (relayed, direct): (Vec<_>, Vec<_>) =
             addresses.iter().take(ADDRESSES_MAX).partition(|address| address.is_relayed());
         if source == AddressSource::Beacon {

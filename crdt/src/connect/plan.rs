@@ -9,6 +9,7 @@ use super::{
     BRIDGE_SPACING, ConnectAction, ConnectPolicy, Connection, DIAL_TIMEOUT, DialTarget, DisconnectReason,
     PRUNE_AGE_MIN, PRUNE_SPACING, PRUNES_MAX,
 };
+use crate::address::Address;
 use crate::id::AuthorKey;
 use crate::jitter::{between, shuffle};
 use crate::limits::{CONNECTIONS_INBOUND_MAX, DEGREE_HIGH, DEGREE_TARGET, DIALS_MAX};
@@ -138,10 +139,12 @@ fn candidates(policy: &ConnectPolicy, now: Moment, lack: Lack) -> Vec<Candidate>
             found.push(Candidate { target, due: seed.retry.due(), failures: seed.retry.failures() });
         }
     }
+    let taken = taken_addresses(policy, now);
     let mut add = |peer: AuthorKey| {
         if free(peer)
             && !under_way.contains(&peer)
             && let Some((due, failures)) = policy.known.prospect(peer)
+            && policy.known.has_address_outside(peer, &taken)
         {
             found.push(Candidate { target: DialTarget::Peer(peer), due, failures });
         }
@@ -150,7 +153,19 @@ fn candidates(policy: &ConnectPolicy, now: Moment, lack: Lack) -> Vec<Candidate>
         Lack::Connections => policy.wanted.peers().for_each(&mut add),
         Lack::Bridges => policy.wanted.away().for_each(&mut add),
     }
+    if lack == Lack::Connections && may_lack_a_hub(policy) {
+        // One may be a revoked hub whose address leads to its replacement, or that replacement, whose admission this
+        // node has yet to hear of.
+        policy.known.reached().filter(|peer| !policy.wanted.contains(*peer)).for_each(&mut add);
+    }
     found
+}
+
+/// Whether some member is not connected, and neither this node nor a neighbour is well connected.
+fn may_lack_a_hub(policy: &ConnectPolicy) -> bool {
+    !policy.well_connected
+        && !policy.connected.values().any(|connection| connection.wanted && connection.dispensable)
+        && policy.wanted.peers().any(|peer| !policy.connected.contains_key(&peer))
 }
 
 /// Whether a seed with this peer behind it, if any is known, is worth a dial for what is lacking.
@@ -213,7 +228,9 @@ fn redial(
     actions: &mut Vec<ConnectAction>,
 ) -> Option<Moment> {
     let lost_lately = policy.last_loss.is_some_and(|at| now.since(at) < STRANDED_TIME);
-    let is_stranded = policy.connected.is_empty() || (lost_lately && policy.degree() < DEGREE_TARGET / 2);
+    let is_cut_off = policy.degree() == 0 && policy.wanted.peers().next().is_some();
+    let is_stranded =
+        is_cut_off || policy.connected.is_empty() || (lost_lately && policy.degree() < DEGREE_TARGET / 2);
     if !is_stranded || policy.dialling.len() >= DIALS_MAX + REDIALS_MAX {
         return None;
     }
@@ -256,16 +273,26 @@ fn dial_some(
             DialTarget::Seed(address) => policy.seeds.get(address).and_then(|seed| seed.peer),
         };
         if peer.is_none_or(|peer| aimed.insert(peer)) {
-            dialled.push(action(policy, &target));
+            dialled.push(action(policy, now, &target));
             policy.dialling.insert(target, now + DIAL_TIMEOUT);
         }
     }
     dialled
 }
 
-fn action(policy: &ConnectPolicy, target: &DialTarget) -> ConnectAction {
+/// The addresses at which connected peers have answered. Shops use the same private addresses, so a dial to one in
+/// another shop would reach a neighbour, which takes repeated dials for a cloned key.
+fn taken_addresses(policy: &ConnectPolicy, now: Moment) -> BTreeSet<&Address> {
+    policy.connected.keys().flat_map(|peer| policy.known.answers_at(now, *peer)).collect()
+}
+
+fn action(policy: &ConnectPolicy, now: Moment, target: &DialTarget) -> ConnectAction {
     let (peer, addresses) = match target {
-        DialTarget::Peer(peer) => (Some(*peer), policy.known.addresses(*peer)),
+        DialTarget::Peer(peer) => {
+            let (taken, mut addresses) = (taken_addresses(policy, now), policy.known.addresses(*peer));
+            addresses.retain(|address| !taken.contains(address));
+            (Some(*peer), addresses)
+        }
         DialTarget::Seed(address) => (None, vec![address.clone()]),
     };
     ConnectAction::Dial { target: target.clone(), peer, addresses }

@@ -22,7 +22,7 @@ use super::wait::polls::Polls;
 use super::wait::state::Waiter;
 use crate::address::Address;
 use crate::budget::Budget;
-use crate::connect::{ConnectPolicy, PeerRecord};
+use crate::connect::ConnectPolicy;
 use crate::gossip::Screener;
 use crate::id::{AuthorKey, DocumentName, SpaceId};
 use crate::identity::Identity;
@@ -124,8 +124,7 @@ impl Core {
         core.load_store(store, now)?;
         walk_prefix(store, Table::Peers, &[], |key, value| {
             if let Some(peer) = AuthorKey::from_slice(key) {
-                let known: PeerRecord = record(value, "peer record")?;
-                core.connect.restore(now, peer, known);
+                core.connect.restore_stored(now, peer, record(value, "peer record")?);
             }
             Ok(())
         })?;

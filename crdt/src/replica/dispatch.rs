@@ -6,7 +6,7 @@ use super::effect::{Effect, Reply, Verdict};
 use super::event::Event;
 use super::input::{Input, LocalRequest, RequestTicket};
 use super::step::Step;
-use crate::connect::Direction;
+use crate::connect::{AddressSource, Direction};
 use crate::gossip::ScreenedMessage;
 use crate::store::StoreError;
 
@@ -82,6 +82,10 @@ impl Core {
             }
             Input::DialFailed { target } => {
                 self.connect.on_dial_failed(step.now.monotonic, &mut self.rng, &target);
+                Ok(())
+            }
+            Input::Discovered { peer, addresses, source: AddressSource::Dialled } => {
+                self.connect.on_found(step.now.monotonic, &mut self.rng, peer, &addresses);
                 Ok(())
             }
             Input::Discovered { peer, addresses, source } => {

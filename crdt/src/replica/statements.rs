@@ -22,6 +22,9 @@ use crate::store::tables::SpaceIndex;
 use crate::store::{StoreError, Table};
 use crate::time::WallTime;
 
+/// Addresses of other members that a ticket can carry.
+const TICKET_PEERS_MAX: usize = 2;
+
 impl Core {
     /// Makes a space with this node as its founder.
     pub(super) fn create_space(
@@ -117,6 +120,16 @@ impl Core {
         let mut addresses = self.announced_addresses();
         // Relays serve members only, but the holder of a ticket can join at the relay itself.
         addresses.iter_mut().for_each(Address::strip_circuit);
+        let members = || self.repair.peers().iter().filter(|(key, _)| held.charter.is_member(**key));
+        // Nobody has dialled this node, so it may be behind NAT without knowing it yet.
+        if members().all(|(_, peer)| !peer.inbound) {
+            let dialled = members().map(|(_, peer)| &peer.address).filter(|address| !address.is_relayed());
+            let new = Vec::from_iter(
+                dialled.filter(|address| !addresses.contains(address)).take(TICKET_PEERS_MAX).cloned(),
+            );
+            addresses.truncate(ADDRESSES_MAX - new.len());
+            addresses.extend(new);
+        }
         Ok(Reply::Ticket(Box::new(Ticket::new(genesis, key, id, &secret, addresses))))
     }
 

@@ -209,7 +209,7 @@ impl Core {
     }
 
     pub(super) fn store_peer(&mut self, step: &mut Step<'_>, peer: AuthorKey) {
-        match self.connect.record(step.now, peer) {
+        match self.connect.stored(step.now, peer) {
             Some(known) => step.transaction.put(Table::Peers, peer.0.to_vec(), &known),
             None => step.transaction.remove(Table::Peers, peer.0.to_vec()),
         }

@@ -368,7 +368,7 @@ impl Intake {
         tracing::debug!(event = "dial_failed", ?addresses, %reason, "dial failed");
         if let DialFailure::WrongPeer { found: Some(peer) } = *reason {
             // The host was replaced or rotated its key, and may be unable to dial this node.
-            let (addresses, source) = (core_addresses(addresses), AddressSource::Connection);
+            let (addresses, source) = (core_addresses(addresses), AddressSource::Dialled);
             self.inbox.put(Input::Discovered { peer, addresses, source });
         }
         let found = match (reason, &target) {

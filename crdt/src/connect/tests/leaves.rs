@@ -41,3 +41,56 @@ fn a_member_behind_nat_is_dialled_rarely_and_never_through_its_relay() {
     }
     assert_eq!(dials, 3);
 }
+
+#[test]
+fn a_restarted_leaf_redials_a_hub_that_is_no_seed_even_after_its_revocation() {
+    let mut before = knowing(1..30);
+    before.on_addresses(at(0.0), &mut rng(), key(1), &[address("hub:1")], AddressSource::Dialled);
+    for members in [1..30, 2..30] {
+        let (mut leaf, mut rng, mut last) = (ConnectPolicy::new(OWN), rng(), at(0.0));
+        for peer in (1..30).map(key) {
+            let row = encode(&before.stored(now(0.0), peer).unwrap());
+            assert_eq!(decode::<PeerRecord>(&row, "peer").ok(), before.record(now(0.0), peer));
+            leaf.restore_stored(now(0.0), peer, decode(&row, "peer").unwrap());
+        }
+        while let Some(moment) =
+            leaf.next_wakeup().map(|next| next.max(last)).filter(|next| *next < at(600.0))
+        {
+            let hub = DialTarget::Peer(key(1));
+            if targets(&tick(&mut leaf, moment, &mut rng, &wanted(members.clone()))).contains(&hub) {
+                assert!(moment.since(last) <= RETRY_STRANDED_MAX);
+                leaf.on_dial_failed(moment, &mut rng, &hub);
+                last = moment;
+            }
+        }
+        assert!(last > at(590.0));
+    }
+}
+
+#[test]
+fn a_stranger_at_a_former_hubs_address_is_dialled_unless_a_neighbour_is_a_hub() {
+    for (is_hub, expected) in [(false, vec![DialTarget::Peer(key(9))]), (true, vec![])] {
+        let mut leaf = ConnectPolicy::new(OWN);
+        connect(&mut leaf, 0.0, 1);
+        leaf.on_connectivity(at(0.0), key(1), is_hub);
+        leaf.on_addresses(at(0.0), &mut rng(), key(7), &[address("hub:1")], AddressSource::Dialled);
+        leaf.on_found(at(0.0), &mut rng(), key(9), &[address("hub:1")]);
+        leaf.on_addresses(at(0.0), &mut rng(), key(8), &[address("claimed:1")], AddressSource::Connection);
+        assert_eq!(targets(&tick(&mut leaf, at(1.0), &mut rng(), &wanted([1, 2]))), expected);
+    }
+}
+
+#[test]
+fn a_private_address_at_which_a_neighbour_answered_is_not_dialled_for_other_shops() {
+    let (mut leaf, both) = (ConnectPolicy::new(OWN), [address("private:1"), address("public:1")]);
+    connect(&mut leaf, 0.0, 1);
+    for (peer, count) in [(1, 1), (2, 1), (3, 2)] {
+        leaf.on_addresses(at(0.0), &mut rng(), key(peer), &both[..count], AddressSource::Beacon);
+    }
+    leaf.on_found(at(0.0), &mut rng(), key(1), &both);
+    let (peer, addresses) = (key(3), both[1..].to_vec());
+    assert_eq!(
+        tick(&mut leaf, at(1.0), &mut rng(), &wanted(1..=3)),
+        [ConnectAction::Dial { target: DialTarget::Peer(peer), peer: Some(peer), addresses }]
+    );
+}
