@@ -74,11 +74,27 @@ impl<'a> Inspector<'a> {
     }
 
     /// The value at a pointer as JSON, and the heads it was read at: those a text stands for, or the
-    /// present ones. A deleted document has none without a text.
+    /// present ones. A deleted document has none without a text. The text can also name revoked or forked changes.
     ///
     /// # Errors
     /// A problem, when there is nothing to read.
     pub fn read(
+        &mut self,
+        name: &DocumentName,
+        at: Option<&str>,
+        pointer: Option<&starling_crdt::document::Pointer>,
+    ) -> Inspected<(Json, Vec<ChangeHash>)> {
+        let found = self.read_shown(name, at, pointer);
+        if let (Err(problem), Some(text)) = (&found, at)
+            && matches!(problem.code, Code::UnknownHeads | Code::UnknownDocument)
+            && let Some(version) = self.quarantined_version(name, text)?
+        {
+            return Ok((version.read(pointer, None).map_err(|error| unreadable(&error))?, version.heads()));
+        }
+        found
+    }
+
+    fn read_shown(
         &mut self,
         name: &DocumentName,
         at: Option<&str>,

@@ -2,17 +2,18 @@
 
 use clap::Args;
 use starling_api::ExitCode as Exit;
-use starling_api::charter::Readmit;
+use starling_api::charter::{LateQuery, Readmit};
 
 use crate::args::Global;
+use crate::commands::counted;
 use crate::connect::Session;
 use crate::failure::Outcome;
-use crate::output::Output;
+use crate::output::{Output, note};
 
 /// Restore a change that a revocation quarantined.
 ///
 /// This node signs an empty change on top of it, so it returns on every node, together with the changes it depends on.
-/// Its author stays revoked.
+/// Its author stays revoked. `starling get DOC --at CHANGE` shows beforehand what it contains.
 #[derive(Debug, Args)]
 pub(crate) struct ReadmitArgs {
     /// The document's name.
@@ -25,7 +26,15 @@ pub(crate) async fn run(global: &Global, args: ReadmitArgs, out: &mut Output) ->
     let session = Session::open(global)?;
     let mut request = Readmit::default();
     (request.doc, request.change) = (args.doc, args.change);
-    let restored = session.client.readmit(&session.space().await?, &request).await?;
+    let (space, mut query) = (session.space().await?, LateQuery::default());
+    query.doc = Some(request.doc.clone());
+    let quarantined = async || session.client.late_changes(&space, &query).await.map(|late| late.quarantined);
+    let before = quarantined().await?;
+    let restored = session.client.readmit(&space, &request).await?;
+    let others = before.saturating_sub(quarantined().await? + 1);
+    if others > 0 {
+        note(&format!("also restored {} that it depends on", counted(others, "change")));
+    }
     if out.is_json() {
         out.json(&restored)?;
     } else {

@@ -151,9 +151,9 @@ fn advice(code: &str) -> &'static str {
     } else if code == PoisonReason::NoRoom.code() {
         "the document has reached the size limit: continue in a new one; other nodes may show the change"
     } else if code == REVOKED {
-        "no action needed; if the change is legitimate, restore it with `starling readmit DOC CHANGE`"
+        "review it with `starling get DOC --at CHANGE`; if it is legitimate, restore it with `starling readmit DOC CHANGE`"
     } else if code == FORKED {
-        "see `starling forks`; `starling quarantine` on its author's node shows whether it was written again"
+        "see `starling forks`; `starling get DOC --at CHANGE` shows the document with this change"
     } else if code == REISSUED {
         "no action needed"
     } else if code == NOT_REISSUED {

@@ -70,6 +70,12 @@ impl super::Inspector<'_> {
         let heads = Vec::from_iter(heads);
         Ok(reader.version(space, name, &heads).map_err(failed)?.map(|document| (document, heads)))
     }
+
+    /// The version at revoked or forked changes. None unless the text names only such.
+    pub(super) fn quarantined_version(&self, name: &DocumentName, text: &str) -> Inspected<Option<Document>> {
+        let prefixes = Vec::from_iter(parts(text).into_iter().map(str::to_ascii_lowercase));
+        self.reader.quarantined_version(self.space, name, &prefixes).map_err(|fault| super::unread(&fault))
+    }
 }
 
 fn parts(text: &str) -> Vec<&str> {

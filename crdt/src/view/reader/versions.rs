@@ -7,8 +7,8 @@ use crate::chunk::ChangeChunk;
 use crate::document::Document;
 use crate::history::{Frontier, Source, Stream};
 use crate::id::{ChangeHash, DocumentName, SpaceId};
-use crate::store::tables::FrontierRecord;
-use crate::store::{StoreError, cache};
+use crate::store::tables::{FrontierRecord, QuarantineRecord, record};
+use crate::store::{StoreError, Table, cache};
 use crate::view::BuiltView;
 
 impl Reader {
@@ -44,17 +44,49 @@ impl Reader {
             };
             counter = counter.max(chunk.start_op);
         }
-        // That includes concurrent changes, which the first replay tells apart.
         let until = source.shorten(source.shown_frontier()?, |chunk| Ok(chunk.start_op <= counter))?;
-        let document = BuiltView::version(source, until.clone())?;
-        Ok(match document.as_ref().and_then(|document| document.tips_below(heads)) {
-            Some(tips) if tips == until => document,
-            Some(tips) => BuiltView::version(source, tips)?,
-            None => None,
-        })
+        Ok(version_within(source, until, heads)?)
     }
 
-    /// The same at a time, as [`Document::heads_up_to`] defines it.
+    /// The document as it was at changes that a removal or a fork has put in quarantine. None unless each of these
+    /// lower-case hex prefixes names exactly one such change.
+    ///
+    /// # Errors
+    /// [`ReadFault`].
+    pub fn quarantined_version(
+        &self,
+        space: SpaceId,
+        name: &DocumentName,
+        prefixes: &[String],
+    ) -> Result<Option<Document>, ReadFault> {
+        let store = self.store().snapshot()?;
+        let source = Source { store: &*store, space: self.space(space)?.index, name };
+        let is_overruled = |hash| {
+            let row = store.value(Table::Quarantine, &source.space.quarantined(name, hash))?;
+            let row = row.map(|row| record::<QuarantineRecord>(&row, "quarantine record")).transpose()?;
+            Ok::<_, StoreError>(row.map(|row| row.is_overruled()))
+        };
+        let valid =
+            source.shorten(source.frontier()?, |chunk| Ok(is_overruled(chunk.hash)? != Some(false)))?;
+        let (mut stream, mut found) = (Stream::new(source, &source.shown_frontier()?, &valid)?, Vec::new());
+        while let Some(group) = stream.next_group()? {
+            for chunk in group.into_iter().map(|change| change.chunk) {
+                let hash = chunk.hash.to_string();
+                let named = (0..prefixes.len()).filter(|rank| hash.starts_with(&prefixes[*rank]));
+                found.extend(named.map(|rank| (rank, chunk.hash, chunk.start_op)));
+            }
+            found.truncate(prefixes.len() + 1);
+        }
+        found.sort_unstable();
+        let is_unique = found.iter().map(|(rank, ..)| *rank).eq(0..prefixes.len());
+        let Some(counter) = found.iter().map(|(.., counter)| *counter).max().filter(|_| is_unique) else {
+            return Ok(None);
+        };
+        let until = source.shorten(valid, |chunk| Ok(chunk.start_op <= counter))?;
+        Ok(version_within(source, until, &Vec::from_iter(found.into_iter().map(|(_, hash, _)| hash)))?)
+    }
+
+    /// The document as it was at a time, as [`Document::heads_up_to`] defines it.
     ///
     /// # Errors
     /// [`ReadFault`].
@@ -76,6 +108,20 @@ impl Reader {
         let source = Source { store: self.store(), space: self.space(space)?.index, name };
         Ok((self.document(space, name)?.changes >= cache::interval()).then_some(source))
     }
+}
+
+/// `until` also has changes that are concurrent with the heads, which the first replay tells apart.
+fn version_within(
+    source: Source<'_>,
+    until: Frontier,
+    heads: &[ChangeHash],
+) -> Result<Option<Document>, StoreError> {
+    let document = BuiltView::version(source, until.clone())?;
+    Ok(match document.as_ref().and_then(|document| document.tips_below(heads)) {
+        Some(tips) if tips == until => document,
+        Some(tips) => BuiltView::version(source, tips)?,
+        None => None,
+    })
 }
 
 fn tips_at(source: Source<'_>, time_seconds: i64) -> Result<Frontier, StoreError> {
