@@ -170,6 +170,11 @@ impl Core {
                 self.sessions().ask_again(now, id, &document);
             }
             let Some((document, losers)) = due else { continue };
+            if self.fullness(id).is_some() {
+                // The next sweep finds the document again, and there may be room by then.
+                self.spaces.entry(id).and_modify(|space| space.review.retry_later(now));
+                continue;
+            }
             let recovered =
                 self.reissue(step, id, &document).and_then(|()| self.evict(step, id, &document, &losers));
             if let Err(refusal) = recovered {

@@ -181,3 +181,36 @@ fn a_list_edit_stays_in_quarantine_when_a_pin_drops_its_branch() {
     assert!(kept.reason.ends_with(r#"insert "milk" into /l"#), "{}", kept.reason);
     assert_eq!(node.reader.kept_out(scene.space, None, Some(&found.document)).unwrap(), None);
 }
+
+#[test]
+fn a_cut_version_can_be_read_on_a_node_that_did_not_write_it() {
+    let mut scene = Scene::new(1);
+    scene.feed(1, "a");
+    scene.feed(2, "b");
+    let insert = Edit::Insert { pointer: "/l/0".parse().unwrap(), value: Json::String("milk".into()) };
+    let lost = scene.mesh.write(1, scene.space, "doc", insert).unwrap().heads[0].to_string();
+    scene.link(0, 1);
+    scene.ends_as(r#"{"l":[],"n":{"$counter":0}}"#);
+    let read = |digits: &str| {
+        let name = "doc".parse().unwrap();
+        let version =
+            scene.mesh.nodes[0].reader.quarantined_version(scene.space, &name, &[digits.to_owned()]);
+        version.unwrap().map(|version| version.read(None, None).unwrap().to_text())
+    };
+    assert_eq!(read(&lost[..8]).as_deref(), Some(r#"{"a":1,"l":["milk"],"n":{"$counter":0}}"#));
+    assert_eq!([read(""), read(&scene.root.to_string())], [None, None], "ambiguous, and not in quarantine");
+}
+
+#[test]
+fn an_edit_is_written_again_once_a_full_space_has_room() {
+    let mut scene = Scene::new(1);
+    scene.feed(0, "a");
+    scene.feed(1, "b");
+    scene.add(0, 1);
+    scene.mesh.restart_with_quota(0, Some(1));
+    scene.feed(1, "a");
+    scene.link(0, 1);
+    scene.mesh.assert_shown(&[0], scene.space, "doc", Some(r#"{"l":[],"n":{"$counter":0}}"#));
+    scene.mesh.restart(0);
+    scene.ends_as(r#"{"l":[],"n":{"$counter":1}}"#);
+}

@@ -50,7 +50,7 @@ impl Core {
         }
         let tips = frontier(&step.transaction, index, document)?;
         let changes = changes_up_to(&step.transaction, index, document, &tips, &BTreeMap::new(), &|_| false)?;
-        let may_write = self.check_writer(id, document).is_ok() && self.fullness(id).is_none();
+        let may_write = self.check_writer(id, document).is_ok();
         let incarnation = self.single_use_actor(id)?;
         let history = self.loaded_history(id, document)?;
         // A restored copy of this node may find that its former self has done the work.

@@ -65,9 +65,14 @@ pub(super) fn lost_edits(
         if edits.iter().flat_map(|edit| edit.deeds.iter().flatten()).any(is_below) {
             let overwritten = history.ancestors(writers);
             let edits = edits.iter_mut().filter(|edit| overwritten.contains(&edit.hash));
-            edits
-                .filter_map(|edit| edit.deeds.as_mut())
-                .for_each(|deeds| deeds.retain(|told| !is_below(told)));
+            for Lost { deeds, values, .. } in edits {
+                for told in deeds.iter_mut().flat_map(|deeds| deeds.extract_if(.., |told| is_below(told))) {
+                    values.push_str(&format!(
+                        "; left out {}, which another cut change overwrote",
+                        told.pointer
+                    ));
+                }
+            }
         }
     }
     edits
