@@ -174,7 +174,7 @@ impl<'a> Planner<'a> {
         self.check(removal, &after)?;
         let left_open =
             used.into_iter().filter(|id| after.invite(*id).is_some_and(|state| !state.is_closed()));
-        let mut plan = Plan { left_open: left_open.collect(), ..self.plan(&after, draft)? };
+        let mut plan = Plan { left_open: left_open.collect(), ..self.plan(&after, reduced.as_ref(), draft)? };
         plan.removed.extend(retired);
         plan.removed.sort();
         Ok(plan)
@@ -193,7 +193,7 @@ impl<'a> Planner<'a> {
             drafts.finish()
         };
         let after = self.charter.trial(draft(Vec::new())).map_err(|_| PlanError::NoSuccession)?;
-        self.plan(&after, draft)
+        self.plan(&after, None, draft)
     }
 
     /// The keys from which the members inherited their rights. Unless it is revoked too, such a key can still discard
@@ -231,9 +231,16 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn plan(&self, after: &Charter, draft: impl Fn(Vec<Accepted>) -> Vec<Draft>) -> Result<Plan, PlanError> {
+    /// `reduced` is the charter without the statements that the plan rejects, if it rejects any.
+    fn plan(
+        &self,
+        after: &Charter,
+        reduced: Option<&Charter>,
+        draft: impl Fn(Vec<Accepted>) -> Vec<Draft>,
+    ) -> Result<Plan, PlanError> {
         let removed = with_more_rights(&self.charter, after);
-        let frontier = frontier::accepted(self.store, self.index, after, self.charter.len(), &removed)?;
+        let frontier =
+            frontier::accepted(self.store, self.index, after, reduced, self.charter.len(), &removed)?;
         let closed = self.charter.invites().filter(|state| self.is_usable(state)).map(InviteState::statement);
         Ok(Plan {
             drafts: draft(frontier.entries),

@@ -3,10 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::charter::{Accepted, Charter, Warrant};
+use crate::chunk::ChangeChunk;
 use crate::history::{ItemKey, Source};
 use crate::id::{Actor, AuthorKey, DocumentName, StatementId};
 use crate::incarnation::Incarnation;
-use crate::store::tables::{FrontierRecord, SpaceIndex, frontier_key, named_key, record, walk_prefix};
+use crate::store::tables::{
+    FrontierRecord, QuarantineRecord, REVOKED, SpaceIndex, frontier_key, named_key, record, walk_prefix,
+};
 use crate::store::{StoreError, StoreRead, Table};
 
 type Tips = BTreeMap<Actor, FrontierRecord>;
@@ -42,16 +45,28 @@ pub struct LateRun {
 /// The frontier for the removals that follow the first `known` statements of `after`.
 ///
 /// It has every actor's last shown change in each document that an affected actor wrote, so that it is causally closed.
+/// A change that only a rejected statement excludes, and so stands in the `reduced` charter, counts as shown.
 pub(super) fn accepted(
     store: &dyn StoreRead,
     index: SpaceIndex,
     after: &Charter,
+    reduced: Option<&Charter>,
     known: usize,
     removed: &[AuthorKey],
 ) -> Result<Frontier, StoreError> {
     let mut affected = warrants(store, index, after)?;
     affected
         .retain(|_, (author, warrant)| removed.binary_search(author).is_ok() || after.limits(warrant, known));
+    let rights = reduced.map(|reduced| warrants(store, index, reduced)).transpose()?.unwrap_or_default();
+    let stays = |name: &DocumentName, chunk: &ChangeChunk| {
+        let Some(row) = store.value(Table::Quarantine, &index.quarantined(name, chunk.hash))? else {
+            return Ok(true);
+        };
+        let Some((reduced, (_, warrant))) = reduced.zip(rights.get(&chunk.actor)) else { return Ok(false) };
+        let cutoff = reduced.cutoff(warrant, name, ItemKey::of(name, chunk.actor));
+        Ok(record::<QuarantineRecord>(&row, "quarantine record")?.code.as_deref() == Some(REVOKED)
+            && cutoff.is_none_or(|cutoff| chunk.seq <= cutoff.seq))
+    };
     let mut frontier = Frontier::default();
     let mut contested = BTreeSet::new();
     walk_prefix(store, Table::Quarantine, &index.all(), |key, _| {
@@ -62,7 +77,10 @@ pub(super) fn accepted(
         if !tips.keys().any(|actor| affected.contains_key(actor)) {
             return Ok(());
         }
-        let tips = if contested.contains(name.as_str()) { shown(store, index, name, &tips)? } else { tips };
+        let tips = match contested.contains(name.as_str()) {
+            true => Source { store, space: index, name }.shorten(tips, |chunk| stays(name, chunk))?,
+            false => tips,
+        };
         let changes: u64 =
             tips.iter().filter(|(actor, _)| affected.contains_key(actor)).map(|(_, tip)| tip.seq).sum();
         if changes > 0 {
@@ -101,7 +119,7 @@ pub fn late_runs(
                 let Some((author, warrant)) = limited.get(&actor) else { continue };
                 let cutoff = charter.cutoff(warrant, name, ItemKey::of(name, actor));
                 let Some(cutoff) = cutoff.filter(|cutoff| cutoff.seq < tip.seq) else { continue };
-                let shown = shown(store, index, name, &Tips::from([(actor, *tip)]))?;
+                let shown = Source { store, space: index, name }.shown(&Tips::from([(actor, *tip)]))?;
                 let kept = shown.get(&actor).map_or(0, |shown| shown.seq.saturating_sub(cutoff.seq));
                 each(LateRun {
                     document: name.clone(),
@@ -132,16 +150,6 @@ fn warrants(
         Ok(())
     })?;
     Ok(warrants)
-}
-
-/// Lowers `tips` to each actor's last change that is not in quarantine.
-fn shown(
-    store: &dyn StoreRead,
-    index: SpaceIndex,
-    name: &DocumentName,
-    tips: &Tips,
-) -> Result<Tips, StoreError> {
-    Source { store, space: index, name }.shown(tips)
 }
 
 fn walk_documents(

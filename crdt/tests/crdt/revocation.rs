@@ -376,3 +376,20 @@ fn revoking_within_a_prefix_leaves_a_wider_invite_open() {
     let plan = mesh.administer(0, space, |planner| planner.remove(&removal)).unwrap();
     assert_eq!((plan.closed.len(), plan.removed), (0, vec![member]));
 }
+
+#[test]
+fn rejecting_a_hostile_succession_brings_back_the_work_that_it_hid() {
+    let (mut mesh, space, _) = fleet(2, 2);
+    mesh.put(1, space, "sales", "{}");
+    mesh.run(SETTLE);
+    let hostile = succession(&mesh, 1, space, &mesh.charter(0, space).tips(), 100);
+    let mut removal = Removal::default();
+    removal.members.insert(mesh.nodes[1].key);
+    removal.reject_from = Some(hostile.id());
+    mesh.command(0, space, Command::Submit(vec![hostile])).unwrap();
+    mesh.run(SETTLE);
+    mesh.assert_shown(&[0], space, "sales", None);
+    assert_eq!(mesh.administer(0, space, |planner| planner.remove(&removal)).unwrap().changes, 1);
+    mesh.run(SETTLE);
+    mesh.assert_shown(&[0], space, "sales", Some("{}"));
+}
