@@ -53,7 +53,8 @@ impl Charter {
     }
 
     /// `key` and the keys whose titles it inherited.
-    pub(crate) fn lineage(&self, key: AuthorKey) -> std::collections::BTreeSet<AuthorKey> {
+    #[must_use]
+    pub fn lineage(&self, key: AuthorKey) -> std::collections::BTreeSet<AuthorKey> {
         let chains = self.authority.given(key).iter().flat_map(|title| &self.authority.title(*title).chain);
         chains.map(|holder| holder.key).collect()
     }

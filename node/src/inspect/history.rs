@@ -26,7 +26,7 @@ const TOLD_AT_ONCE: usize = 128;
 
 /// Which changes are wanted.
 struct Wanted {
-    author: Option<AuthorKey>,
+    author: Option<BTreeSet<AuthorKey>>,
     since: Option<i64>,
     limit: usize,
 }
@@ -205,12 +205,13 @@ fn chosen(
     after: Option<ChangeHash>,
     witness: &mut Witness<'_>,
 ) -> Inspected<Vec<PastChange>> {
-    let actors = match wanted.author {
+    let timeline = document.timeline(None).map_err(|error| unreadable(&error))?;
+    let actors = match &wanted.author {
         None => None,
-        Some(author) => {
+        Some(keys) => {
             let mut own = BTreeSet::<Actor>::new();
-            for actor in document.actors() {
-                if witness.author(actor).map_err(|error| broken(&error))? == author {
+            for actor in BTreeSet::from_iter(timeline.iter().map(|change| change.actor)) {
+                if keys.contains(&witness.author(actor).map_err(|error| broken(&error))?) {
                     own.insert(actor);
                 }
             }
@@ -224,7 +225,6 @@ fn chosen(
             Some(document.change(&hash).ok_or_else(unknown)?)
         }
     };
-    let timeline = document.timeline(None).map_err(|error| unreadable(&error))?;
     let past = |change: &PastChange| {
         start.as_ref().is_none_or(|start| (change.step, change.hash) < (start.step, start.hash))
     };

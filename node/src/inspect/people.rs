@@ -1,23 +1,27 @@
 //! Who is behind a change.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use starling_api::{Code, Problem, past::Writer};
 use starling_crdt::{
+    charter::Charter,
     document::PastChange,
     id::{AuthorKey, ChangeHash},
 };
 
-use super::{Inspected, Inspector, moment, problem};
+use super::{Inspected, Inspector, broken, moment, problem, unread};
 
 /// Fewest hex digits that stand for a whole key.
 const PREFIX_DIGITS_MIN: usize = 4;
 
 impl Inspector<'_> {
-    /// The key that a name, a key or a unique beginning of a key stands for.
-    pub(super) fn author(&self, text: &str) -> Inspected<AuthorKey> {
+    /// The key that a name, a key or a unique beginning of a key stands for, with the keys that it has replaced.
+    pub(super) fn author(&self, text: &str) -> Inspected<BTreeSet<AuthorKey>> {
+        let space = self.reader.space(self.space).map_err(|fault| unread(&fault))?;
+        let charter = Charter::load(self.reader.store(), &space).map_err(|error| broken(&error))?;
+        let keys = |key| charter.lineage(key).into_iter().chain([key]).collect::<BTreeSet<_>>();
         if let Ok(key) = text.parse::<AuthorKey>() {
-            return Ok(key);
+            return Ok(keys(key));
         }
         let named: Vec<_> = self.names.iter().filter(|(_, name)| *name == text).collect();
         let digits = text.to_ascii_lowercase();
@@ -26,8 +30,11 @@ impl Inspector<'_> {
         } else {
             named
         };
+        let covers_all = |keys: &BTreeSet<AuthorKey>| found.iter().all(|(key, _)| keys.contains(*key));
+        if let Some(keys) = found.iter().map(|(key, _)| keys(**key)).find(covers_all) {
+            return Ok(keys);
+        }
         match found.as_slice() {
-            [(key, _)] => Ok(**key),
             [] => Err(Box::new(
                 Problem::new(Code::UnknownPeer, format!("no member matches {text:?}"))
                     .with_hint("see `starling members`; for a former member, give the full key"),
