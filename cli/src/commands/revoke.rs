@@ -84,7 +84,6 @@ pub(crate) async fn remove(
     (request.force, request.issuer) = (args.force, key.as_ref().map(|key| key.public()));
     request.dry_run = args.dry_run || question == Question::Ask;
     let mut change = session.client.revoke(&space, &request).await?;
-    let shown = [change.members.as_slice(), &change.revoked].concat();
     if request.dry_run && !args.dry_run && !change.statements.is_empty() {
         lines(&change, out).iter().for_each(|line| note(line));
         confirm()?;
@@ -94,7 +93,11 @@ pub(crate) async fn remove(
         change = session.client.revoke(&space, &request).await?;
     }
     if let Some(key) = key.filter(|_| !request.dry_run) {
-        key.submit(&session, &space, &mut change, Intent::Remove(&shown)).await?;
+        // Only the node knows who is away.
+        let away = change.members.iter().filter(|_| request.away_for_s.is_some());
+        request.members.extend(away.map(|member| member.key.clone()));
+        let allowed = key.removable(&session, &space, &request).await?;
+        key.submit(&session, &space, &mut change, Intent::Remove(&allowed)).await?;
     }
     if out.is_json() {
         out.json(&change)?;
@@ -109,6 +112,11 @@ pub(crate) async fn remove(
         hint(
             "next: `starling members` shows who is in sync; a member that is away learns of this when it returns",
         );
+        if !change.members.is_empty() {
+            hint(
+                "next: API tokens that the host had still work; see `starling token list` on the nodes it used",
+            );
+        }
     }
     Ok(Exit::Done)
 }
@@ -175,7 +183,7 @@ async fn report_late_changes(session: &Session, space: &str, member: &Holder) ->
     }
     if late.kept > 0 {
         note(&format!(
-            "{} by {name} kept because a member built on top; see `starling history` of:",
+            "{} by {name} kept because a member built on top or readmitted them; see `starling history` of:",
             counted(late.kept, "late change")
         ));
         late.items.iter().for_each(|run| note(&format!("  {}", run.doc)));

@@ -88,6 +88,10 @@ fn a_stolen_host_stops_writing_and_reading_although_it_reached_an_uninformed_mem
     assert_ne!(stolen.run(&["get", "secret"]).code, Some(0));
 
     let late = json(&hub, &["quarantine"]);
+    assert_eq!(
+        hub.run(&["get", "price", "/eur", "--at", &late["change"].as_str().unwrap()[..8]]).line(),
+        "0"
+    );
     fits("readmitted", &json(&hub, &["readmit", "price", &late["change"].as_str().unwrap()[..8]]));
     until_printed(&shop, &["get", "price"], "0");
     let (log, invites) = (json(&shop, &["charter"]), json(&shop, &["invite", "list"]));
@@ -125,6 +129,10 @@ fn a_replacement_takes_the_name_and_the_dead_host_is_cleared_with_an_offline_key
     shop.run(&["invite", "close", change["open_invites"][0].as_str().unwrap(), "--admin-key", &admin_key])
         .expect(0);
     until_printed(&hub, &["invite", "list"], "closed");
+
+    shop.run(&["revoke", &key(&shop), "--yes", "--admin-key", &admin_key]).expect(0);
+    let stale = shop.run(&["revoke", "hub", "--yes", "--admin-key", &admin_key]).expect(4).stderr;
+    assert!(stale.contains("this node is not a member"), "{stale}");
 }
 
 #[test]
@@ -152,6 +160,35 @@ fn a_rotated_founder_keeps_its_rights_and_the_old_key_is_retired() {
     hub.run(&["set", "before", "/after", "1"]).expect(0);
     until_printed(&shop, &["get", "before"], "after");
     assert!(!json(&shop, &["members"]).to_string().contains(&old));
+    assert_eq!(
+        shop.run(&["history", "--author", &key(&hub)]).expect(0).stdout.lines().count(),
+        2,
+        "by both keys"
+    );
     hub.run(&["grant", "shop", "--role", "admin"]).expect(0);
     hub.run(&["verify"]).expect(0);
+}
+
+#[test]
+fn a_restarted_shop_finds_the_new_hub_at_the_address_of_the_revoked_one() {
+    let home = tempfile::tempdir().unwrap();
+    let (admin, ticket) = hub(home.path());
+    let old = joined(&home.path().join("old"), "old", &ticket);
+    let shop = joined(&home.path().join("shop"), "shop", &ticket);
+    let place = address(&old).split("/p2p/").next().unwrap().to_owned();
+    // As if behind NAT: only the shop's own dials to the hub's address connect it.
+    admin.run(&["peers", "block", &key(&shop)]).expect(0);
+    shop.run(&["peers", "add", &place]).expect(0);
+    shop.run(&["put", "sale", "{}", "--confirm", "all", "--timeout", "60s"]).expect(0);
+    shop.run(&["peers", "remove", &place]).expect(0);
+    let directory = shop.directory.clone();
+    shop.kill();
+    old.kill();
+
+    admin.run(&["revoke", "old", "--yes", "--keep-invite"]).expect(0);
+    let new = Node::start(&home.path().join("new"), &["--name", "new", "--listen", &place]);
+    new.run(&["join", &ticket]).expect(0);
+    new.run(&["put", "price", r#"{"eur":5}"#]).expect(0);
+    let shop = Node::start(&directory, &["--name", "shop"]);
+    until_printed(&shop, &["get", "price"], "5");
 }

@@ -92,6 +92,12 @@ impl<'a> Issuer<'a> {
         Ok(Bootstrap { ticket, charter: self.charter.clone() })
     }
 
+    /// The space's charter, with every signature checked.
+    #[must_use]
+    pub fn charter(&self) -> &Charter {
+        &self.charter
+    }
+
     /// The statements signed so far, to submit to a node.
     #[must_use]
     pub fn issued(&self) -> &Statements {

@@ -86,9 +86,17 @@ impl Signing {
     ) -> Result<CharterChange, ServiceError> {
         let roster = Roster::load(node, space).await?;
         let (issuer, now) = (self.issuer.unwrap_or(node.key()), node.handle.clock().now().wall);
+        let own = node.key();
         let planned = node.aside(move |reader| {
             let store = reader.store().snapshot()?;
-            plan(&Planner::new(&*store, &reader.space(space)?, issuer, now)?, &roster)
+            let planner = Planner::new(&*store, &reader.space(space)?, issuer, now)?;
+            if !planner.charter().is_member(own) {
+                // A revocation from its copy would quarantine everything that the others have accepted since.
+                let problem =
+                    Problem::new(Code::NotAllowed, "this node is not a member, so its copy is out of date");
+                return Err(problem.with_hint("use the node of a current member").into());
+            }
+            plan(&planner, &roster)
         });
         let (mut change, drafts) = planned.await??;
         if self.dry_run {

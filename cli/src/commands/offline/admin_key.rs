@@ -1,16 +1,19 @@
 //! Signs a node's drafts with an admin key that the node never sees.
 
+mod removal;
+
 use std::path::PathBuf;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
-use starling_api::charter::{CharterChange, Grant, Statements};
-use starling_api::member::Holder;
+use starling_api::charter::{CharterChange, Grant, Revoke, Statements};
 use starling_crdt::charter::{Amendment, Draft, Prefix, StatementBody, VerifiedStatement};
 use starling_crdt::identity::Identity;
+use starling_node::bootstrap::Issuer;
 use starling_node::identity;
 
+use self::removal::Removable;
 use crate::connect::Session;
 use crate::failure::Failure;
 
@@ -29,8 +32,7 @@ pub(crate) struct AdminKey(pub(super) Identity);
 /// What the user agreed to. The node may be compromised, so nothing else is signed.
 #[derive(Clone, Copy)]
 pub(crate) enum Intent<'a> {
-    /// Closing invites and revoking these keys.
-    Remove(&'a [Holder]),
+    Remove(&'a Removable),
     Grant(&'a Grant),
 }
 
@@ -50,6 +52,17 @@ impl AdminKeyArgs {
 impl AdminKey {
     pub(crate) fn public(&self) -> String {
         self.0.key().to_string()
+    }
+
+    /// What this key may sign for a request.
+    pub(crate) async fn removable(
+        &self,
+        session: &Session,
+        space: &str,
+        request: &Revoke,
+    ) -> Result<Removable, Failure> {
+        let export = session.client.export_charter(space).await?;
+        Ok(Removable::of(Issuer::from_export(&export, &self.0)?.charter(), request))
     }
 
     /// Signs the drafts in `change` and submits them.
@@ -84,12 +97,13 @@ impl AdminKey {
 impl Intent<'_> {
     fn covers(self, statement: &VerifiedStatement) -> bool {
         match (self, statement.amendment(), &statement.body) {
-            (Self::Remove(shown), Some(Amendment::Revoke(revoke)), _) => {
-                revoke.member != statement.issuer
-                    && shown.iter().any(|member| member.key.parse() == Ok(revoke.member))
+            (Self::Remove(allowed), Some(Amendment::Revoke(revoke)), _) => {
+                revoke.member != statement.issuer && allowed.keys.contains(&revoke.member)
             }
-            (Self::Remove(_), Some(Amendment::Frontier(_)), _)
-            | (Self::Remove(_), None, StatementBody::CloseInvite(_)) => true,
+            (Self::Remove(_), Some(Amendment::Frontier(_)), _) => true,
+            (Self::Remove(allowed), None, StatementBody::CloseInvite(close)) => {
+                allowed.invites.contains(&close.invite)
+            }
             (Self::Grant(asked), None, StatementBody::Grant(grant)) => {
                 asked.member.parse() == Ok(grant.member)
                     && asked.role.is_some_and(|role| role.to_string() == grant.role.name())
@@ -127,6 +141,28 @@ mod tests {
         assert!(key.sign(&draft(2, charter::Role::Writer), Intent::Grant(&asked)).is_some());
         assert!(key.sign(&draft(3, charter::Role::Writer), Intent::Grant(&asked)).is_none());
         assert!(key.sign(&draft(2, charter::Role::Admin), Intent::Grant(&asked)).is_none());
-        assert!(key.sign(&draft(2, charter::Role::Writer), Intent::Remove(&[])).is_none());
+        assert!(key.sign(&draft(2, charter::Role::Writer), Intent::Remove(&Removable::default())).is_none());
+    }
+
+    #[test]
+    fn closing_one_bootstrap_secret_signs_nothing_about_another() {
+        let key = AdminKey(Identity::from_seed(&[1; 32]));
+        let mut issuer = Issuer::found("shops", &key.0).unwrap();
+        (0..2).for_each(|_| drop(issuer.bootstrap().unwrap()));
+        let secrets = issuer.charter().invites().map(|state| (state.statement(), state.invite().invite_key));
+        let (secrets, mut request) = (Vec::from_iter(secrets), Revoke::default());
+        request.invites.push(format!("{:.12}", secrets[0].0));
+        let allowed = Removable::of(issuer.charter(), &request);
+        let signed = secrets.into_iter().map(|(invite, member)| {
+            let mut drafts = Drafts::new(SpaceId([0; 32]), key.0.key(), Vec::new(), WallTime(0));
+            let frontier = drafts.frontier(Vec::new());
+            drafts.push(StatementBody::CloseInvite(charter::CloseInvite { invite }));
+            drafts.amend(Amendment::Revoke(charter::Revoke { member, scope: None, frontier }));
+            let drafts = drafts.finish().into_iter().filter(|draft| !draft.is_frontier());
+            drafts
+                .filter_map(|draft| key.sign(&STANDARD.encode(draft.to_bytes()), Intent::Remove(&allowed)))
+                .count()
+        });
+        assert_eq!(Vec::from_iter(signed), [2, 0]);
     }
 }

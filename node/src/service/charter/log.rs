@@ -5,7 +5,7 @@ use starling_api::{
     space::Role,
 };
 use starling_crdt::{
-    charter::{Amendment, Charter, InviteState, Prefix, StatementBody, VerifiedStatement},
+    charter::{Amendment, Charter, InviteState, OFFLINE_KEY_NAME, Prefix, StatementBody, VerifiedStatement},
     id::AuthorKey,
     time::WallTime,
 };
@@ -61,7 +61,7 @@ fn signed_by(
 
 fn creation(charter: &Charter, roster: &Roster) -> CharterEntry {
     let genesis = charter.genesis();
-    let founders: Vec<_> = genesis.founders().iter().map(|key| called(roster, *key)).collect();
+    let founders: Vec<_> = genesis.founders().iter().map(|key| called(charter, roster, *key)).collect();
     let summary = format!("created {} with admin {}", genesis.name().as_str(), founders.join(", "));
     let mut entry = signed_by(roster, genesis.founders()[0], genesis.time(), "create", summary);
     (entry.statement, entry.stands) = (charter.space().to_string(), true);
@@ -70,7 +70,7 @@ fn creation(charter: &Charter, roster: &Roster) -> CharterEntry {
 
 /// Frontier parts have no entry.
 fn entry(charter: &Charter, roster: &Roster, statement: &VerifiedStatement) -> Option<CharterEntry> {
-    let who = |key| called(roster, key);
+    let who = |key| called(charter, roster, key);
     let under = |prefix: &Option<Prefix>| {
         prefix.as_ref().map_or_else(String::new, |prefix| format!(" under {prefix}"))
     };
@@ -112,8 +112,10 @@ fn entry(charter: &Charter, roster: &Roster, statement: &VerifiedStatement) -> O
     Some(entry)
 }
 
-fn called(roster: &Roster, key: AuthorKey) -> String {
-    format!("{} ({key:.8})", roster.holder(key).name)
+fn called(charter: &Charter, roster: &Roster, key: AuthorKey) -> String {
+    let name =
+        if charter.is_offline_key(key) { OFFLINE_KEY_NAME.to_owned() } else { roster.holder(key).name };
+    format!("{name} ({key:.8})")
 }
 
 fn invite(state: &InviteState, roster: &Roster, now: WallTime) -> InviteItem {
