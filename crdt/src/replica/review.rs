@@ -21,6 +21,9 @@ use crate::id::{ChangeHash, DocumentName, SpaceId, StatementId};
 use crate::store::tables::{FORKED, QuarantineRecord, REVOKED, SpaceIndex, record, walk_prefix};
 use crate::store::{StoreError, StoreRead, Table};
 
+/// Changes of one document that one review logs. `starling quarantine` lists the others.
+const LOGGED_MAX: usize = 8;
+
 /// Why a valid change does not count.
 #[derive(Clone, Copy)]
 pub(super) enum Exclusion {
@@ -123,6 +126,7 @@ impl Core {
         let history = self.loaded_history(id, document)?;
         history.exclude_only(invalid.chain(excluded.keys()).copied());
         let is_changed = !rows.keys().eq(history.excluded());
+        let mut logged = 0;
         for &change in history.excluded() {
             let old = rows.remove(&change);
             let mut row =
@@ -136,6 +140,9 @@ impl Core {
             }
             if old.is_none() {
                 step.count(Counted::Quarantined, 1);
+                logged += 1;
+            }
+            if old.is_none() && logged <= LOGGED_MAX {
                 step.note(Note::Quarantined {
                     space: id,
                     document: document.clone(),
