@@ -152,6 +152,9 @@ impl Http {
 
     async fn serve_tcp(&self, routes: Router, shutdown: Shutdown) {
         let Some(listener) = &self.tcp else { return };
+        if !matches!(self.exposure, Exposure::Loopback) {
+            listen::close_stalled_connections(listener);
+        }
         match &self.exposure {
             Exposure::Loopback => {
                 let routes = routes.layer(middleware::from_fn(guard::keep_web_pages_out));

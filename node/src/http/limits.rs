@@ -56,3 +56,6 @@ pub(crate) const HEADS_HEADER_BYTES_MAX: usize = 8 * 1024;
 
 /// Time for a TLS handshake. After it the connection is closed.
 pub(crate) const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// How long a remote client may leave sent bytes unread or unacknowledged. Its watch or batch holds a slot until then.
+pub(super) const STALL_TIME_MAX: Duration = Duration::from_secs(120);

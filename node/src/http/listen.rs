@@ -189,6 +189,15 @@ pub(super) async fn tcp(address: SocketAddr) -> Result<TcpListener, ListenError>
     })
 }
 
+/// Accepted connections inherit the option.
+pub(super) fn close_stalled_connections(listener: &TcpListener) {
+    if let Err(error) =
+        socket2::SockRef::from(listener).set_tcp_user_timeout(Some(super::limits::STALL_TIME_MAX))
+    {
+        tracing::warn!(event = "api_accept_failed", %error, "cannot set a timeout for stalled API connections");
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -287,5 +296,16 @@ mod tests {
         let address = first.local_addr().expect("an address");
         let error = tcp(address).await.expect_err("in use");
         assert!(matches!(error, ListenError::PortInUse(found) if found == address), "{error}");
+    }
+
+    #[tokio::test]
+    async fn accepted_connections_have_the_stall_timeout() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        close_stalled_connections(&listener);
+        let _client =
+            std::net::TcpStream::connect(listener.local_addr().expect("bound")).expect("it listens");
+        let (stream, _) = listener.accept().await.expect("a client");
+        let timeout = socket2::SockRef::from(&stream).tcp_user_timeout().expect("an option");
+        assert_eq!(timeout, Some(crate::http::limits::STALL_TIME_MAX));
     }
 }

@@ -143,6 +143,10 @@ impl Service {
         Ok(Self { backend: self.backend.clone(), scope: Arc::new(scope), credential: Some(found) })
     }
 
+    pub(super) fn has_token(&self) -> bool {
+        self.credential.is_some()
+    }
+
     /// Fails once the caller's token has expired or been revoked.
     pub(super) fn check_token(&self) -> Result<(), ServiceError> {
         self.credential.as_deref().map_or(Ok(()), Credential::check)

@@ -65,6 +65,8 @@ pub(super) struct Shared {
     pub(super) host: Host,
     pub(super) values: ValueCache,
     pub(super) watches: Slots,
+    /// Separate, so that remote callers cannot lock local ones out.
+    pub(super) token_watches: Slots,
     pub(super) batches: Slots,
     pub(super) inspections: Slots,
     pub(super) unsafe_names: Arc<dot_segments::Scanner>,
@@ -125,6 +127,7 @@ impl Backend {
             host,
             values: ValueCache::default(),
             watches: Slots::new(WATCHERS_MAX, Code::TooManyWatchers, "watches"),
+            token_watches: Slots::new(WATCHERS_MAX, Code::TooManyWatchers, "watches"),
             batches: Slots::new(BATCHES_MAX, Code::Busy, "batches"),
             inspections: Slots::new(INSPECTIONS_MAX, Code::Busy, "verifications or backups"),
             unsafe_names: Arc::default(),
@@ -319,7 +322,8 @@ impl Backend {
     }
 
     pub(super) async fn command(&self, space: SpaceId, command: Command) -> Result<Reply, ServiceError> {
-        self.handle.command(space, command).await.map_err(not_taken)
+        let reply = self.handle.command(space, command).await;
+        reply.map_err(|error| self.host.readiness.explain(space, not_taken(error)))
     }
 
     pub(super) async fn wait(

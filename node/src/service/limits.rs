@@ -11,7 +11,7 @@ pub(crate) const DOCUMENTS_READ_MAX: usize = 8;
 /// for what blocks, so that some are left where a disk hangs.
 pub(crate) const ROWS_READ_MAX: usize = 256;
 
-/// Watches open at once. Above it: 503.
+/// Watches open at once, and as many again for callers with a token. Above it: 503.
 pub(crate) const WATCHERS_MAX: usize = 256;
 
 /// Batches running at once. Above it: 503.

@@ -64,7 +64,7 @@ impl Service {
         since: Option<Position>,
     ) -> Result<Watch, ServiceError> {
         let (node, space, prefix) = self.authorize_listing(space, prefix)?;
-        let slot = node.watches.take()?;
+        let slot = if self.has_token() { &node.token_watches } else { &node.watches }.take()?;
         // Subscribe before reading the position, so that no change falls between the two.
         let live = node.handle.changes();
         node.reader().space(space)?;
