@@ -2,7 +2,11 @@
 //!
 //! The library cannot be interrupted, so the constructs that multiply its work are refused before it sees them.
 
-use std::{cell::RefCell, collections::BTreeMap};
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
 use regex::{Regex, RegexBuilder};
 use serde_json::Value;
@@ -21,8 +25,15 @@ const DEPTH_MAX: usize = 6;
 const REGEX_BYTES_MAX: usize = 1024 * 1024;
 /// Compiled regular expressions that a thread keeps.
 const REGEXES_MAX: usize = 16;
+/// Time for the regular expressions of one document, which may be compiled anew for each of its strings.
+const DOCUMENT_TIME_MAX: Duration = Duration::from_secs(2);
 /// Turns an expression into a query on a list that holds the document.
 const OPENING: &str = "$[?";
+
+thread_local! {
+    /// When the regular expressions of the current document stop being tried; none once they have.
+    static DEADLINE: Cell<Option<Instant>> = const { Cell::new(None) };
+}
 
 pub(super) struct Filter(JsonPath);
 
@@ -31,7 +42,7 @@ impl Filter {
         let invalid = |offset: usize, cause: &str| {
             let position = text.char_indices().take_while(|(at, _)| *at < offset).count() + 1;
             Problem::new(Code::BadRequest, format!("invalid filter at position {position}: {cause}"))
-                .with_hint("write an RFC 9535 filter such as `@.port == 80 && @.env != \"test\"`")
+                .with_hint("write an RFC 9535 filter such as `@.port == 80 && @[\"host-name\"] != \"a\"` or `@.tags[?@ == \"eu\"]`")
         };
         check(text).map_err(|(offset, cause)| invalid(offset, cause))?;
         JsonPath::parse(&format!("{OPENING}{text}]")).map(Self).map_err(|error| {
@@ -50,9 +61,19 @@ impl Filter {
         })
     }
 
-    pub(super) fn matches(&self, mut value: Value) -> bool {
+    pub(super) fn matches(&self, name: &str, value: Value) -> Result<bool, ServiceError> {
+        self.matches_within(value, DOCUMENT_TIME_MAX).ok_or_else(|| {
+            let detail = format!("the filter's regular expressions take too long on document {name:?}");
+            let hint = "use fewer patterns, or test single fields instead of `..`";
+            Problem::new(Code::LimitReached, detail).with_hint(hint).into()
+        })
+    }
+
+    fn matches_within(&self, mut value: Value, time: Duration) -> Option<bool> {
         unwrap_forms(&mut value);
-        !self.0.query(&Value::Array(vec![value])).is_empty()
+        DEADLINE.set(Some(Instant::now() + time));
+        let matches = !self.0.query(&Value::Array(vec![value])).is_empty();
+        DEADLINE.take().map(|_| matches)
     }
 }
 
@@ -86,6 +107,9 @@ fn check(text: &str) -> Result<(), (usize, &'static str)> {
             }
             '.' if text[at..].starts_with("..") && std::mem::replace(&mut descends, true) => {
                 return Err((at, "a filter can use .. only once"));
+            }
+            '=' if text[at..].starts_with("=~") => {
+                return Err((at, "use match(@.field, \"pattern\") or search for a regular expression"));
             }
             '=' if !text[at..].starts_with("==") && !text[..at].ends_with(['=', '!', '<', '>']) => {
                 return Err((at, "use == to test for equality"));
@@ -128,7 +152,9 @@ fn is_match(value: &ValueType<'_>, pattern: &ValueType<'_>, anchor: fn(&str) -> 
     else {
         return false;
     };
-    pattern.len() <= FILTER_BYTES_MAX
+    DEADLINE.set(DEADLINE.get().filter(|deadline| Instant::now() < *deadline));
+    DEADLINE.get().is_some()
+        && pattern.len() <= FILTER_BYTES_MAX
         && COMPILED.with_borrow_mut(|compiled| {
             if compiled.len() > REGEXES_MAX {
                 compiled.clear();
@@ -158,14 +184,23 @@ mod tests {
             ("match(@.host, 'web-[0-9]') && search(@.host, 'eb')", true),
             ("match(@.host, 'web') || search(@.host, '(')", false),
         ] {
-            assert_eq!(Filter::parse(filter).expect(filter).matches(value.clone()), expected, "{filter}");
+            let matches = Filter::parse(filter).expect(filter).matches("d", value.clone());
+            assert_eq!(matches.ok(), Some(expected), "{filter}");
         }
+    }
+
+    #[test]
+    fn a_regular_expression_past_the_deadline_gives_no_answer() {
+        let late =
+            |filter| Filter::parse(filter).expect(filter).matches_within(json!({"a": "x"}), Duration::ZERO);
+        assert_eq!([late("!search(@.a, 'x')"), late("@.a == 'x'")], [None, Some(true)]);
     }
 
     #[test]
     fn a_bad_filter_gets_its_position_and_cause() {
         for (filter, expected) in [
             ("@.größe = 80", "9: use =="),
+            ("@.a =~ 'x'", "5: use match"),
             ("@.a == 'x", "8: this string"),
             ("@.a][?@.b", "4: this bracket was not opened"),
             ("(@.a", "1: this bracket is not closed"),

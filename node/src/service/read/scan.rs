@@ -67,7 +67,7 @@ impl Scan<'_> {
                 Row::Entry(entry, _) => Some(entry.value.as_str().into()),
             };
             let selected = match (&filter, &text) {
-                (Some(filter), Some(text)) => filter.matches(parse_value(text)?),
+                (Some(filter), Some(text)) => filter.matches(&name, parse_value(text)?)?,
                 (Some(_), None) => false,
                 (None, _) => query.deleted || !row.is_deleted(),
             };
