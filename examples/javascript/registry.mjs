@@ -8,5 +8,5 @@ const [socketPath, name, service, address] = process.argv.slice(2);
 const space = new Space(socketPath, name);
 space.keepAlive(`svc/${service}/${address}`, { address }, 6);
 for await (const instances of space.follow(`svc/${service}/`)) {
-  console.log(JSON.stringify([...instances.values()].map((instance) => instance.address).sort()));
+  console.log(JSON.stringify([...instances.values()].flatMap((instance) => instance.address ?? []).sort()));
 }

@@ -5,7 +5,7 @@ import { json } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
 
 async function pauseOrThrow(error) {
-  if (error.status < 500) throw error;
+  if (error.status < 500 && !error.message.startsWith("not joined yet")) throw error;
   console.error(`retrying: ${error.message}`);
   await sleep(1000);
 }

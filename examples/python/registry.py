@@ -13,4 +13,4 @@ socket_path, name, service, address = sys.argv[1:]
 space = Space(socket_path, name)
 Thread(target=space.keep_alive, args=(f"svc/{service}/{address}", {"address": address}, 6), daemon=True).start()
 for instances in space.follow(f"svc/{service}/"):
-    print(json.dumps(sorted(instance["address"] for instance in instances.values())), flush=True)
+    print(json.dumps(sorted(instance["address"] for instance in instances.values() if "address" in instance)), flush=True)

@@ -27,8 +27,9 @@ class Space:
             connection.request(method, self.path + path, body)
             response = connection.getresponse()
             if response.status >= 400:
-                error = ConnectionError if response.status >= 500 else ValueError
-                raise error(json.load(response)["detail"])
+                detail = json.load(response)["detail"]
+                may_pass = response.status >= 500 or detail.startswith("not joined yet")
+                raise (ConnectionError if may_pass else ValueError)(detail)
             yield response
 
     def keep_alive(self, name: str, value: Any, ttl_seconds: int) -> None:

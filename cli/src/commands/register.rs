@@ -31,7 +31,7 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Keep an expiring entry alive while a check passes.
 ///
 /// Puts the entry three times per TTL, and at least once a minute. Removes it while the check fails, and on SIGINT or
-/// SIGTERM. If this process or its host dies, the entry expires. If the node restarts, the command waits for it.
+/// SIGTERM. If this process or its host dies, the entry expires. If the node restarts or has not joined yet, the command waits.
 #[derive(Debug, Args)]
 pub(crate) struct RegisterArgs {
     /// The entry's name, such as svc/web/host-1.
@@ -90,7 +90,9 @@ impl Registration {
             let (state, pause) = match (self.put(ttl).await, checked) {
                 (Ok(()), Ok(())) => ("registered".to_owned(), interval),
                 (Ok(()), Err(why)) => (format!("not registered: the check {why}"), interval),
-                (Err(error), _) if comes_back(&error) => (format!("{error}; retrying"), interval.min(RETRY)),
+                (Err(error), _) if comes_back(&error) || is_joining(&error) => {
+                    (format!("{error}; retrying"), interval.min(RETRY))
+                }
                 (Err(error), _) => return error,
             };
             if state != said {
@@ -108,6 +110,11 @@ impl Registration {
     fn say(&self, state: &str) {
         note(&format!("register: {}: {state}", self.args.doc));
     }
+}
+
+/// The error has no code of its own, because released clients know it as `not-allowed`.
+fn is_joining(error: &ClientError) -> bool {
+    matches!(error, ClientError::Refused(problem) if problem.detail.starts_with("not joined yet"))
 }
 
 async fn check(command: &str, time_max: Duration) -> Result<(), String> {

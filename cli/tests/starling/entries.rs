@@ -4,6 +4,7 @@ use std::fs;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
+use starling_api::feed::Update;
 
 use crate::examples::{client, runtime, two_members};
 use crate::node_with_shop;
@@ -118,4 +119,27 @@ fn register_follows_its_check_survives_a_restart_and_cleans_up() {
     kill_process(Pid::from_child(&register.child), Signal::TERM).expect("it runs");
     assert!(wait_for(&mut register.child, TIMEOUT).expect("it ends").success());
     node.run(&["get", "svc/a"]).expect(3);
+}
+
+#[test]
+fn a_host_that_has_not_joined_holds_back_the_marker_and_the_registration() {
+    let (home, hub) = node_with_shop("hub");
+    hub.run(&["put", "svc/old", "{}"]).expect(0);
+    let ticket = hub.run(&["invite"]).expect(0).line().to_owned();
+    hub.kill();
+    let directory = tempfile::tempdir().expect("a directory");
+    let shop = Node::start(directory.path(), &["--join", &ticket]);
+    until("the join is pending", TIMEOUT, || shop.run(&["get", "a"]).stderr.contains("not joined yet"));
+    let _register = Running::start(shop.command(&["register", "other/a", "{}", "--ttl", "3s"]));
+    let client = client(&shop);
+    runtime().block_on(async {
+        let mut query = starling_api::feed::FeedQuery::default();
+        (query.initial, query.markers) = (true, true);
+        let mut feed = client.follow("shop", query).await.expect("a feed");
+        let address = shop.run(&["--output", "json", "id"]).expect(0).json()["addresses"][0].clone();
+        let hub = Node::start(home.path(), &["--join", address.as_str().expect("an address")]);
+        assert!(matches!(feed.next_update().await, Ok(Update::Change(change)) if change.name == "svc/old"));
+        assert!(matches!(feed.next_update().await, Ok(Update::Synced(_))));
+        until("the entry arrives", TIMEOUT, || hub.run(&["get", "other/a"]).code == Some(0));
+    });
 }

@@ -28,7 +28,7 @@ use crate::data_dir;
 const MARKER_PREFIX: &str = "joining-";
 
 /// How often a space is checked until its first sync.
-const CHECK_PERIOD: Duration = Duration::from_millis(250);
+pub(super) const CHECK_PERIOD: Duration = Duration::from_millis(250);
 
 /// How long a bootstrapped node looks for members before it counts as the first one: without any peer, and with peers
 /// that may yet turn out to be members.
@@ -84,7 +84,7 @@ impl Readiness {
         self.bootstrapped.get_or_init(|| space);
     }
 
-    fn is_unsynced(&self, space: SpaceId) -> bool {
+    pub(super) fn is_unsynced(&self, space: SpaceId) -> bool {
         self.unsynced.borrow().contains(&space)
     }
 
@@ -140,12 +140,22 @@ pub(super) async fn track(node: &Backend) {
         }
         for space in spaces {
             let Ok(members) = node.members(space).await else { continue };
-            if has_caught_up(&members) || is_first(node, space, &members).await {
+            if (has_caught_up(&members) && !may_be_among_newcomers(node, space, &members))
+                || is_first(node, space, &members).await
+            {
                 readiness.finish(space);
             }
         }
         tokio::time::sleep(CHECK_PERIOD).await;
     }
+}
+
+/// Whether this is a bootstrapped node whose neighbours have nothing either. Hosts that start together may meet each
+/// other before they meet the fleet.
+fn may_be_among_newcomers(node: &Backend, space: SpaceId, members: &[MemberReport]) -> bool {
+    node.host.readiness.bootstrapped.get() == Some(&space)
+        && node.host.clock.uptime() < ALONE_AFTER
+        && members.iter().filter_map(|member| member.last_word.as_ref()).all(|word| word.changes == 0)
 }
 
 /// Whether this is a bootstrapped node that has found no other member.

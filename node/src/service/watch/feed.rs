@@ -16,7 +16,7 @@ use starling_api::{
 use starling_crdt::{id::Position, store::Timeline};
 
 use super::{Event, Watch, entries::EntryWatch, log_end};
-use crate::service::{Service, ServiceError, read::parse_value, refused, report};
+use crate::service::{Service, ServiceError, read::parse_value, readiness::CHECK_PERIOD, refused, report};
 
 /// Larger values are left out of events, because clients limit an event's size.
 const VALUE_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -48,13 +48,9 @@ impl Service {
         if let Some(entries) = entries.as_mut().filter(|_| query.initial || since.is_some()) {
             entries.resend();
         }
-        let source = Source {
-            watch,
-            entries,
-            values: query.values || query.initial,
-            position,
-            marker: Marker::Waiting,
-        };
+        let is_joining = watch.node.host.readiness.is_unsynced(watch.space);
+        let marker = if is_joining { Marker::Joining } else { Marker::Waiting };
+        let source = Source { watch, entries, values: query.values || query.initial, position, marker };
         let updates = stream::unfold(source, |mut source| async move {
             let update = source.next().await.inspect_err(log_end).ok()??;
             source.watch.caller.check_token().ok()?;
@@ -77,6 +73,8 @@ struct Source {
 /// A client drops the entries that were not sent before the marker, so the marker must not overtake any.
 #[derive(Clone, Copy)]
 enum Marker {
+    /// The node has not finished its first sync, so its state is not the space's yet.
+    Joining,
     /// The node may still be fetching entries from its peers.
     Waiting,
     /// It follows the pending entries.
@@ -104,6 +102,14 @@ impl Source {
                 return Ok(Some((Update::Change(change), None)));
             }
             let wait = match (self.marker, &mut self.entries) {
+                (Marker::Joining, _) if self.watch.node.host.readiness.is_unsynced(self.watch.space) => {
+                    Some(CHECK_PERIOD)
+                }
+                (Marker::Joining, _) => {
+                    // The last changes of that sync may not have reached this watch.
+                    (self.marker, self.watch.behind) = (Marker::Waiting, true);
+                    continue;
+                }
                 (Marker::Waiting, Some(entries)) => {
                     let remaining = self.watch.node.handle.entries().first_sync_remaining();
                     if remaining.is_zero() {
@@ -155,6 +161,13 @@ impl Source {
                     change.value = (text.len() <= VALUE_BYTES_MAX).then(|| parse_value(&text)).transpose()?;
                 }
                 Err(error) if error.code() == Code::UnknownDocument => change.event.deleted = true,
+                // Ending the watch would bring its client back to the same document, and to no later one.
+                Err(error) if matches!(error.code(), Code::StoreFailed | Code::Internal) => tracing::warn!(
+                    event = "watch_value_unreadable",
+                    document = change.name,
+                    detail = error.0.detail,
+                    "a watch event was sent without its value"
+                ),
                 Err(error) => return Err(error),
             }
         }
