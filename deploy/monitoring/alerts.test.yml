@@ -171,3 +171,21 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 31m
         exp_samples: []
+  - name: Isolated before the heartbeats of distant members are overdue
+    interval: 1m
+    input_series:
+      - series: 'starling_members{job="starling",instance="a",state="alive"}'
+        values: 30+0x14 29+0x14 30+0x5
+      - series: 'starling_peers_connected{job="starling",instance="a"}'
+        values: 1+0x14 0+0x14 1+0x5
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 17m
+        exp_samples:
+          - {labels: '{alertname="StarlingIsolated"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 31m
+        exp_samples: []

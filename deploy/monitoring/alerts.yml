@@ -11,7 +11,8 @@ groups:
           runbook: docs/monitoring.md#starlingdown
       - alert: StarlingIsolated
         expr: >-
-          starling_members{state="alive"} == 0
+          (starling_members{state="alive"} == 0
+          or (starling_members{state="alive"} and ignoring (state) starling_peers_connected == 0))
           and ignoring (state) sum without (state) (starling_members{state!="left"}) > 0
         for: 2m
         labels: {severity: critical}
