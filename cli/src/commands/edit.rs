@@ -8,6 +8,7 @@ use std::io;
 use std::path::Path;
 
 use clap::Args;
+use rustix::process::{Signal, getpid, kill_process};
 use starling_api::client::WriteOptions;
 use starling_api::document::{Document, Written};
 use starling_api::{Code, ExitCode as Exit};
@@ -126,7 +127,10 @@ async fn open_editor(file: &Path) -> Result<(), Failure> {
     let line = format!("trap : INT QUIT; {editor} \"$1\"");
     let ended = Command::new("sh").arg("-c").arg(line).arg("sh").arg(file).status().await.map_err(not_run)?;
     // One that came just before the end may not have been noticed yet. Whoever listens from now on must not hear it.
-    tokio::task::yield_now().await;
+    // Signals are noticed in order, so one sent to this process marks the point.
+    let mut quit = signal(SignalKind::quit()).map_err(not_run)?;
+    kill_process(getpid(), Signal::QUIT).map_err(|error| not_run(error.into()))?;
+    quit.recv().await;
     if ended.success() {
         Ok(())
     } else if ended.code() == Some(Exit::Interrupted.number().into()) {
