@@ -47,7 +47,7 @@ const TOLD_MAX: usize = 64;
 /// more run. A failed command is retried with backoff, so it must be idempotent.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  starling watch config/ --initial --exec '[ -n \"$STARLING_DELETED\" ] || {\n      starling get \"$STARLING_DOCUMENT\" > /etc/app.json.new && mv /etc/app.json.new /etc/app.json &&\n      systemctl reload app; }'\n  starling watch --resume mirror --exec ./mirror.sh    # continues where it stopped\n  starling --output json watch | jq .name"
+    after_help = "Examples:\n  starling watch config/ --initial --exec '[ -n \"$STARLING_DELETED\" ] || {\n      starling get -- \"$STARLING_DOCUMENT\" > /etc/app.json.new && mv /etc/app.json.new /etc/app.json &&\n      systemctl reload app; }'\n  starling watch --resume mirror --exec ./mirror.sh    # continues where it stopped\n  starling --output json watch | jq .name"
 )]
 pub(crate) struct WatchArgs {
     /// Only documents whose name starts with this.

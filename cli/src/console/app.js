@@ -104,7 +104,7 @@ for (let stale = ""; ; await sleep(REFRESH_MS)) {
   if (document.hidden) continue;
   try {
     await refreshStatus();
-    stale = ` Showing its state at ${new Date().toLocaleTimeString()}.`;
+    stale = ` Showing its state at ${new Date().toISOString().slice(11, 19)} UTC.`;
     show(byId("alert"));
   } catch (error) {
     show(byId("alert"), `Lost the node: ${error.message}. Retrying.${stale}`);

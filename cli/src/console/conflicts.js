@@ -16,7 +16,9 @@ function quote(word) {
 
 function command(space, { doc, pointer }, choice) {
   const line = (verb, ...words) => `starling ${verb} --space ${space.slice(0, 12)} -- ${words.map(quote).join(" ")}`;
-  if (choice.shown) return line("resolve", doc, pointer);
+  // An object or list is kept as it is, because writing its value again would replace it.
+  const isScalar = "value" in choice && (choice.value === null || typeof choice.value !== "object");
+  if (choice.shown && !isScalar) return line("resolve", doc, pointer);
   if ("value" in choice) return line("resolve", doc, pointer, JSON.stringify(choice.value));
   return line("rm", doc);
 }
