@@ -27,8 +27,8 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
       - run: git config --global --add safe.directory '*'
-      - run: apt-get update && apt-get install -y --no-install-recommends iproute2 prometheus python3-yaml systemd-standalone-sysusers
-      - run: tools/release-check.sh upgrade semver deploy
+      - run: apt-get update && apt-get install -y --no-install-recommends chromium iproute2 npm prometheus python3-venv python3-yaml systemd-standalone-sysusers
+      - run: tools/release-check.sh upgrade semver deploy clients console
       - name: Check that the tag matches the version
         run: ls "dist/starling-${GITHUB_REF_NAME#v}"-linux-*.tar.gz
       - uses: actions/upload-artifact@v4
