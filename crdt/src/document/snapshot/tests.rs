@@ -338,14 +338,15 @@ fn restarts_do_not_make_a_document_grow() {
 fn a_replay_keeps_what_the_next_change_of_a_retired_actor_has_not_seen() {
     let mut pair = Pair::default();
     pair.edit(0, &set("", r#"{"a":0}"#));
-    (1..3).for_each(|actor| pair.edit(actor, &set("/a", &actor.to_string())));
+    (1..5).for_each(|actor| pair.edit(actor, &set("/a", &actor.to_string())));
     pair.trim(0);
     let mut behind = pair.clone();
     behind.edit(1, &set("/b", "1"));
     let (late, base) = (behind.log.pop().expect("a change"), pair.snapshot.clone().expect("a snapshot"));
     assert!(base.retired.contains_key(&late.chunk.actor));
-    pair.edit(2, &set("/a", "3"));
-    let (mut compactor, next) = (Compactor::resume(&base).expect("it restores"), pair.log.remove(3));
+    pair.edit(4, &set("/a", "5"));
+    let mut compactor = Compactor::resume(&base).expect("it restores");
+    let next = pair.log.pop().expect("a change");
     compactor.add(next.chunk, next.bytes).expect("it is valid");
     let snapshot =
         compactor.snapshot(0, [late.chunk.dependencies.as_slice()].into_iter()).expect("a snapshot");
