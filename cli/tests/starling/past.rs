@@ -283,6 +283,15 @@ fn two_in_conflict() -> (tempfile::TempDir, Node, tempfile::TempDir, Node) {
     run_with_input(two.command(&["join", "-"]), &ticket.stdout).expect(0);
     until("the documents arrive", PATIENCE, || two.run(&["ls", "--count"]).stdout == "4\n");
     until("the second node may write", PATIENCE, || two.run(&["put", "mine", "{}"]).code == Some(0));
+    // Until it knows every member's version, a node deletes as 0.1.0 does, which gives other conflicts.
+    until("the first node knows the other's version", PATIENCE, || {
+        let members = one.run(&["--output", "json", "members"]).expect(0).json();
+        members["items"]
+            .as_array()
+            .expect("members")
+            .iter()
+            .any(|member| member["name"] == "two" && member["version"].is_string())
+    });
     let peers = one.run(&["--output", "json", "peers"]).expect(0).json();
     let peer = peers["items"][0]["peer_id"].as_str().expect("a peer").to_owned();
     one.run(&["peers", "block", &peer]).expect(0);
