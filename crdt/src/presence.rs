@@ -69,6 +69,8 @@ pub struct Presence {
     belongs: bool,
     members: BTreeMap<AuthorKey, Sighting>,
     connected: BTreeSet<AuthorKey>,
+    /// When a connection to a member last ended.
+    last_loss: Option<Moment>,
     deadlines: Deadlines,
     health: Health,
     /// Members whose state changed since the store was told.
@@ -87,6 +89,7 @@ impl Presence {
             belongs: false,
             members: BTreeMap::new(),
             connected: BTreeSet::new(),
+            last_loss: None,
             deadlines: Deadlines::default(),
             health: Health::default(),
             news: BTreeSet::new(),
@@ -203,6 +206,7 @@ impl Presence {
     ) -> Option<StateChange> {
         self.connected.remove(&author);
         let sighting = self.members.get(&author)?;
+        self.last_loss = Some(now);
         if sighting.state != State::Alive {
             return None;
         }
@@ -335,6 +339,11 @@ impl Presence {
     /// Whether a connection with `author` stands.
     pub fn is_connected(&self, author: AuthorKey) -> bool {
         self.connected.contains(&author)
+    }
+
+    /// When this node lost its last connection to a member, if it has none now.
+    pub(crate) fn isolated_since(&self) -> Option<Moment> {
+        self.last_loss.filter(|_| !self.connected.iter().any(|peer| self.members.contains_key(peer)))
     }
 
     /// The counter of this node's last beacon.

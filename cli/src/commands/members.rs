@@ -28,7 +28,7 @@ Reasons, shown in parentheses:
   reported_lost    another member lost its connection to it
   silent           its heartbeats stopped
   farewell         it announced that it was stopping or leaving
-  remembered       last seen before this node restarted
+  remembered       last seen before this node restarted or lost its last connection
   never_heard      no heartbeat has ever arrived
 
 IN SYNC is `unknown` if the member may have caught up since it last reported.

@@ -65,7 +65,7 @@ pub enum Reason {
     /// It said that it stops.
     #[n(6)]
     Farewell,
-    /// It was there when this node stopped, and was not heard of since this node started.
+    /// It was there when this node stopped or lost its last connection, and was not heard of since.
     #[n(7)]
     Remembered,
 }

@@ -144,9 +144,10 @@ impl Core {
     fn reach(&self, step: &mut Step<'_>, comparing: &mut Comparing) -> bool {
         let (now, peer) = (step.now.monotonic, comparing.wish.peer);
         let seen = self.spaces.get(&comparing.wish.space).and_then(|space| space.presence.member(peer));
-        let is_alive =
-            seen.is_some_and(|seen| seen.state == State::Alive) && !self.connect.is_blocked(now, peer);
-        if !is_alive || comparing.round_trips > 0 || now >= comparing.until {
+        // A live member is suspect for a moment whenever another one closes its connection with it.
+        let may_answer = seen.is_some_and(|seen| matches!(seen.state, State::Alive | State::Suspect))
+            && !self.connect.is_blocked(now, peer);
+        if !may_answer || comparing.round_trips > 0 || now >= comparing.until {
             return false;
         }
         if comparing.ask_at.is_none_or(|at| at <= now) {

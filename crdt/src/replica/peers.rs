@@ -102,8 +102,11 @@ impl Core {
         for space in self.spaces.keys().copied().collect::<Vec<_>>() {
             if let Some(held) = self.spaces.get_mut(&space) {
                 held.views.on_peer_down(peer);
-                let change = held.presence.on_peer_down(now, &mut self.rng, peer);
-                self.member_changes(step, space, change);
+                // A connection that was never used says nothing. Often it only lost the race between TCP and QUIC.
+                if held.presence.is_connected(peer) {
+                    let change = held.presence.on_peer_down(now, &mut self.rng, peer);
+                    self.member_changes(step, space, change);
+                }
             }
         }
     }

@@ -7,7 +7,7 @@ use super::effect::{ConnectionReport, LastWord, MemberReport, PeerReport, Refusa
 use super::space::Space;
 use crate::charter::{Amendment, Label, Member};
 use crate::id::{AuthorKey, SpaceId};
-use crate::presence::{Progress, Sighting};
+use crate::presence::{Progress, Reason, Sighting, State};
 use crate::time::Moment;
 
 impl Core {
@@ -68,12 +68,19 @@ impl Core {
 
     pub(super) fn member_report(&self, now: Moment, space: &Space, member: Member) -> MemberReport {
         let seen = space.presence.member(member.key);
+        let standing = seen.map(|seen| match space.presence.isolated_since() {
+            // An isolated node would not hear of a failure, so it cannot say that anybody is alive.
+            Some(since) if seen.state == State::Alive => {
+                (State::Suspect, Reason::Remembered, now.since(since))
+            }
+            _ => (seen.state, seen.reason, seen.since.age(now)),
+        });
         MemberReport {
             name: self.name_of(member.key).or_else(|| Some(member.name.as_ref()?.as_str().to_owned())),
             this_node: member.key == self.identity.key(),
-            state: seen.map(|seen| seen.state),
-            since: seen.map(|seen| seen.since.age(now)),
-            reason: seen.map(|seen| seen.reason),
+            state: standing.map(|(state, ..)| state),
+            since: standing.map(|(.., since)| since),
+            reason: standing.map(|(_, reason, _)| reason),
             last_word: seen.and_then(|seen| last_word(space, now, seen)),
             connected: self.repair.peers().contains_key(&member.key),
             round_trip: self.repair.peers().get(&member.key).and_then(|peer| peer.round_trip),

@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
+use starling_crdt::address::Address;
 use starling_crdt::id::SpaceId;
 use starling_crdt::presence::State;
-use starling_crdt::replica::{Input, LocalRequest, MemberReport, Nodes, Reply, RequestTicket, Waited};
+use starling_crdt::replica::{
+    Compared, Input, LocalRequest, MemberReport, Nodes, Reply, RequestTicket, Waited,
+};
 use starling_testkit::mesh::Mesh;
 use starling_testkit::mesh::failing::How;
 
@@ -143,6 +146,59 @@ fn a_returning_leaf_learns_who_failed_meanwhile() {
     for index in [0, 1, 3] {
         assert_eq!([State::Alive, State::Away].map(|state| count(&mut mesh, index, space, state)), [6, 1]);
     }
+}
+
+#[test]
+fn a_leaf_without_its_hub_suspects_everybody_and_learns_better_without_their_heartbeats() {
+    let (mut mesh, space) = star(8);
+    mesh.partition(&[0], &[1]);
+    mesh.run(20 * SECOND);
+    assert_eq!([State::Suspect, State::Away].map(|state| count(&mut mesh, 1, space, state)), [6, 1]);
+    let published = mesh.published.len();
+    mesh.cut.remove(&(0, 1));
+    mesh.connect(0, 1);
+    mesh.run(2 * SECOND);
+    assert_all_alive(&mut mesh, space);
+    assert!(mesh.published.len() - published <= 2);
+}
+
+#[test]
+fn leaves_that_return_to_a_restarted_hub_one_by_one_see_each_other() {
+    let (mut mesh, space) = star(6);
+    mesh.farewell(0);
+    mesh.restart(0);
+    mesh.partition(&[0], &[1, 2, 3, 4, 5]);
+    for leaf in 1..6 {
+        mesh.cut.remove(&(0, leaf));
+        mesh.connect(leaf, 0);
+        mesh.run(3 * SECOND);
+    }
+    assert_all_alive(&mut mesh, space);
+}
+
+#[test]
+fn a_connection_that_ends_unused_makes_nobody_suspect() {
+    let (mut mesh, space) = star(3);
+    let (peer, address) = (mesh.nodes[2].key, Address::new("mem").unwrap());
+    mesh.give(1, Input::PeerUp { peer, address, inbound: false });
+    mesh.give(1, Input::PeerDown { peer });
+    assert_all_alive(&mut mesh, space);
+}
+
+#[test]
+fn a_comparison_waits_for_a_connection_to_a_suspect() {
+    let (mut mesh, space) = star(3);
+    mesh.cut.clear();
+    mesh.connect(1, 2);
+    mesh.run(SECOND);
+    let peer = mesh.nodes[2].key;
+    mesh.disconnect(1, 2);
+    mesh.give(1, Input::PeerDown { peer });
+    assert_eq!(count(&mut mesh, 1, space, State::Suspect), 1);
+    mesh.connect(1, 2);
+    let request = LocalRequest::Compare { space, document: None, peer, timeout: SECOND };
+    let reply = mesh.request_later(1, request, SECOND);
+    assert!(matches!(reply, Ok(Reply::Compared(Compared::With(_)))), "{reply:?}");
 }
 
 #[test]
