@@ -16,17 +16,16 @@ mod registrations;
 use libp2p::kad::{Behaviour, BucketInserts, Caching, Config, K_VALUE, Mode, RecordKey};
 use libp2p::{Multiaddr, PeerId, StreamProtocol};
 use sha2::{Digest, Sha256};
-use starling_crdt::id::{AuthorKey, Topic};
+use starling_crdt::id::Topic;
 use starling_crdt::limits::ADDRESSES_MAX;
-use std::collections::BTreeSet;
 
 use super::limits::{
-    DIRECTORY_ADDRESSES_BYTES_MAX, DIRECTORY_ANSWER_BYTES_MAX, DIRECTORY_NAMED_MAX, DIRECTORY_STREAM_TIMEOUT,
+    DIRECTORY_ADDRESSES_BYTES_MAX, DIRECTORY_ANSWER_BYTES_MAX, DIRECTORY_STREAM_TIMEOUT,
     REGISTRATION_LIFETIME,
 };
 
 pub(super) use agenda::{Agenda, Errand};
-pub(super) use asking::{Asked, Asking};
+pub(super) use asking::{Asking, Found};
 use registrations::Registrations;
 
 /// Name of the protocol. Other Kademlia networks have others and never mix with this one.
@@ -70,20 +69,4 @@ fn keep_what_fits(addresses: &mut Vec<Multiaddr>, more: usize) {
         bytes += address.len() + more;
         bytes <= DIRECTORY_ADDRESSES_BYTES_MAX
     });
-}
-
-/// Whom the directory named and who is no neighbour yet: where they are is the next question.
-#[derive(Debug, Default)]
-pub(super) struct Named(BTreeSet<AuthorKey>);
-
-impl Named {
-    /// Takes in whom an answer named; true if where that one is should be asked now.
-    pub(super) fn insert(&mut self, peer: AuthorKey) -> bool {
-        self.0.len() < DIRECTORY_NAMED_MAX && self.0.insert(peer)
-    }
-
-    /// The question where `peer` is has ended; whether it was one.
-    pub(super) fn remove(&mut self, peer: &AuthorKey) -> bool {
-        self.0.remove(peer)
-    }
 }

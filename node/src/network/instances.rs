@@ -32,6 +32,15 @@ struct Connection {
     instance: Option<u64>,
 }
 
+impl Connection {
+    /// Whether this is a later connection with the same key, to another process.
+    fn succeeds(&self, older: &Self) -> bool {
+        self.peer == older.peer
+            && self.instance.zip(older.instance).is_some_and(|(one, other)| one != other)
+            && self.since >= older.since
+    }
+}
+
 impl Instances {
     pub(super) fn connected(&mut self, id: ConnectionId, peer: AuthorKey, address: String, now: Instant) {
         self.0.insert(id, Connection { peer, address, since: now, instance: None });
@@ -53,13 +62,17 @@ impl Instances {
     /// Given a ping that was just answered, returns the address of a newer process with the same key.
     pub(super) fn duplicate(&self, id: ConnectionId, round_trip: Duration, now: Instant) -> Option<String> {
         let older = self.0.get(&id)?;
-        let is_copy = |newer: &&Connection| {
-            newer.peer == older.peer
-                && newer.instance.zip(older.instance).is_some_and(|(one, other)| one != other)
-                && newer.since >= older.since
-                && newer.since + MARGIN + round_trip < now
-        };
+        let is_copy = |newer: &&Connection| newer.succeeds(older) && newer.since + MARGIN + round_trip < now;
         self.0.values().find(is_copy).map(|newer| newer.address.clone())
+    }
+
+    /// The connections to earlier processes with the key of this connection's peer.
+    pub(super) fn predecessors(&self, id: ConnectionId) -> impl Iterator<Item = ConnectionId> {
+        let newer = self.0.get(&id);
+        self.0
+            .iter()
+            .filter(move |(_, older)| newer.is_some_and(|newer| newer.succeeds(older)))
+            .map(|(id, _)| *id)
     }
 }
 
@@ -85,6 +98,8 @@ mod tests {
                 instances.duplicate(id(1), Duration::ZERO, at(20)).as_deref(),
                 is_copy.then_some("new")
             );
+            assert_eq!(instances.predecessors(id(2)).next(), is_copy.then_some(id(1)));
+            assert_eq!(instances.predecessors(id(1)).next(), None);
             instances.closed(id(2));
             assert_eq!(instances.duplicate(id(1), Duration::ZERO, at(20)), None);
         }

@@ -84,8 +84,7 @@ pub(super) const REGISTRATIONS_MAX: usize = 4_096;
 pub(super) const REGISTRATION_LIFETIME: Duration = Duration::from_secs(3_600);
 /// Bytes of what a registration is made under: a SHA-256.
 pub(super) const REGISTRATION_PLACE_BYTES: usize = 32;
-/// Peers named by the directory whose address is being asked for. Past it others named are not asked
-/// for; the next search names them again.
+/// Peers that are taken from one answer of the directory. An honest node names at most 20.
 pub(super) const DIRECTORY_NAMED_MAX: usize = 32;
 /// How long one question to a neighbour may take.
 pub(super) const DIRECTORY_STREAM_TIMEOUT: Duration = Duration::from_secs(10);

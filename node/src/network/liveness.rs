@@ -15,6 +15,9 @@ use tokio::time::Instant;
 /// How often the connections are looked at.
 pub(super) const LOOK_PERIOD: Duration = Duration::from_millis(500);
 
+/// How long after its next ping is due a doubted connection is dead.
+const DOUBTED_GRACE: Duration = Duration::from_secs(3);
+
 /// How long a host that vanished keeps its place, and what asking it costs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Patience {
@@ -40,31 +43,40 @@ impl Patience {
 struct Answer {
     at: Instant,
     ever: bool,
+    doubted: bool,
 }
 
 /// When each connection last answered.
 #[derive(Debug)]
 pub(super) struct Liveness {
     silence_max: Duration,
+    doubted_silence_max: Duration,
     answered: BTreeMap<ConnectionId, Answer>,
     looked: Instant,
 }
 
 impl Liveness {
     pub(super) fn new(patience: Patience, now: Instant) -> Self {
-        Self { silence_max: patience.silence_max, answered: BTreeMap::new(), looked: now }
+        let Patience { ping_period, silence_max } = patience;
+        let doubted_silence_max = silence_max.min(ping_period.saturating_add(DOUBTED_GRACE));
+        Self { silence_max, doubted_silence_max, answered: BTreeMap::new(), looked: now }
     }
 
     /// A connection was made.
     pub(super) fn connected(&mut self, connection: ConnectionId, now: Instant) {
-        self.answered.insert(connection, Answer { at: now, ever: false });
+        self.answered.insert(connection, Answer { at: now, ever: false, doubted: false });
     }
 
     /// A ping on it was answered; of a connection already forgotten this says nothing.
     pub(super) fn answered(&mut self, connection: ConnectionId, now: Instant) {
         if let Some(answered) = self.answered.get_mut(&connection) {
-            *answered = Answer { at: now, ever: true };
+            *answered = Answer { at: now, ever: true, doubted: false };
         }
+    }
+
+    /// The process at the other end has probably ended, so the connection must answer its next ping promptly.
+    pub(super) fn doubt(&mut self, connection: ConnectionId) {
+        self.answered.entry(connection).and_modify(|answer| answer.doubted = true);
     }
 
     /// It was closed; whether it never answered anything, although it was not silent for too long.
@@ -79,7 +91,8 @@ impl Liveness {
         let mut dead = Vec::new();
         for (connection, answered) in &mut self.answered {
             answered.at = (answered.at + stood_still).min(now);
-            if now.saturating_duration_since(answered.at) >= self.silence_max {
+            let allowed = if answered.doubted { self.doubted_silence_max } else { self.silence_max };
+            if now.saturating_duration_since(answered.at) >= allowed {
                 dead.push(*connection);
             }
         }
@@ -119,6 +132,19 @@ mod tests {
         let found = looks(&mut liveness, start + Duration::from_secs(4), 4);
         assert_eq!(found, [(Duration::from_millis(500), id(silent))]);
         assert!(!liveness.closed(id(silent)) && !liveness.closed(id(answering)));
+    }
+
+    #[tokio::test]
+    async fn a_doubted_connection_must_answer_its_next_ping() {
+        let (start, id) = (Instant::now(), ConnectionId::new_unchecked);
+        let mut liveness = Liveness::new(Patience::LONG, start);
+        for connection in [id(1), id(2)] {
+            liveness.connected(connection, start);
+            liveness.doubt(connection);
+        }
+        liveness.answered(id(2), start);
+        let expected = [(Duration::from_secs(13), id(1)), (Duration::from_secs(30), id(2))];
+        assert_eq!(looks(&mut liveness, start, 40), expected);
     }
 
     #[tokio::test]

@@ -30,8 +30,8 @@ pub(super) struct Relays {
     /// False if the operator has said where this node can be reached.
     may_probe: bool,
     probed: BTreeSet<PeerId>,
-    /// Who was asked to dial back and has not arrived yet.
-    awaited: BTreeSet<PeerId>,
+    /// Who was asked to dial back, and whether a connection attempt that may be theirs has arrived since.
+    awaited: BTreeMap<PeerId, bool>,
     unreachable_from: BTreeSet<PeerId>,
 }
 
@@ -64,7 +64,7 @@ impl Relays {
             dialled: BTreeMap::new(),
             may_probe: advertised.is_empty(),
             probed: BTreeSet::new(),
-            awaited: BTreeSet::new(),
+            awaited: BTreeMap::new(),
             unreachable_from: BTreeSet::new(),
         }
     }
@@ -117,13 +117,22 @@ impl Relays {
     /// failure, but it shows that this node is reachable.
     pub(super) fn on_refused(&mut self, peer: &PeerId) -> bool {
         self.unreachable_from.remove(peer);
-        self.awaited.remove(peer)
+        self.awaited.remove(peer).is_some()
+    }
+
+    /// Somebody has begun to connect. A relay that has all the connections it may have with this node drops its
+    /// dial-back before this node learns whose it is, and reports a failure.
+    pub(super) fn on_incoming(&mut self, from: &Multiaddr) {
+        for (peer, arrived) in &mut self.awaited {
+            let relay = self.dialled.get(peer);
+            *arrived |= relay.is_some_and(|relay| address::scope(&relay.address) == address::scope(from));
+        }
     }
 
     pub(super) fn on_probe(&mut self, event: &OutboundProbeEvent) {
         match event {
             OutboundProbeEvent::Request { peer, .. } => {
-                self.awaited.insert(*peer);
+                self.awaited.insert(*peer, false);
             }
             OutboundProbeEvent::Response { peer, .. } => {
                 if let Some(relay) = self.dialled.get_mut(peer) {
@@ -133,13 +142,17 @@ impl Relays {
                 self.unreachable_from.remove(peer);
             }
             OutboundProbeEvent::Error {
-                peer,
+                peer: Some(peer),
                 error: OutboundProbeError::Response(ResponseError::DialError),
                 ..
-            } => {
-                self.unreachable_from.extend(peer.filter(|peer| self.awaited.remove(peer)));
-            }
+            } => self.on_dial_back_failed(*peer),
             OutboundProbeEvent::Error { .. } => {}
+        }
+    }
+
+    fn on_dial_back_failed(&mut self, peer: PeerId) {
+        if self.awaited.remove(&peer) == Some(false) {
+            self.unreachable_from.insert(peer);
         }
     }
 
@@ -190,5 +203,23 @@ impl Relays {
         let mut reserved: Vec<_> = reserved.map(|(peer, relay)| (*peer, relay)).collect();
         reserved.sort_by_key(|(_, relay)| address::scope(&relay.address));
         reserved.into_iter().take(RELAYS_USED)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_probe_counts_only_if_nothing_arrived_from_as_far_as_the_relay() {
+        let address = |host: &str| format!("/ip4/{host}/tcp/1").parse::<Multiaddr>().expect("a multiaddr");
+        for (from, is_unreachable) in [("192.0.2.1", false), ("192.168.1.3", true)] {
+            let (mut relays, peer) = (Relays::new(Members::default(), &[]), PeerId::random());
+            relays.on_dialled(peer, address("192.0.2.1"));
+            relays.awaited.insert(peer, false);
+            relays.on_incoming(&address(from));
+            relays.on_dial_back_failed(peer);
+            assert_eq!(relays.unreachable_from.contains(&peer), is_unreachable, "{from}");
+        }
     }
 }

@@ -24,7 +24,7 @@ use super::canary::{self, Canaries};
 use super::command::{Command, MessageToken, Verdict};
 use super::counters::{SharedCounters, counted};
 use super::dials::Dials;
-use super::directory::{Agenda, Errand, Named, place};
+use super::directory::{Agenda, Errand, place};
 use super::gossip::{Followed, accept, topic_hash};
 use super::handle::{CommandQueue, NetworkHandle, Order};
 use super::instances::Instances;
@@ -53,7 +53,6 @@ pub(super) struct SwarmTask {
     requests: Requests,
     followed: Followed,
     agenda: Agenda,
-    named: Named,
     /// The connections of each peer the driver knows to be up, oldest first.
     up: BTreeMap<AuthorKey, Vec<Link>>,
     advertised: Vec<Multiaddr>,
@@ -146,7 +145,6 @@ impl SwarmTask {
             requests: Requests::new(counters.clone()),
             followed,
             agenda: Agenda::default(),
-            named: Named::default(),
             up: BTreeMap::new(),
             liveness: Liveness::new(config.patience, Instant::now()),
             introductions: Introductions::default(),

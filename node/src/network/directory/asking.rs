@@ -1,15 +1,16 @@
 //! Kademlia that asks its neighbours and dials nobody.
 //!
 //! Promises: where Kademlia on its way through the directory would dial a node, nothing is dialled:
-//! the addresses it would have tried are told instead, and the search goes on without that node.
+//! the search goes on without that node.
 //! Whom to dial stays one decision in one place, and a search causes no storm of connections. Of each
 //! neighbour the table holds the addresses it told last, and no more than a few.
 
-use std::task::{Context, Poll};
+use std::collections::HashSet;
+use std::task::{Context, Poll, ready};
 
 use libp2p::core::Endpoint;
 use libp2p::core::transport::PortUse;
-use libp2p::kad;
+use libp2p::kad::{self, GetProvidersOk, QueryResult};
 use libp2p::swarm::behaviour::DialFailure;
 use libp2p::swarm::{
     ConnectionDenied, ConnectionId, DialError, FromSwarm, NetworkBehaviour, THandler, THandlerInEvent,
@@ -20,6 +21,7 @@ use libp2p::{Multiaddr, PeerId};
 use super::keep_what_fits;
 use super::registrations::Registrations;
 use crate::network::address;
+use crate::network::limits::DIRECTORY_NAMED_MAX;
 
 type Kademlia = kad::Behaviour<Registrations>;
 
@@ -29,19 +31,9 @@ const PEER_PART_BYTES: usize = 41;
 /// See the module.
 pub(in crate::network) struct Asking(pub(in crate::network) Kademlia);
 
-/// What comes of asking.
+/// The peers that one answer names, each with its addresses. Nobody vouches for them.
 #[derive(Debug)]
-pub(in crate::network) enum Asked {
-    /// What Kademlia itself says.
-    Kademlia(Box<kad::Event>),
-    /// Where somebody may be who is no neighbour.
-    Found {
-        /// Who.
-        peer: PeerId,
-        /// Where. Nobody vouches for it.
-        addresses: Vec<Multiaddr>,
-    },
-}
+pub(in crate::network) struct Found(pub(in crate::network) Vec<(PeerId, Vec<Multiaddr>)>);
 
 impl Asking {
     /// A neighbour with a directory says where it is: there, and nowhere else any more.
@@ -66,23 +58,22 @@ impl Asking {
         neighbours.flat_map(|neighbour| neighbour.node.value.iter().cloned()).collect()
     }
 
-    /// Instead of a dial: where it would have led.
-    fn instead(&mut self, connection: ConnectionId, peer: PeerId) -> Option<Asked> {
-        let role = Endpoint::Dialer;
-        let addresses = self.0.handle_pending_outbound_connection(connection, Some(peer), &[], role);
-        self.0.on_swarm_event(FromSwarm::DialFailure(DialFailure {
-            peer_id: Some(peer),
-            error: &DialError::Aborted,
-            connection_id: connection,
-        }));
-        let addresses = addresses.ok().filter(|addresses| !addresses.is_empty())?;
-        Some(Asked::Found { peer, addresses })
+    /// The addresses that came with an answer. Kademlia's event leaves them out, but its query still holds them.
+    /// A lookup for each named peer would cost seconds of CPU time in a fleet of dozens.
+    fn found(&mut self, named: HashSet<PeerId>) -> Found {
+        let unused = ConnectionId::new_unchecked(0);
+        let locate = |peer: PeerId| {
+            let known = self.0.handle_pending_outbound_connection(unused, Some(peer), &[], Endpoint::Dialer);
+            (peer, worth_telling(&known.unwrap_or_default()))
+        };
+        Found(named.into_iter().take(DIRECTORY_NAMED_MAX).map(locate).collect())
     }
 }
 
 /// Those of a neighbour's addresses that others may be told: loopback only where there is nothing else.
 fn worth_telling(told: &[Multiaddr]) -> Vec<Multiaddr> {
-    let told = address::best(told);
+    let mut told = address::best(told);
+    told.dedup();
     let usable = told.iter().map(address::without_peer);
     let (loopback, mut addresses): (Vec<_>, Vec<_>) = usable.partition(address::is_loopback);
     if addresses.is_empty() {
@@ -94,7 +85,7 @@ fn worth_telling(told: &[Multiaddr]) -> Vec<Multiaddr> {
 
 impl NetworkBehaviour for Asking {
     type ConnectionHandler = <Kademlia as NetworkBehaviour>::ConnectionHandler;
-    type ToSwarm = Asked;
+    type ToSwarm = Found;
 
     fn handle_pending_inbound_connection(
         &mut self,
@@ -157,17 +148,18 @@ impl NetworkBehaviour for Asking {
 
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<ToSwarm<Self::ToSwarm, THandlerInEvent<Self>>> {
         loop {
-            match self.0.poll(context) {
-                Poll::Ready(ToSwarm::Dial { opts }) => {
-                    let peer = opts.get_peer_id();
-                    if let Some(found) = peer.and_then(|peer| self.instead(opts.connection_id(), peer)) {
-                        return Poll::Ready(ToSwarm::GenerateEvent(found));
-                    }
-                }
-                Poll::Ready(other) => {
-                    return Poll::Ready(other.map_out(|event| Asked::Kademlia(Box::new(event))));
-                }
-                Poll::Pending => return Poll::Pending,
+            match ready!(self.0.poll(context)) {
+                ToSwarm::Dial { opts } => self.0.on_swarm_event(FromSwarm::DialFailure(DialFailure {
+                    peer_id: opts.get_peer_id(),
+                    error: &DialError::Aborted,
+                    connection_id: opts.connection_id(),
+                })),
+                ToSwarm::GenerateEvent(kad::Event::OutboundQueryProgressed {
+                    result: QueryResult::GetProviders(Ok(GetProvidersOk::FoundProviders { providers, .. })),
+                    ..
+                }) => return Poll::Ready(ToSwarm::GenerateEvent(self.found(providers))),
+                ToSwarm::GenerateEvent(_) => {}
+                other => return Poll::Ready(other.map_out(|_| Found(Vec::new()))),
             }
         }
     }

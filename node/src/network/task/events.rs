@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use libp2p::connection_limits::Exceeded;
 use libp2p::core::ConnectedPoint;
 use libp2p::gossipsub::{self, MessageAcceptance, MessageId, TopicHash};
-use libp2p::kad::{self, GetProvidersOk, QueryResult};
 use libp2p::swarm::{ConnectionId, ListenError, SwarmEvent};
 use libp2p::{Multiaddr, PeerId, identify, mdns, ping, relay};
 use starling_crdt::id::{AuthorKey, Topic};
@@ -14,7 +13,7 @@ use tokio::time::Instant;
 use super::{Link, SwarmTask};
 use crate::network::behaviour::{PROTOCOL, ProtocolsEvent};
 use crate::network::command::MessageToken;
-use crate::network::directory::{Asked, DIRECTORY_PROTOCOL};
+use crate::network::directory::{DIRECTORY_PROTOCOL, Found};
 use crate::network::event::{DialFailure, Discovery, Event, Offence};
 use crate::network::introductions::Introduction;
 use crate::network::limits::{DISCOVERED_ADDRESSES_MAX, FOREIGN_TEXT_MAX};
@@ -47,6 +46,11 @@ impl SwarmTask {
                     self.outbox.insist(event);
                 }
                 self.reach_next();
+            }
+            SwarmEvent::IncomingConnection { local_addr, send_back_addr, .. }
+                if !address::is_relayed(&local_addr) =>
+            {
+                self.relays.on_incoming(&send_back_addr);
             }
             SwarmEvent::IncomingConnectionError { send_back_addr, error, peer_id, .. } => {
                 if let ListenError::Denied { cause } = &error {
@@ -210,51 +214,20 @@ impl SwarmTask {
             ProtocolsEvent::Nat(event) => self.nat_happened(event),
             ProtocolsEvent::Ping(event) => self.pinged(event),
             ProtocolsEvent::Mdns(mdns::Event::Discovered(found)) => self.found_nearby(found),
-            ProtocolsEvent::Directory(Asked::Kademlia(event)) => self.directory_happened(*event),
-            ProtocolsEvent::Directory(Asked::Found { peer, addresses }) => {
-                if let Some(peer) = peer::author_key(&peer)
-                    && self.named.remove(&peer)
-                {
-                    self.counters.directory_found.increment();
-                    self.discovered(peer, addresses, Discovery::Directory);
-                }
-            }
+            ProtocolsEvent::Directory(found) => self.found_in_directory(found),
             ProtocolsEvent::Identify(_) | ProtocolsEvent::Mdns(_) => {}
         }
     }
 
-    fn directory_happened(&mut self, event: kad::Event) {
-        match event {
-            kad::Event::OutboundQueryProgressed {
-                result: QueryResult::GetProviders(Ok(GetProvidersOk::FoundProviders { providers, .. })),
-                ..
-            } => self.ask_where(providers),
-            kad::Event::OutboundQueryProgressed {
-                result: QueryResult::GetClosestPeers(ended), step, ..
-            } => {
-                let key = match &ended {
-                    Ok(closest) => &closest.key,
-                    Err(error) => error.key(),
-                };
-                let asked = PeerId::from_bytes(key).ok().and_then(|peer| peer::author_key(&peer));
-                if let Some(asked) = asked.filter(|_| step.last) {
-                    self.named.remove(&asked);
-                }
-            }
-            _ => {}
-        }
-    }
-
-    /// Asks where those are whom the directory named and who are no neighbours.
-    fn ask_where(&mut self, named: impl IntoIterator<Item = PeerId>) {
-        let own = *self.swarm.local_peer_id();
-        for peer_id in named {
+    fn found_in_directory(&mut self, Found(found): Found) {
+        for (peer_id, addresses) in found {
             if let Some(peer) = peer::author_key(&peer_id)
-                && peer_id != own
+                && peer_id != *self.swarm.local_peer_id()
                 && !self.up.contains_key(&peer)
-                && self.named.insert(peer)
+                && !addresses.is_empty()
             {
-                self.swarm.behaviour_mut().directory.0.get_closest_peers(peer_id);
+                self.counters.directory_found.increment();
+                self.discovered(peer, addresses, Discovery::Directory);
             }
         }
     }
@@ -345,6 +318,8 @@ impl SwarmTask {
         }
         let how =
             Discovery::Identify { agent: shown(self.instances.identified(connection, &info.agent_version)) };
+        // A restarted process ignores its predecessor's QUIC connections, which would swallow messages until they time out.
+        self.instances.predecessors(connection).for_each(|older| self.liveness.doubt(older));
         self.discovered(peer, info.listen_addrs, how);
     }
 
