@@ -229,6 +229,10 @@ fn named(names: impl IntoIterator<Item = String>) -> String {
 /// Addresses of members that are not connected.
 pub(super) fn unconnected(spaces: &[(&Space, MemberList)], peers: &PeerList) -> Vec<Target> {
     let connected = |key: &str| peers.items.iter().any(|peer| peer.connected && peer.key == key);
+    // Sites reuse private addresses. At these, this node or a neighbour would answer in the member's place.
+    let here = spaces.iter().flat_map(|(_, list)| &list.items);
+    let here = here.filter(|member| member.state == MemberState::Own || connected(&member.key));
+    let taken: BTreeSet<&String> = here.flat_map(|member| &member.addresses).collect();
     let mut seen = BTreeSet::new();
     let mut targets = Vec::new();
     for member in spaces.iter().flat_map(|(_, list)| others(list)).filter(|member| !is_behind_nat(member)) {
@@ -236,8 +240,8 @@ pub(super) fn unconnected(spaces: &[(&Space, MemberList)], peers: &PeerList) -> 
         if connected(&member.key) || member.state == MemberState::Left || !seen.insert(member.key.as_str()) {
             continue;
         }
-        let of_member =
-            member.addresses.iter().filter_map(|text| offline::doctor::targets(text).ok()).flatten();
+        let addresses = member.addresses.iter().filter(|text| !taken.contains(text));
+        let of_member = addresses.filter_map(|text| offline::doctor::targets(text).ok()).flatten();
         targets.extend(
             of_member.filter(Target::is_tcp).take(ADDRESSES_MAX).map(|target| target.of(&member.name)),
         );
@@ -328,6 +332,20 @@ mod tests {
         let check = connections(&fleet, &peers);
         assert!(check.state == State::Ok && check.message.contains("29 behind NAT"), "{check:?}");
         assert_eq!(unconnected(&fleet, &peers), []);
+    }
+
+    #[test]
+    fn an_address_that_another_site_uses_too_is_not_probed() {
+        let joined = space(JoinState::Joined, Some(Role::Writer));
+        let at = |name, state, host| Member {
+            addresses: vec![format!("/ip4/192.168.1.{host}/tcp/1")],
+            ..member(name, state)
+        };
+        let here = [at("own", MemberState::Own, 2), at("till", MemberState::Alive, 3)];
+        let away = [("x", 2), ("y", 3), ("z", 4)].map(|(name, host)| at(name, MemberState::Away, host));
+        let fleet = [(&joined, list(here.into_iter().chain(away).collect()))];
+        let probed = unconnected(&fleet, &PeerList { items: vec![peer("till")] });
+        assert_eq!(Vec::from_iter(probed.iter().map(|target| target.name.as_deref())), [Some("z")]);
     }
 
     #[test]

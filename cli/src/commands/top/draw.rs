@@ -278,7 +278,8 @@ fn link(peer: &Peer) -> String {
         Some(Direction::Outbound) => "to",
         None => return "away".to_owned(),
     };
-    format!("{way} {}", safe(peer.transport.as_deref().unwrap_or("?")))
+    let is_relayed = peer.address.as_ref().is_some_and(|address| address.ends_with("/p2p-circuit"));
+    format!("{way} {}", safe(if is_relayed { "relay" } else { peer.transport.as_deref().unwrap_or("?") }))
 }
 
 fn offences(frame: &mut Frame<'_>, area: Rect, state: &State, palette: Palette) {
