@@ -23,6 +23,7 @@ import fleet_network as network
 
 GIVE_UP_SECONDS = 90
 CUT_SECONDS = 50
+LOG_LEVEL = "info,starling_node::network::task::reachability=debug"
 
 
 class Node:
@@ -37,7 +38,7 @@ class Node:
 
     def start(self) -> None:
         with self.directory.with_suffix(".log").open("ab") as log:
-            up = self.command("up", "--name", self.name, "--profile", "wan", "--no-mdns")
+            up = self.command("up", "--name", self.name, "--profile", "wan", "--no-mdns", "--log-level", LOG_LEVEL)
             # Linux shares the CPU between sessions, and each node stands for a host.
             self.process = subprocess.Popen(up, stdout=log, stderr=log, start_new_session=True)
         if math.isinf(seconds_until([self], Node.serves)):
@@ -81,6 +82,10 @@ class Node:
     def proc(self, file: str, label: str) -> list[str]:
         lines = Path(f"/proc/{self.process.pid}/{file}").read_text().splitlines()
         return next(line.split()[1:] for line in lines if line.split()[0] == label)
+
+    def punched_holes(self) -> int:
+        lines = self.directory.with_suffix(".log").read_text().splitlines()
+        return sum('event="hole_punch"' in line and " error=" not in line for line in lines)
 
     def sent_bytes(self) -> int:
         return int(self.proc("net/dev", "wan:")[8])
@@ -155,8 +160,14 @@ class Benchmark:
         self.report("findings of doctor at a leaf", len(findings), 0)
         for finding in findings[:3]:
             print(f"  {finding['message']}")
-        failed = sum(leaf.cli("compare", other.name).returncode != 0 for other in self.leaves[1:11])
-        self.report("failed comparisons with up to ten other leaves", failed, 0)
+        comparisons = [leaf.cli("compare", other.name) for other in self.leaves[1:11]]
+        failed = [comparison for comparison in comparisons if comparison.returncode != 0]
+        self.report("failed comparisons with up to ten other leaves", len(failed), 0)
+        for comparison in failed[:3]:
+            print(comparison.stdout, comparison.stderr, sep="", flush=True)
+        if self.hubs:
+            waited = seconds_until([leaf], lambda node: node.punched_holes() > 0)
+            self.report("a hole punch has succeeded after (s)", waited, 15)
 
     def partition(self) -> None:
         network.cut(leaf.address for leaf in self.leaves[len(self.leaves) // 2 :])
