@@ -69,7 +69,7 @@ pub struct Presence {
     belongs: bool,
     members: BTreeMap<AuthorKey, Sighting>,
     connected: BTreeSet<AuthorKey>,
-    /// When a connection to a member last ended.
+    /// When a connection last ended. Its peer may have been revoked just before.
     last_loss: Option<Moment>,
     deadlines: Deadlines,
     health: Health,
@@ -205,8 +205,8 @@ impl Presence {
         author: AuthorKey,
     ) -> Option<StateChange> {
         self.connected.remove(&author);
-        let sighting = self.members.get(&author)?;
         self.last_loss = Some(now);
+        let sighting = self.members.get(&author)?;
         if sighting.state != State::Alive {
             return None;
         }

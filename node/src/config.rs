@@ -41,7 +41,8 @@ pub const NAME_BYTES_MAX: usize = starling_crdt::limits::LABEL_BYTES_MAX;
 
 /// What is logged unless told otherwise: libp2p says at `info` what only its authors want to know, and its
 /// directory warns of every start without neighbours.
-pub const LOG_LEVEL_DEFAULT: &str = "info,libp2p_kad=error,libp2p_mdns=warn,libp2p_swarm=warn";
+pub const LOG_LEVEL_DEFAULT: &str =
+    "info,libp2p_gossipsub=error,libp2p_kad=error,libp2p_mdns=warn,libp2p_swarm=warn";
 
 /// Memory for built documents unless told otherwise.
 pub const DOCUMENTS_MEMORY_DEFAULT: ByteSize = ByteSize::of(DOCUMENTS_BYTES_MAX as u64);

@@ -29,7 +29,7 @@ use crate::gossip::ScreenedAnswer;
 use crate::history::{ItemKey, Items};
 use crate::id::{Actor, AuthorKey};
 use crate::limits::{COMPARED_ITEMS_MAX, COMPARISONS_MAX};
-use crate::presence::State;
+use crate::presence::{Reason, State};
 use crate::store::StoreError;
 use crate::time::Moment;
 
@@ -145,8 +145,9 @@ impl Core {
         let (now, peer) = (step.now.monotonic, comparing.wish.peer);
         let seen = self.spaces.get(&comparing.wish.space).and_then(|space| space.presence.member(peer));
         // A live member is suspect for a moment whenever another one closes its connection with it.
-        let may_answer = seen.is_some_and(|seen| matches!(seen.state, State::Alive | State::Suspect))
-            && !self.connect.is_blocked(now, peer);
+        let may_answer = seen.is_some_and(|seen| {
+            matches!(seen.state, State::Alive | State::Suspect) && seen.reason != Reason::Remembered
+        }) && !self.connect.is_blocked(now, peer);
         if !may_answer || comparing.round_trips > 0 || now >= comparing.until {
             return false;
         }

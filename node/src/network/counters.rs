@@ -76,7 +76,7 @@ counts! {
     accept_failures,
     /// Questions put to the directory: who else follows a topic.
     directory_searches,
-    /// Peers whose addresses the directory told.
+    /// Peers whose addresses the directory told, counted once for each answer.
     directory_found,
     /// Times that gossip to a peer was dropped because it reads too slowly.
     slow_peers,

@@ -25,7 +25,8 @@ pub struct Patience {
     pub ping_period: Duration,
     /// How long a connection may go without an answered ping. What is sent to a vanished host until
     /// then is lost for now and repaired later; a longer stall of a living host, or a longer queue in
-    /// front of a slow link, costs it its connection.
+    /// front of a slow link, costs it its connection. When the peer seems to have restarted, the limit
+    /// is at most the ping period plus three seconds.
     pub silence_max: Duration,
 }
 

@@ -12,7 +12,7 @@ use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId, Swarm};
 use tokio::time::Instant;
 
-use super::address;
+use super::address::{self, Scope};
 use super::behaviour::Protocols;
 use super::members::Members;
 
@@ -52,6 +52,14 @@ enum Slot {
 }
 
 impl Relay {
+    /// A relay known by name may be at any public IPv4 address. With IPv6, neighbours on the LAN have public ones too.
+    fn may_dial_from(&self, from: &Multiaddr) -> bool {
+        match (self.address.iter().next(), from.iter().next()) {
+            (known @ Some(Protocol::Ip4(_) | Protocol::Ip6(_)), host) => known == host,
+            (_, host) => matches!(host, Some(Protocol::Ip4(_))) && address::scope(from) == Scope::Public,
+        }
+    }
+
     fn circuit(&self, peer: PeerId) -> Multiaddr {
         self.address.clone().with(Protocol::P2p(peer)).with(Protocol::P2pCircuit)
     }
@@ -125,7 +133,7 @@ impl Relays {
     pub(super) fn on_incoming(&mut self, from: &Multiaddr) {
         for (peer, arrived) in &mut self.awaited {
             let relay = self.dialled.get(peer);
-            *arrived |= relay.is_some_and(|relay| address::scope(&relay.address) == address::scope(from));
+            *arrived |= relay.is_some_and(|relay| relay.may_dial_from(from));
         }
     }
 
@@ -211,15 +219,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failed_probe_counts_only_if_nothing_arrived_from_as_far_as_the_relay() {
-        let address = |host: &str| format!("/ip4/{host}/tcp/1").parse::<Multiaddr>().expect("a multiaddr");
-        for (from, is_unreachable) in [("192.0.2.1", false), ("192.168.1.3", true)] {
+    fn a_failed_probe_counts_only_if_nothing_arrived_that_may_be_the_dial_back() {
+        let address = |host: &str| format!("/{host}/tcp/1").parse::<Multiaddr>().expect("a multiaddr");
+        for (relay, from, is_unreachable) in [
+            ("ip4/10.0.0.1", "ip4/10.0.0.1", false),
+            ("ip4/10.0.0.1", "ip4/192.168.1.3", true),
+            ("dns/hub", "ip4/192.0.2.1", false),
+            ("dns/hub", "ip4/192.168.1.3", true),
+            ("dns/hub", "ip6/2001:db8::3", true),
+        ] {
             let (mut relays, peer) = (Relays::new(Members::default(), &[]), PeerId::random());
-            relays.on_dialled(peer, address("192.0.2.1"));
+            relays.on_dialled(peer, address(relay));
             relays.awaited.insert(peer, false);
             relays.on_incoming(&address(from));
             relays.on_dial_back_failed(peer);
-            assert_eq!(relays.unreachable_from.contains(&peer), is_unreachable, "{from}");
+            assert_eq!(relays.unreachable_from.contains(&peer), is_unreachable, "{relay}, {from}");
         }
     }
 }

@@ -105,10 +105,9 @@ fn others(list: &MemberList) -> impl Iterator<Item = &Member> {
     list.items.iter().filter(|member| member.state != MemberState::Own)
 }
 
-/// Whether a live member announces a relay, which it does after finding that it cannot be dialled.
+/// Whether a member announces a relay, which it does after finding that it cannot be dialled.
 fn is_behind_nat(member: &Member) -> bool {
-    member.state == MemberState::Alive
-        && member.addresses.iter().any(|address| address.ends_with("/p2p-circuit"))
+    member.addresses.iter().any(|address| address.ends_with("/p2p-circuit"))
 }
 
 /// The degree of the mesh against what can be had.
@@ -136,10 +135,13 @@ fn connections(spaces: &[(&Space, MemberList)], peers: &PeerList) -> Check {
         Some(peer) => check.mended_by(format!("starling peers unblock {}", peer.peer_id)),
         None => check,
     };
-    let indirect = match keys(|member| is_behind_nat(member) && !member.connected).len() {
-        0 => String::new(),
-        count => format!("; {count} behind NAT, reached through other members"),
-    };
+    let indirect =
+        match keys(|member| member.state == MemberState::Alive && is_behind_nat(member) && !member.connected)
+            .len()
+        {
+            0 => String::new(),
+            count => format!("; {count} behind NAT, reached through other members"),
+        };
     let text =
         format!("{connected} of {} connected{indirect}{beside}", counted(all.len() as u64, "other member"));
     if all.is_empty() {
@@ -325,12 +327,12 @@ mod tests {
     fn members_behind_nat_are_neither_missed_nor_probed() {
         let joined = space(JoinState::Joined, Some(Role::Writer));
         let addresses = ["/dns/hub/tcp/1/p2p/hub/p2p-circuit", "/ip4/192.168.1.2/tcp/1"].map(str::to_owned);
-        let shop =
-            |n| Member { addresses: addresses.to_vec(), ..member(&format!("s{n}"), MemberState::Alive) };
+        let state = |n| if n == 0 { MemberState::Away } else { MemberState::Alive };
+        let shop = |n| Member { addresses: addresses.to_vec(), ..member(&format!("s{n}"), state(n)) };
         let fleet = [(&joined, list((0..29).map(shop).chain([member("hub", MemberState::Alive)]).collect()))];
         let peers = PeerList { items: vec![peer("hub")] };
         let check = connections(&fleet, &peers);
-        assert!(check.state == State::Ok && check.message.contains("29 behind NAT"), "{check:?}");
+        assert!(check.state == State::Ok && check.message.contains("28 behind NAT"), "{check:?}");
         assert_eq!(unconnected(&fleet, &peers), []);
     }
 

@@ -150,6 +150,10 @@ impl Prober {
             Answer::Refused => {
                 "connection refused: the host is up, but nothing listens on that port".to_owned()
             }
+            Answer::TimedOut if !peers.items.iter().any(|peer| peer.connected) => format!(
+                "no answer within {:?}: this host is offline, that host is down, or a firewall drops the traffic",
+                self.time_max
+            ),
             Answer::TimedOut => format!(
                 "no answer within {:?}: the host is down, or a firewall drops the traffic",
                 self.time_max

@@ -154,6 +154,10 @@ impl SwarmTask {
             return;
         }
         let peer = peer.as_ref().and_then(peer::author_key);
+        // It may have restarted, while connections to its predecessor hold all its places.
+        for link in peer.and_then(|peer| self.up.get(&peer)).into_iter().flatten() {
+            self.liveness.doubt(link.id);
+        }
         if let Some(peer) = peer.filter(|peer| self.up.contains_key(peer))
             && self.doubled.again(peer, Instant::now())
         {

@@ -32,6 +32,8 @@ impl SwarmTask {
             self.swarm.add_external_address(address);
         }
         let peers: Vec<PeerId> = self.swarm.connected_peers().copied().collect();
+        // The neighbours' directories hold the old addresses.
+        self.agenda.neighbour(Instant::now());
         self.swarm.behaviour_mut().identify.push(peers);
     }
 

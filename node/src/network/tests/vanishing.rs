@@ -63,6 +63,28 @@ fn a_host_that_vanishes_is_noticed_within_seconds_on_both_sides() {
 }
 
 #[test]
+fn a_dead_connection_ends_long_before_its_timeout_when_the_peer_returns() {
+    // With one place the new connection is refused, and with two it shows a new instance.
+    for (seed, per_peer) in [(96, 1), (98, 2)] {
+        let node = |seed| {
+            let mut settings = config(seed, &[TCP]);
+            settings.connections.per_peer = per_peer;
+            settings.patience =
+                Patience { ping_period: Duration::from_millis(200), silence_max: Duration::from_secs(600) };
+            Node::with(&settings, 100_000).expect("the network starts")
+        };
+        let (mut peer, old, restarted) = (node(seed), node(seed + 1), node(seed + 1));
+        let port = peer.address.rsplit('/').next().and_then(|port| port.parse().ok()).expect("a port");
+        let relay = Relay::new(port);
+        old.dial(Some(peer.key()), &format!("/ip4/127.0.0.1/tcp/{}", relay.port));
+        peer.wait("identification", |event| matches!(event, Event::Discovered { .. }).then_some(()));
+        relay.silent.store(true, Ordering::SeqCst);
+        restarted.dial(Some(peer.key()), &peer.address);
+        peer.wait_down(old.key());
+    }
+}
+
+#[test]
 fn a_host_that_only_has_nothing_to_say_keeps_its_connection() {
     let (mut a, mut b) = (Node::new(92, TCP), Node::new(93, TCP));
     super::node::connect(&mut a, &mut b);
