@@ -327,12 +327,12 @@ mod tests {
     fn members_behind_nat_are_neither_missed_nor_probed() {
         let joined = space(JoinState::Joined, Some(Role::Writer));
         let addresses = ["/dns/hub/tcp/1/p2p/hub/p2p-circuit", "/ip4/192.168.1.2/tcp/1"].map(str::to_owned);
-        let state = |n| if n == 0 { MemberState::Away } else { MemberState::Alive };
+        let state = |n| if n == 29 { MemberState::Away } else { MemberState::Alive };
         let shop = |n| Member { addresses: addresses.to_vec(), ..member(&format!("s{n}"), state(n)) };
-        let fleet = [(&joined, list((0..29).map(shop).chain([member("hub", MemberState::Alive)]).collect()))];
+        let fleet = [(&joined, list((0..30).map(shop).chain([member("hub", MemberState::Alive)]).collect()))];
         let peers = PeerList { items: vec![peer("hub")] };
         let check = connections(&fleet, &peers);
-        assert!(check.state == State::Ok && check.message.contains("28 behind NAT"), "{check:?}");
+        assert!(check.state == State::Ok && check.message.contains("29 behind NAT"), "{check:?}");
         assert_eq!(unconnected(&fleet, &peers), []);
     }
 
