@@ -2,6 +2,7 @@
 //!
 //! `cli/tests/fixtures/README.md` describes the recordings.
 
+mod administered;
 mod contents;
 mod record;
 mod schemas;
@@ -16,17 +17,25 @@ use tempfile::TempDir;
 
 use crate::support::{Node, run, run_with_input};
 
+/// The recorded releases, oldest first.
+const RELEASES: [&str; 2] = ["0.1.0", "0.2.0"];
+
 /// A private copy of each release's recording.
-fn releases() -> Vec<TempDir> {
-    let unpack = |version: &str| {
-        let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/fixtures/{version}.tar.gz"));
-        let copy = tempfile::tempdir().unwrap();
-        let mut tar = Command::new("tar");
-        tar.arg("--no-same-owner").arg("-xzf").arg(archive).arg("-C").arg(copy.path());
-        run_with_input(tar, "").expect(0);
-        copy
-    };
-    ["0.1.0"].map(unpack).into()
+fn releases() -> impl Iterator<Item = TempDir> {
+    RELEASES.into_iter().map(unpack)
+}
+
+fn releases_after_0_1_0() -> impl Iterator<Item = TempDir> {
+    RELEASES.into_iter().filter(|version| *version != "0.1.0").map(unpack)
+}
+
+fn unpack(version: &str) -> TempDir {
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/fixtures/{version}.tar.gz"));
+    let copy = tempfile::tempdir().unwrap();
+    let mut tar = Command::new("tar");
+    tar.arg("--no-same-owner").arg("-xzf").arg(archive).arg("-C").arg(copy.path());
+    run_with_input(tar, "").expect(0);
+    copy
 }
 
 fn file(directory: impl AsRef<Path>, name: &str) -> String {
@@ -49,6 +58,15 @@ fn assert_opens_whole(recording: &Path, store: &str, answers: &str) {
     node.run(&["inc", "values", "/counter", "1"]).expect(0);
     assert_eq!(node.run(&["get", "values", "/counter"]).json()["$counter"], 8);
     node.run(&["verify"]).expect(0);
+}
+
+fn assert_simulation_opens(recording: &Path, scenario: &str, saved_run: &str) {
+    run(["sim", "run", &file(recording, scenario), "--out", &file(recording, "runs")]).expect(0);
+    let (saved, page) = (file(recording, saved_run), file(recording, "run.html"));
+    run(["sim", "explain", &saved]).expect(0);
+    run(["sim", "report", &saved, "--out", &page]).expect(0);
+    let hash = json(recording, saved_run)["trace_hash"].as_str().unwrap().to_owned();
+    assert!(fs::read_to_string(page).unwrap().contains(&hash[..8]));
 }
 
 #[test]
@@ -102,12 +120,15 @@ fn a_config_file_means_the_same() {
 fn scenarios_and_a_saved_run_open() {
     for release in releases() {
         run(["sim", "lint", &file(&release, "every-fault.toml")]).expect(0);
-        run(["sim", "run", &file(&release, "scenario.toml"), "--out", &file(&release, "runs")]).expect(0);
-        let (saved, page) = (file(&release, "run.json"), file(&release, "run.html"));
-        run(["sim", "explain", &saved]).expect(0);
-        run(["sim", "report", &saved, "--out", &page]).expect(0);
-        let hash = json(&release, "run.json")["trace_hash"].as_str().unwrap().to_owned();
-        assert!(fs::read_to_string(page).unwrap().contains(&hash[..8]));
+        assert_simulation_opens(release.path(), "scenario.toml", "run.json");
+    }
+}
+
+#[test]
+fn scenarios_with_a_revocation_or_a_fork_and_their_saved_runs_open() {
+    for release in releases_after_0_1_0() {
+        assert_simulation_opens(release.path(), "revocation.toml", "revocation-run.json");
+        assert_simulation_opens(release.path(), "fork.toml", "fork-run.json");
     }
 }
 
@@ -130,10 +151,17 @@ fn no_command_flag_route_metric_or_output_member_is_gone_or_narrowed() {
 fn a_new_recording_opens_whole() {
     let recording = tempfile::tempdir().unwrap();
     record::record(recording.path());
-    if let Some(archive) = std::env::var_os("STARLING_TEST_RECORD") {
+    // The checks change the stores, so the archive is made before them and kept only if they pass.
+    let archive = tempfile::NamedTempFile::new().unwrap();
+    let destination = std::env::var_os("STARLING_TEST_RECORD");
+    if destination.is_some() {
         let mut tar = Command::new("tar");
-        tar.arg("-czf").arg(archive).arg("-C").arg(recording.path()).arg(".");
+        tar.arg("-czf").arg(archive.path()).arg("-C").arg(recording.path()).arg(".");
         run_with_input(tar, "").expect(0);
     }
     assert_opens_whole(recording.path(), "killed", "killed.json");
+    administered::assert_all(recording.path(), "stopped");
+    if let Some(destination) = destination {
+        fs::write(destination, fs::read(archive).unwrap()).unwrap();
+    }
 }

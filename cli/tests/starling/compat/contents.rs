@@ -7,9 +7,10 @@ use serde_json::{Map, Value, json};
 use crate::support::run;
 
 /// Members that hold prose, or that differ after a restore.
-const UNSTABLE: [&str; 3] = ["reason", "advice", "position"];
+const UNSTABLE: [&str; 4] = ["reason", "advice", "summary", "position"];
 
-fn ask(directory: &Path, command: &str) -> Value {
+/// A command's JSON output; an array if it prints no value or several.
+pub fn ask(directory: &Path, command: &str) -> Value {
     let options = ["--output", "json", "--data-dir", directory.to_str().unwrap()];
     let ran = run(options.into_iter().chain(command.split(' '))).expect(0);
     let values = serde_json::Deserializer::from_str(&ran.stdout).into_iter::<Value>();
@@ -17,10 +18,13 @@ fn ask(directory: &Path, command: &str) -> Value {
     if values.len() == 1 { values.remove(0) } else { Value::Array(values) }
 }
 
-/// The answer to each inspecting command, by its command line.
-pub fn answers(directory: &Path) -> Value {
-    let mut commands =
-        ["export", "ls", "conflicts", "quarantine", "forks", "history config/db"].map(String::from).to_vec();
+/// The answer to each inspecting command, and to `more`, by its command line.
+pub fn answers(directory: &Path, more: &[&str]) -> Value {
+    let mut commands: Vec<String> = ["export", "ls", "conflicts", "quarantine", "forks"]
+        .iter()
+        .chain(more)
+        .map(|it| it.to_string())
+        .collect();
     for name in ask(directory, "export").as_object().unwrap().keys() {
         commands.extend([format!("get {name}"), format!("history {name}")]);
     }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use serde_json::{Map, Value};
 
-use super::{contents, file, json, published_schemas, surface};
+use super::{administered, contents, file, json, published_schemas, surface};
 use crate::inspecting::fleet::Fleet;
 use crate::restoring::stop;
 use crate::support::{Node, run};
@@ -15,11 +15,14 @@ const EVERY_TYPE: &str = r#"{"null":null,"true":true,"negative":-922337203685477
     "list":[1,{"id":"a"},[]],"counter":{"$counter":3},"text":{"$text":"héllo"},"bytes":{"$bytes":"AP8="},
     "time":{"$time":"2026-01-02T03:04:05.678Z"},"escaped":{"$$text":1}}"#;
 
+/// The fleet deletes this document, so no listing names it.
+const DELETED_HISTORY: &str = "history config/db";
+
 const CONFIG: &str = r#"data_dir = "/srv/starling"
 name = "shop-7"
 listen = ["/ip4/127.0.0.1/tcp/4710", "/ip4/127.0.0.1/udp/4710/quic-v1"]
-advertise = ["/dns4/shop-7.example/tcp/4710"]
-join = ["hub.example:4710"]
+advertise = ["/dns4/localhost/tcp/4710"]
+join = ["localhost:4710"]
 http = "127.0.0.1:4711"
 api_socket = "/run/starling/api.sock"
 api_socket_group = "0"
@@ -29,14 +32,26 @@ space_quota = "2GiB"
 documents_memory = "64MiB"
 log_level = "debug"
 log_format = "json"
+bootstrap = "/etc/starling/bootstrap"
+tls_cert = "/etc/starling/api.crt"
+tls_key = "/etc/starling/api.key"
+behind_proxy = true
+metrics_listen = "127.0.0.1:4712"
+max_connections = 200
 "#;
 
 pub fn record(out: &Path) {
     let scratch = tempfile::tempdir().unwrap();
     stores(scratch.path(), out);
-    simulation(scratch.path(), out);
+    administered::record(out);
+    simulations(out);
+    assert_scenario_keys(out);
     fs::write(out.join("starling.toml"), CONFIG).unwrap();
-    save(out, "config.json", &config(out));
+    let config = config(out);
+    for key in config.as_object().unwrap().keys() {
+        assert!(CONFIG.lines().any(|line| line.starts_with(&format!("{key} = "))), "{key} is not recorded");
+    }
+    save(out, "config.json", &config);
     save(out, "commands.json", &surface::commands());
     save(out, "metrics.json", &surface::metrics());
     let names = fs::read_dir(published_schemas())
@@ -77,7 +92,7 @@ fn stores(scratch: &Path, out: &Path) {
     fs::write(out.join("ticket"), node.run(&["invite", "--expires", "never"]).expect(0).stdout).unwrap();
     node.run(&["backup", "--with-identity", &file(out, "backup")]).expect(0);
     save(out, "openapi.json", &surface::openapi(&node));
-    save(out, "stopped.json", &contents::answers(&directory));
+    save(out, "stopped.json", &contents::answers(&directory, &[DELETED_HISTORY]));
     stop(node);
     copy_store(&directory, &out.join("stopped"));
 
@@ -85,27 +100,53 @@ fn stores(scratch: &Path, out: &Path) {
     let node = Node::start(&directory, &["--name", "shore"]);
     node.run(&["put", "wal-only", r#"{"n":1}"#]).expect(0);
     node.run(&["set", "values", "/true", "false"]).expect(0);
-    save(out, "killed.json", &contents::answers(&directory));
+    save(out, "killed.json", &contents::answers(&directory, &[DELETED_HISTORY]));
     node.kill();
     copy_store(&directory, &out.join("killed"));
 }
 
-fn simulation(scratch: &Path, out: &Path) {
+fn simulations(out: &Path) {
     let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("../simulations");
     fs::copy(sources.join("tests/every-fault.toml"), out.join("every-fault.toml")).unwrap();
     fs::copy(sources.join("scenarios/one-way-firewall.toml"), out.join("scenario.toml")).unwrap();
-    run(["sim", "run", &file(out, "scenario.toml"), "--out", &file(scratch, "runs")]).expect(0);
-    let saved = fs::read_dir(scratch.join("runs")).unwrap().next().unwrap().unwrap();
-    fs::copy(saved.path(), out.join("run.json")).unwrap();
+    fs::write(out.join("revocation.toml"), include_str!("revocation.toml")).unwrap();
+    fs::write(out.join("fork.toml"), include_str!("fork.toml")).unwrap();
+    for (scenario, saved_run) in [
+        ("scenario.toml", "run.json"),
+        ("revocation.toml", "revocation-run.json"),
+        ("fork.toml", "fork-run.json"),
+    ] {
+        let runs = tempfile::tempdir().unwrap();
+        run(["sim", "run", &file(out, scenario), "--out", runs.path().to_str().unwrap()]).expect(0);
+        let saved = fs::read_dir(&runs).unwrap().next().unwrap().unwrap();
+        fs::copy(saved.path(), out.join(saved_run)).unwrap();
+    }
 }
 
-fn copy_store(from: &Path, to: &Path) {
+/// The recorded scenarios use each section of the format, and each key of a group and of the workload.
+fn assert_scenario_keys(out: &Path) {
+    let texts = ["every-fault.toml", "revocation.toml", "fork.toml"]
+        .map(|name| fs::read_to_string(out.join(name)).unwrap());
+    let lines = texts.iter().flat_map(|text| text.lines());
+    let used: Vec<&str> =
+        lines.filter_map(|line| line.trim_start_matches('[').split([' ', ']']).next()).collect();
+    let schema = json(published_schemas(), "scenario.json");
+    let sections = &schema["properties"];
+    for keys in [sections, &sections["group"]["items"]["properties"], &sections["workload"]["properties"]] {
+        // `extends` names another scenario, which a later release may change.
+        for key in keys.as_object().unwrap().keys().filter(|key| *key != "extends") {
+            assert!(used.contains(&key.as_str()), "{key} is not recorded");
+        }
+    }
+}
+
+pub fn copy_store(from: &Path, to: &Path) {
     fs::create_dir(to).unwrap();
     for name in ["identity.pem", "store.redb"] {
         fs::copy(from.join(name), to.join(name)).unwrap();
     }
 }
 
-fn save(out: &Path, name: &str, value: &Value) {
+pub fn save(out: &Path, name: &str, value: &Value) {
     fs::write(out.join(name), format!("{value:#}\n")).unwrap();
 }
