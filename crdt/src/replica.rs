@@ -9,62 +9,41 @@
 //! Leaves out sockets, threads and the verification of signatures on what arrives, which
 //! [`Screener`] does before the step, on any thread.
 
-mod answers;
-mod caches;
-mod check;
+mod authority;
 mod command;
-mod compact;
-mod compare;
 mod compat;
-mod confirm;
 mod core;
 mod dispatch;
 mod documents;
-mod doubt;
 mod effect;
-mod entries;
 mod event;
-mod fetches;
-mod forks;
-mod gather;
+mod failed_commit;
 mod input;
-mod leave;
-mod loads;
-mod membership;
-mod mend;
-mod notices;
+mod maintenance;
+mod members;
 mod options;
-mod peers;
-mod quarantine;
-mod receive;
-mod rekey;
-mod repair;
 mod report;
-mod request;
-mod review;
-mod seeds;
-mod serve;
-mod sign;
 mod space;
-mod statements;
+mod status;
 mod step;
+mod sync;
 mod tick;
-mod wait;
-mod write;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 pub use command::Command;
 pub use core::NonceSource;
-pub use documents::Memory;
+pub use documents::cache::Memory;
+pub use documents::loads::job::{Load, LoadResult};
+pub use documents::write::WRITE_AFTER_REMOVAL;
 pub use effect::*;
 pub use event::{Action, Event};
 pub use input::*;
-pub use leave::finish_leaving;
-pub use loads::job::{Load, LoadResult};
+pub use maintenance::purge::finish_leaving;
 pub use options::Options;
-pub use write::WRITE_AFTER_REMOVAL;
+pub use status::*;
+pub use sync::compare::outcome::*;
 
 use self::core::Core;
 use self::step::Step;
@@ -182,7 +161,7 @@ impl<S: Store> Replica<S> {
             core.acknowledge_requests(step);
             core.poll_members(step);
             let mut written = Ok(());
-            for work in gather::gathered(inputs) {
+            for work in documents::increments::gathered(inputs) {
                 core.work(step, work);
                 if core.documents.is_far_above_budget() {
                     written = written.and(core.put_away(step));
@@ -378,7 +357,7 @@ impl<S: Store> Replica<S> {
 fn put_off(asked: &Event) -> Option<Effect> {
     match asked {
         Event::Input(Input::Asked { peer, id, .. }) => {
-            Some(Effect::Answer { peer: *peer, id: *id, body: serve::not_now() })
+            Some(Effect::Answer { peer: *peer, id: *id, body: sync::requests::not_now() })
         }
         _ => None,
     }
@@ -396,7 +375,7 @@ fn unless_durable(effect: Effect, error: &StoreError) -> Option<Effect> {
         }
         Effect::Verdict { token, .. } => Some(Effect::Verdict { token, verdict: Verdict::Ignore }),
         // An answer may tell of what this step made; the peer may ask again.
-        Effect::Answer { peer, id, .. } => Some(Effect::Answer { peer, id, body: serve::not_now() }),
+        Effect::Answer { peer, id, .. } => Some(Effect::Answer { peer, id, body: sync::requests::not_now() }),
         // A question may carry it, too.
         Effect::Publish { .. }
         | Effect::Ask { .. }

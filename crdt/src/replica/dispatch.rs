@@ -1,13 +1,16 @@
 //! Routes each input to its handler.
 
-use super::compare::state::Wish;
+use super::command::Command;
 use super::core::Core;
-use super::effect::{Effect, Reply, Verdict};
+use super::effect::{Effect, Refusal, Reply, Verdict};
 use super::event::Event;
 use super::input::{Input, LocalRequest, RequestTicket};
 use super::step::Step;
+use super::sync::compare::state::Wish;
+use crate::charter::IssueError;
 use crate::connect::{AddressSource, Direction};
 use crate::gossip::ScreenedMessage;
+use crate::id::SpaceId;
 use crate::store::StoreError;
 
 impl Core {
@@ -162,5 +165,22 @@ impl Core {
             LocalRequest::Peers => Ok(Reply::Peers(self.peer_reports(now))),
         };
         step.reply(ticket, reply);
+    }
+}
+
+impl Core {
+    fn command(&mut self, step: &mut Step<'_>, space: SpaceId, command: Command) -> Result<Reply, Refusal> {
+        match command {
+            Command::Submit(statements) => self.submit(step, space, statements)?,
+            Command::Issue(drafts) => {
+                let signed: Result<_, _> =
+                    drafts.into_iter().map(|draft| draft.sign(&self.identity)).collect();
+                self.submit(step, space, signed.map_err(IssueError::from)?)?;
+            }
+            Command::Readmit { document, change } => self.readmit(step, space, document, change)?,
+            Command::PutEntry(put) => self.put_entry(step, space, put)?,
+            Command::FormerMembers => return self.former_members(space).map(Reply::Members),
+        }
+        Ok(Reply::Done)
     }
 }

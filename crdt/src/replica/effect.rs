@@ -1,14 +1,10 @@
 //! What comes out of a step, once what it says is durable.
 
-mod compared;
-mod told;
-
 use minicbor::{Decode, Encode};
 
-pub use compared::*;
-pub use told::*;
-
 use super::input::{MessageToken, RequestTicket};
+use super::status::{MemberReport, PeerReport, Status};
+use super::sync::compare::outcome::Compared;
 use crate::address::Address;
 use crate::budget::Offence;
 use crate::charter::{IssueError, JoinRefused, Ticket, VoidReason};

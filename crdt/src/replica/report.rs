@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::core::Core;
-use super::effect::{ConnectionReport, LastWord, MemberReport, PeerReport, Refusal, SpaceReport, Status};
+use super::effect::Refusal;
 use super::space::Space;
+use super::status::{ConnectionReport, LastWord, MemberReport, PeerReport, SpaceReport, Status};
 use crate::charter::{Amendment, Label, Member};
 use crate::id::{AuthorKey, SpaceId};
 use crate::presence::{Progress, Reason, Sighting, State};
@@ -64,6 +65,11 @@ impl Core {
     pub(super) fn member_reports(&self, now: Moment, id: SpaceId) -> Result<Vec<MemberReport>, Refusal> {
         let space = self.space(id)?;
         Ok(space.charter.nodes().map(|member| self.member_report(now, space, member)).collect())
+    }
+
+    pub(super) fn former_members(&self, id: SpaceId) -> Result<Vec<MemberReport>, Refusal> {
+        let space = self.space(id)?;
+        Ok(space.charter.former_members().map(|member| self.member_report(self.now, space, member)).collect())
     }
 
     pub(super) fn member_report(&self, now: Moment, space: &Space, member: Member) -> MemberReport {

@@ -3,26 +3,23 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::confirm::routes::Routes;
-use super::forks::state::Forks;
-use super::membership::schedule::ViewSchedule;
-use super::rekey::state::Rotation;
-use super::review::state::Review;
+use super::authority::forks::state::{Forks, cuts};
+use super::authority::gossip_key::state::Rotation;
+use super::authority::review::state::Review;
+use super::members::views::schedule::ViewSchedule;
+use super::sync::confirm::routes::Routes;
 use crate::charter::{Charter, Genesis, Right, Role, Ticket};
 use crate::codec;
-use crate::history::Items;
-use crate::history::{Source, Summary};
+use crate::history::{Items, Source, Summary};
 use crate::id::{Actor, AuthorKey, DocumentName, SpaceId, Topic};
 use crate::incarnation::{Incarnation, VerifiedIncarnation};
 use crate::presence::{Presence, Progress};
 use crate::seal::{self, EpochKey};
-use crate::store::cache;
-use crate::store::tables::LEAVING_PREFIX;
 use crate::store::tables::{
-    DocumentRecord, SpaceIndex, SpaceRecord, delta_key, document_record, frontier_key, named_key, record,
-    walk_prefix,
+    DocumentRecord, LEAVING_PREFIX, SpaceIndex, SpaceRecord, delta_key, document_record, frontier_key,
+    named_key, record, walk_prefix,
 };
-use crate::store::{StoreError, StoreRead, Table};
+use crate::store::{StoreError, StoreRead, Table, cache};
 use crate::time::{Moment, Now};
 
 /// Writers whose rights are kept in memory per space. Past it the smallest are forgotten and judged anew.
@@ -200,7 +197,7 @@ impl Space {
             space.proof_bytes += value.len() as u64;
             let document = named_key(key).and_then(|(name, _)| DocumentName::new(name).ok());
             if let Some((document, (actor, seq @ 1..))) = document.zip(delta_key(key))
-                && super::forks::cuts(value)
+                && cuts(value)
             {
                 space.forks.set_cut(document, actor, seq);
             }

@@ -14,7 +14,7 @@ pub(super) const DROP_IDLE_EVERY: Duration = Duration::from_secs(15);
 /// After a crash a member's figures look that much older than they are.
 pub(super) const SIGHTINGS_STORED_EVERY: Duration = Duration::from_secs(600);
 /// When upkeep is due next.
-pub(in crate::replica) struct Upkeep {
+pub(crate) struct Upkeep {
     pub(super) store_peers_at: Moment,
     /// When the writes of peers so far would have been due at the sustained rate.
     pub(super) peer_writes_paid_at: Moment,
@@ -28,7 +28,7 @@ pub(in crate::replica) struct Upkeep {
     pub(super) clocks: Clocks,
     pub(super) drop_idle_at: Moment,
     /// When more rows of spaces that were left are removed.
-    pub(in crate::replica) remove_at: Moment,
+    pub(crate) remove_at: Moment,
 }
 
 /// Notices when the wall clock is put forward, by which remembered requests expire.
@@ -63,7 +63,7 @@ impl Clocks {
 
 impl Upkeep {
     /// What the store remembers is not known yet, so it is looked at soon.
-    pub(in crate::replica) fn new(now: Moment) -> Self {
+    pub(crate) fn new(now: Moment) -> Self {
         Self {
             store_peers_at: now,
             peer_writes_paid_at: now,

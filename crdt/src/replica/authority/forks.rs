@@ -1,0 +1,193 @@
+//! Stores and spreads fork proofs, so that every node cuts an equivocating actor at the same place (invariant 6).
+//!
+//! A new proof goes to every connected member. A member that missed it gets it when it sends something that the proof
+//! cuts, which anti-entropy makes it do: cut changes are left out of this node's items.
+
+mod evict;
+mod reissue;
+mod replay;
+pub(crate) mod state;
+
+use self::state::StoredProof;
+use crate::codec;
+use crate::delta::VerifiedDelta;
+use crate::exchange::notice::Notice;
+use crate::id::{Actor, AuthorKey, DocumentName, SpaceId};
+use crate::limits::PROOF_BYTES_WITHOUT_ROOM_MAX;
+use crate::proof::{ForkProof, ProvenFork, VerifiedFork};
+use crate::replica::core::Core;
+use crate::replica::documents::validation::store_error;
+use crate::replica::effect::{Counted, Note};
+use crate::replica::step::Step;
+use crate::store::tables::{ForkRecord, record, walk_prefix};
+use crate::store::{StoreError, StoreRead, Table};
+use crate::time::Moment;
+
+impl Core {
+    /// Stores a proof unless an earlier fork of the actor is known or there is no room. Returns whether it was stored.
+    pub(crate) fn store_proof(
+        &mut self,
+        step: &mut Step<'_>,
+        id: SpaceId,
+        author: AuthorKey,
+        (document, actor, seq): (&DocumentName, Actor, u64),
+        proof: &ForkRecord,
+    ) -> Result<bool, StoreError> {
+        let Some(space) = self.spaces.get_mut(&id) else { return Ok(false) };
+        let cut = space.forks.cut(document, actor);
+        if cut.is_some_and(|cut| cut <= seq) {
+            return Ok(false);
+        }
+        let (mut replaced, mut replaced_bytes) = (Vec::new(), 0);
+        walk_prefix(
+            &step.transaction,
+            Table::Forks,
+            &space.index.actor_rows(document, actor),
+            |key, row| {
+                replaced.push(key.to_vec());
+                replaced_bytes += row.len() as u64;
+                Ok(())
+            },
+        )?;
+        let proof = codec::encode(&StoredProof {
+            first: &proof.first,
+            second: &proof.second,
+            since: proof.since,
+            cuts: Some(true),
+        });
+        let bytes = (space.proof_bytes + proof.len() as u64).saturating_sub(replaced_bytes);
+        // A small change can be contradicted by a large one, so proofs get no more than the changes leave.
+        let room = self.options.space_bytes_max.map(|most| most.saturating_sub(space.bytes));
+        if bytes > PROOF_BYTES_WITHOUT_ROOM_MAX && room.is_some_and(|room| bytes > room) {
+            step.count(Counted::Refused("proofs_full"), 1);
+            return Ok(false);
+        }
+        replaced.into_iter().for_each(|key| step.transaction.remove(Table::Forks, key));
+        step.transaction.put_bytes(Table::Forks, space.index.delta(document, actor, seq), proof);
+        space.proof_bytes = bytes;
+        space.forks.set_cut(document.clone(), actor, seq);
+        space.forks.fresh.insert(document.clone());
+        self.repair.peers().keys().for_each(|peer| space.forks.owe(*peer, document, actor));
+        step.count(Counted::Forks, 1);
+        step.note(Note::Fork { space: id, document: document.clone(), author, seq });
+        self.mark_for_review(step, id, document);
+        Ok(true)
+    }
+
+    /// Handles a proof that a member sent.
+    pub(crate) fn take_proof(
+        &mut self,
+        step: &mut Step<'_>,
+        verified: VerifiedFork,
+    ) -> Result<(), StoreError> {
+        let VerifiedFork { fork, incarnation, deltas: [first, second] } = verified;
+        let ProvenFork { space: id, document, author, actor, seq, .. } = fork;
+        if !self.writer(step, id, actor, Some(&incarnation))?.is_ok_and(|writer| writer.may_write(&document))
+        {
+            return Ok(());
+        }
+        self.load_history(step, id, &document)?;
+        let proof = ForkRecord { first, second, since: Some(step.now.wall) };
+        if self.store_proof(step, id, author, (&document, actor, seq), &proof)?
+            && let Some(space) = self.spaces.get(&id)
+        {
+            step.transaction.put(
+                Table::Incarnations,
+                space.index.incarnation(actor),
+                incarnation.certificate(),
+            );
+        }
+        Ok(())
+    }
+
+    /// Follows up on a delta for a document with a proven fork, after it was admitted as far as it can be.
+    pub(crate) fn note_forked_delta(&mut self, step: &mut Step<'_>, from: AuthorKey, delta: &VerifiedDelta) {
+        let (id, document, actor) = (delta.delta().space, &delta.delta().document, delta.delta().actor);
+        let Some(space) = self.spaces.get_mut(&id).filter(|space| space.forks.affects(document)) else {
+            return;
+        };
+        let Some(history) = self.documents.history(&(space.index, document.clone())) else { return };
+        let is_cut = space.forks.cut(document, actor).is_some_and(|cut| cut <= delta.last_seq());
+        if is_cut || !history.shows(&delta.last_hash()) {
+            space
+                .forks
+                .cuts(document)
+                .into_iter()
+                .for_each(|(actor, _)| space.forks.owe(from, document, actor));
+        }
+        // Until the pinned change is here, a longer rival branch is the better guess.
+        let tip = history.tip(actor).map_or(0, |(seq, _)| seq);
+        let is_rival =
+            delta.chunks().iter().any(|chunk| history.check(chunk).is_err_and(|misfit| misfit.is_fork()));
+        if is_rival && tip < delta.last_seq() && space.pin(document, actor).is_some_and(|pin| tip < pin.seq) {
+            space.forks.recover(self.now, document, [actor]);
+        }
+        if is_cut || delta.chunks().iter().any(|chunk| history.reissues().contains_key(&chunk.hash)) {
+            self.mark_for_review(step, id, document);
+        }
+    }
+
+    pub(crate) fn forks_wakeup(&self) -> Option<Moment> {
+        self.spaces
+            .values()
+            .filter_map(|space| space.forks.wakeup())
+            .min()
+            .map(|due| self.repair.after_backoff(due))
+    }
+
+    /// Sends the proofs that are owed, and recovers one document of each space.
+    pub(crate) fn forks_tick(&mut self, step: &mut Step<'_>) -> Result<(), StoreError> {
+        let now = self.now;
+        let forked: Vec<_> =
+            self.spaces.values().filter(|space| !space.forks.is_empty()).map(|space| space.id).collect();
+        for id in forked {
+            self.send_proofs(step, id)?;
+            let Some(space) = self.spaces.get_mut(&id) else { continue };
+            let due = if self.repair.after_backoff(now) <= now { space.forks.take_due(now) } else { None };
+            for document in std::mem::take(&mut space.forks.fresh) {
+                self.sessions().ask_again(now, id, &document);
+            }
+            let Some((document, losers)) = due else { continue };
+            if self.fullness(id).is_some() {
+                // The next sweep finds the document again, and there may be room by then.
+                self.spaces.entry(id).and_modify(|space| space.review.retry_later(now));
+                continue;
+            }
+            let recovered =
+                self.reissue(step, id, &document).and_then(|()| self.evict(step, id, &document, &losers));
+            if let Err(refusal) = recovered {
+                self.spaces.entry(id).and_modify(|space| space.review.retry_later(now));
+                return Err(store_error(refusal));
+            }
+            self.sessions().ask_again(now, id, &document);
+        }
+        Ok(())
+    }
+
+    /// One at a time for each peer, since a proof can take 2 MiB.
+    fn send_proofs(&mut self, step: &Step<'_>, id: SpaceId) -> Result<(), StoreError> {
+        let Some(space) = self.spaces.get_mut(&id) else { return Ok(()) };
+        let mut due = Vec::new();
+        space.forks.owed.retain(|peer, owed| {
+            let Some(queued) = self.notices.queued(*peer).filter(|_| space.charter.is_member(*peer)) else {
+                return false;
+            };
+            if queued == 0 {
+                due.extend(owed.pop_first().map(|fork| (*peer, fork)));
+            }
+            !owed.is_empty()
+        });
+        for (peer, (document, actor)) in due {
+            if let Some(cut) = space.forks.cut(&document, actor)
+                && let Some(row) =
+                    step.transaction.value(Table::Forks, &space.index.delta(&document, actor, cut))?
+                && let Some(incarnation) = space.incarnation(&step.transaction, actor)?
+            {
+                let ForkRecord { first, second, .. } = record(&row, "fork record")?;
+                let proof = Box::new(ForkProof::new(incarnation.certificate().clone(), first, second));
+                self.notices.push(peer, Notice::Fork { space: id, proof });
+            }
+        }
+        Ok(())
+    }
+}

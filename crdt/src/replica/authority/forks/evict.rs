@@ -1,0 +1,108 @@
+//! Makes room for the branch that a revocation pinned. A history holds one branch of each actor, so the other is dropped.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::history::{chunks_up_to, frontier};
+use crate::id::{Actor, ChangeHash, DocumentName, SpaceId};
+use crate::replica::authority::review::quarantine_rows;
+use crate::replica::core::Core;
+use crate::replica::effect::Refusal;
+use crate::replica::space::Space;
+use crate::replica::step::Step;
+use crate::store::Table;
+use crate::store::tables::{
+    DeltaRecord, EvictedRecord, NOT_REISSUED, delta_key, evicted_key, record, walk_prefix,
+};
+
+impl Core {
+    /// Drops the cut changes of `losers` and everything that depends on them. All of that is in quarantine, and this
+    /// node's own part has been re-issued or stays listed there.
+    pub(super) fn evict(
+        &mut self,
+        step: &mut Step<'_>,
+        id: SpaceId,
+        document: &DocumentName,
+        losers: &BTreeSet<Actor>,
+    ) -> Result<(), Refusal> {
+        let key = self.document_key(id, document)?;
+        let (space, index) = (self.spaces.get(&id).ok_or(Refusal::UnknownSpace(id))?, key.0);
+        let history = self.documents.history(&key).ok_or(Refusal::Internal)?;
+        // The pinned change may have arrived meanwhile.
+        let has_lost = |actor| {
+            losers.contains(&actor)
+                && space.pin(document, actor).is_some_and(|pin| !pin.is_in(history, actor))
+        };
+        let cuts = space.forks.cuts(document).into_iter().filter(|(actor, _)| has_lost(*actor));
+        let dropped = history.descendants(cuts.flat_map(|(actor, cut)| history.run_after(actor, cut - 1)));
+        if dropped.is_empty() {
+            return Ok(());
+        }
+        let (tips, actors) = (history.tips_without(&dropped), Vec::from_iter(history.actors()));
+        let mut shortened = BTreeMap::new();
+        walk_prefix(&step.transaction, Table::Deltas, &index.document_rows(document), |key, row| {
+            let Some((actor, first_seq)) = delta_key(key) else { return Ok(()) };
+            let delta: DeltaRecord = record(row, "delta record")?;
+            let admitted = (tips.get(&actor).map_or(0, |tip| tip.seq) + 1).saturating_sub(first_seq);
+            if admitted < delta.admitted {
+                // The signature of a delta that straddles the cut still needs its end.
+                shortened.insert(key.to_vec(), (admitted > 0).then_some(DeltaRecord { admitted, ..delta }));
+            }
+            Ok(())
+        })?;
+        let touch = self.last_touch(step, id, document)?;
+        keep_lost_edits(step, space, document, &dropped)?;
+        for (key, delta) in shortened {
+            match delta {
+                Some(delta) => step.transaction.put(Table::Deltas, key, &delta),
+                None => step.transaction.remove(Table::Deltas, key),
+            }
+        }
+        for (actor, _) in actors {
+            match tips.get(&actor) {
+                Some(tip) => step.transaction.put(Table::Frontiers, index.actor_rows(document, actor), tip),
+                None => step.transaction.remove(Table::Frontiers, index.actor_rows(document, actor)),
+            }
+        }
+        dropped
+            .iter()
+            .for_each(|hash| step.transaction.remove(Table::Quarantine, index.quarantined(document, *hash)));
+        self.documents.invalidate(&key);
+        self.mark_for_review(step, id, document);
+        if tips.is_empty() {
+            step.touched.remove(&(id, document.clone()));
+            return self.put_record(step, id, document, None);
+        }
+        step.touch(id, document, touch);
+        Ok(())
+    }
+}
+
+/// Keeps the values of this node's edits among `dropped` that it could not write again.
+fn keep_lost_edits(
+    step: &mut Step<'_>,
+    space: &Space,
+    document: &DocumentName,
+    dropped: &BTreeSet<ChangeHash>,
+) -> Result<(), Refusal> {
+    let index = space.index;
+    let mut rows = quarantine_rows(&step.transaction, index, document)?;
+    rows.retain(|hash, row| dropped.contains(hash) && row.code.as_deref() == Some(NOT_REISSUED));
+    if rows.is_empty() {
+        return Ok(());
+    }
+    let tips = frontier(&step.transaction, index, document)?;
+    for chunk in chunks_up_to(&step.transaction, index, document, &tips, &BTreeMap::new(), &|_| true)? {
+        let Some(row) = rows.remove(&chunk.hash) else { continue };
+        let author = space.author(&step.transaction, chunk.actor)?;
+        let edit = EvictedRecord {
+            change: chunk.hash,
+            row,
+            author,
+            actor: chunk.actor,
+            seq: chunk.seq,
+            time_seconds: chunk.time,
+        };
+        step.transaction.put(Table::Meta, evicted_key(&index.quarantined(document, chunk.hash)), &edit);
+    }
+    Ok(())
+}

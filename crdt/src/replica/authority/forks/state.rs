@@ -1,0 +1,104 @@
+//! The proven forks of one space, and the work that follows from them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use minicbor::{Decode, Encode};
+
+use crate::id::{Actor, AuthorKey, DocumentName};
+use crate::store::tables::record;
+use crate::time::{Moment, WallTime};
+
+/// Time for a proof to spread, and for an earlier fork to be found, before edits are re-issued.
+const RECOVERY_DELAY: Duration = Duration::from_secs(3);
+/// Proofs that wait for one peer. It gets further ones when it next sends something that they cut.
+const OWED_MAX: usize = 1_024;
+
+#[derive(Default)]
+pub(crate) struct Forks {
+    /// The first sequence number that is cut: the keys of the stored proofs.
+    cuts: BTreeMap<DocumentName, BTreeMap<Actor, u64>>,
+    pub(super) owed: BTreeMap<AuthorKey, BTreeSet<(DocumentName, Actor)>>,
+    /// Documents with a new proof, which are compared with every peer again.
+    pub(super) fresh: BTreeSet<DocumentName>,
+    /// Documents to recover, each with the actors whose branch here is not the pinned one.
+    recovering: BTreeMap<DocumentName, BTreeSet<Actor>>,
+    recover_at: Option<Moment>,
+}
+
+impl Forks {
+    pub(crate) fn set_cut(&mut self, document: DocumentName, actor: Actor, seq: u64) {
+        let cut = self.cuts.entry(document).or_default().entry(actor).or_insert(seq);
+        *cut = seq.min(*cut);
+    }
+
+    /// Forgets a proof that a store repair set aside.
+    pub(crate) fn remove_cut(&mut self, document: &DocumentName, actor: Actor) {
+        self.cuts.get_mut(document).map(|cuts| cuts.remove(&actor));
+    }
+
+    pub(crate) fn cut(&self, document: &DocumentName, actor: Actor) -> Option<u64> {
+        self.cuts.get(document)?.get(&actor).copied()
+    }
+
+    pub(crate) fn cuts(&self, document: &DocumentName) -> Vec<(Actor, u64)> {
+        self.cuts.get(document).into_iter().flatten().map(|(actor, seq)| (*actor, *seq)).collect()
+    }
+
+    pub(crate) fn affects(&self, document: &DocumentName) -> bool {
+        self.cuts.contains_key(document)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.cuts.is_empty()
+    }
+
+    pub(super) fn owe(&mut self, peer: AuthorKey, document: &DocumentName, actor: Actor) {
+        let owed = self.owed.entry(peer).or_default();
+        if owed.len() < OWED_MAX {
+            owed.insert((document.clone(), actor));
+        }
+    }
+
+    pub(crate) fn recover(
+        &mut self,
+        now: Moment,
+        document: &DocumentName,
+        losers: impl IntoIterator<Item = Actor>,
+    ) {
+        self.recovering.entry(document.clone()).or_default().extend(losers);
+        self.recover_at.get_or_insert(now + RECOVERY_DELAY);
+    }
+
+    pub(super) fn take_due(&mut self, now: Moment) -> Option<(DocumentName, BTreeSet<Actor>)> {
+        self.recover_at.filter(|at| *at <= now)?;
+        let due = self.recovering.pop_first();
+        self.recover_at.take_if(|_| self.recovering.is_empty());
+        due
+    }
+
+    pub(super) fn wakeup(&self) -> Option<Moment> {
+        self.recover_at
+    }
+}
+
+/// A [`ForkRecord`] as it is stored.
+#[derive(Encode, Decode)]
+#[cbor(map)]
+pub(super) struct StoredProof<'a> {
+    #[cbor(b(0), with = "minicbor::bytes")]
+    pub(super) first: &'a [u8],
+    #[cbor(b(1), with = "minicbor::bytes")]
+    pub(super) second: &'a [u8],
+    #[n(2)]
+    pub(super) since: Option<WallTime>,
+    /// Absent in rows of 0.1.0. An upgrade must not hide what a node shows, so those cut nothing until a peer's other
+    /// branch proves the fork again.
+    #[n(3)]
+    pub(super) cuts: Option<bool>,
+}
+
+/// Whether a row of [`Table::Forks`] is in force.
+pub(crate) fn cuts(row: &[u8]) -> bool {
+    record::<StoredProof<'_>>(row, "fork record").is_ok_and(|proof| proof.cuts == Some(true))
+}

@@ -1,0 +1,81 @@
+//! Readmits changes that a revocation excluded, and writes changes that do not build on the whole view.
+
+use std::num::NonZeroU64;
+
+use automerge::{ActorId, Change, ExpandedChange};
+
+use crate::chunk::DELETION_MESSAGE;
+use crate::delta::VerifiedDelta;
+use crate::gossip::ScreenedDelta;
+use crate::id::{ChangeHash, DocumentName, SpaceId};
+use crate::incarnation::VerifiedIncarnation;
+use crate::replica::core::Core;
+use crate::replica::documents::receive::Taken;
+use crate::replica::effect::Refusal;
+use crate::replica::step::Step;
+use crate::store::tables::{QuarantineRecord, REVOKED, record};
+use crate::store::{StoreRead, Table};
+
+impl Core {
+    pub(crate) fn readmit(
+        &mut self,
+        step: &mut Step<'_>,
+        id: SpaceId,
+        document: DocumentName,
+        change: ChangeHash,
+    ) -> Result<(), Refusal> {
+        self.check_writer(id, &document)?;
+        self.fullness(id).map_or(Ok(()), Err)?;
+        self.load_history_for(step, (id, &document), &[], &[change])?;
+        self.review_if_due(step, id, &document)?;
+        let row = step
+            .transaction
+            .value(Table::Quarantine, &self.space(id)?.index.quarantined(&document, change))?;
+        let row: Option<QuarantineRecord> = row.map(|row| record(&row, "quarantine record")).transpose()?;
+        if row.and_then(|row| row.code).as_deref() != Some(REVOKED) {
+            return Err(Refusal::NotAllowed { action: "readmit a change that no removal excludes" });
+        }
+        let (max_op, deletes) =
+            self.loaded_history(id, &document)?.end_of(&change).ok_or(Refusal::Internal)?;
+        let incarnation = self.single_use_actor(id)?;
+        let endorsement = Change::from(ExpandedChange {
+            operations: Vec::new(),
+            actor_id: ActorId::from(incarnation.actor().0),
+            hash: None,
+            seq: 1,
+            start_op: NonZeroU64::MIN.saturating_add(max_op),
+            time: step.now.wall.0.div_euclid(1_000),
+            // Any other change on top of a deletion would revive the document.
+            message: deletes.then(|| DELETION_MESSAGE.to_owned()),
+            deps: vec![automerge::ChangeHash(change.0)],
+            extra_bytes: Vec::new(),
+            author: None,
+        });
+        self.write_beside(step, document, &incarnation, endorsement.raw_bytes().to_vec())
+    }
+
+    /// An actor for changes that do not build on the whole view, as those of the usual actor must.
+    pub(crate) fn single_use_actor(&mut self, id: SpaceId) -> Result<VerifiedIncarnation, Refusal> {
+        let tips = self.space(id)?.charter.tips_for(self.identity.key());
+        Ok(VerifiedIncarnation::sign(&self.identity, id, (self.nonces)(), tips))
+    }
+
+    /// Signs a change of such an actor, admits it like a remote one and publishes it.
+    pub(crate) fn write_beside(
+        &mut self,
+        step: &mut Step<'_>,
+        document: DocumentName,
+        incarnation: &VerifiedIncarnation,
+        change: Vec<u8>,
+    ) -> Result<(), Refusal> {
+        let (id, actor) = (incarnation.space(), incarnation.actor());
+        let delta = VerifiedDelta::sign(&self.identity, id, document, actor, vec![change]);
+        let delta = delta.map_err(|_| Refusal::Internal)?;
+        let screened = ScreenedDelta::Verified(delta.clone(), Some(incarnation.clone()));
+        if self.take_delta(step, id, self.identity.key(), screened)? != Taken::Whole {
+            return Err(Refusal::Internal);
+        }
+        self.space(id)?.publish(step, &delta, Some(incarnation.certificate().clone()));
+        Ok(())
+    }
+}

@@ -1,0 +1,192 @@
+//! Decides which changes of a document count under the charter's removals and the proven forks.
+//!
+//! A late change stays in history and is replicated like any other, since a member may turn out to have built on it.
+//! Only its quarantine row comes and goes. A document is reviewed before this node writes to it (invariant 15), at the
+//! end of a step that admitted a late change, and by a sweep after the removals changed.
+
+mod judge;
+pub(crate) mod state;
+mod sweep;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use self::judge::Judgement;
+use crate::document::RULES;
+use crate::id::{ChangeHash, DocumentName, SpaceId, StatementId};
+use crate::replica::core::Core;
+use crate::replica::effect::{Counted, Note, Refusal};
+use crate::replica::step::{Step, Touch};
+use crate::store::tables::{FORKED, QuarantineRecord, REVOKED, SpaceIndex, record, walk_prefix};
+use crate::store::{StoreError, StoreRead, Table};
+
+/// Changes of one document that one review logs. `starling quarantine` lists the others.
+const LOGGED_MAX: usize = 8;
+
+/// Why a valid change does not count.
+#[derive(Clone, Copy)]
+pub(crate) enum Exclusion {
+    /// This removal does not accept it, and no standing change depends on it.
+    Revoked(StatementId),
+    /// It lies on a cut branch or depends on one.
+    Forked,
+}
+
+impl Exclusion {
+    fn row(self) -> QuarantineRecord {
+        let (code, reason) = match self {
+            Self::Forked => {
+                (FORKED, "it lies on a forked branch, or depends on a change that does".to_owned())
+            }
+            Self::Revoked(removal) => {
+                (REVOKED, format!("statement {removal:.12} ended its author's right and did not accept it"))
+            }
+        };
+        QuarantineRecord { reason, code: Some(code.into()), since: None, rules: Some(RULES) }
+    }
+}
+
+impl Core {
+    /// Reviews a document if it may be out of date.
+    pub(crate) fn review_if_due(
+        &mut self,
+        step: &mut Step<'_>,
+        id: SpaceId,
+        document: &DocumentName,
+    ) -> Result<(), Refusal> {
+        let is_marked = !step.unreviewed.is_empty() && step.unreviewed.remove(&(id, document.clone()));
+        if is_marked || self.space(id)?.review.wakeup(self.now).is_some() {
+            self.review(step, id, document).inspect_err(|_| {
+                step.unreviewed.extend(is_marked.then(|| (id, document.clone())));
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Has a document reviewed before this step ends, if anything in its space can exclude valid changes.
+    pub(crate) fn mark_for_review(&self, step: &mut Step<'_>, id: SpaceId, document: &DocumentName) {
+        if self
+            .spaces
+            .get(&id)
+            .is_some_and(|space| space.charter.revision() > 0 || space.forks.affects(document))
+        {
+            step.unreviewed.insert((id, document.clone()));
+        }
+    }
+
+    pub(crate) fn review_marked(&mut self, step: &mut Step<'_>) -> Result<(), Refusal> {
+        while let Some((id, document)) = step.unreviewed.pop_first() {
+            if self.spaces.contains_key(&id) {
+                self.review(step, id, &document)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn review(
+        &mut self,
+        step: &mut Step<'_>,
+        id: SpaceId,
+        document: &DocumentName,
+    ) -> Result<(), Refusal> {
+        self.load_for_review(step, id, document, &[])?;
+        let is_forked = self.space(id)?.forks.affects(document);
+        if is_forked {
+            // Items must not run ahead of what is stored.
+            self.sign_run(step, id, document)?;
+        }
+        let space = self.spaces.get_mut(&id).ok_or(Refusal::UnknownSpace(id))?;
+        let history = self.documents.history(&(space.index, document.clone())).ok_or(Refusal::Internal)?;
+        let Judgement { excluded, withheld, losers } = space.judge(&step.transaction, document, history)?;
+        if is_forked {
+            space.items.replace(&Arc::new(document.clone()), &history.tips_without(&withheld));
+            if !losers.is_empty() || excluded.keys().any(|hash| history.shows(hash)) {
+                space.forks.recover(self.now, document, losers);
+            }
+        }
+        if excluded.is_empty() && history.excluded().is_empty() {
+            return Ok(());
+        }
+        self.exclude(step, id, document, &excluded)
+    }
+
+    /// Makes the quarantine hold `excluded`, the invalid changes, and what depends on either.
+    fn exclude(
+        &mut self,
+        step: &mut Step<'_>,
+        id: SpaceId,
+        document: &DocumentName,
+        excluded: &BTreeMap<ChangeHash, Exclusion>,
+    ) -> Result<(), Refusal> {
+        let index = self.space(id)?.index;
+        let mut rows = quarantine_rows(&step.transaction, index, document)?;
+        let is_invalid = |row: &QuarantineRecord| row.code.is_some() && !row.is_overruled();
+        let invalid = rows.iter().filter(|(_, row)| is_invalid(row)).map(|(hash, _)| hash);
+        let history = self.loaded_history(id, document)?;
+        history.exclude_only(invalid.chain(excluded.keys()).copied());
+        let is_changed = !rows.keys().eq(history.excluded());
+        let mut logged = 0;
+        for &change in history.excluded() {
+            let old = rows.remove(&change);
+            let mut row =
+                excluded.get(&change).map_or_else(|| QuarantineRecord::of_what_rests(None), |why| why.row());
+            row.since = old.as_ref().map_or(Some(step.now.wall), |old| old.since);
+            let stays = |old: &QuarantineRecord| {
+                is_invalid(old) || *old == row || (old.is_forked() && row.is_forked())
+            };
+            if !old.as_ref().is_some_and(stays) {
+                step.transaction.put(Table::Quarantine, index.quarantined(document, change), &row);
+            }
+            if old.is_none() {
+                step.count(Counted::Quarantined, 1);
+                logged += 1;
+            }
+            if old.is_none() && logged <= LOGGED_MAX {
+                step.note(Note::Quarantined {
+                    space: id,
+                    document: document.clone(),
+                    change,
+                    reason: row.reason,
+                });
+            }
+        }
+        for returned in rows.into_keys() {
+            step.transaction.remove(Table::Quarantine, index.quarantined(document, returned));
+            self.documents.unchecked().note(step.now.monotonic, step.commit, (index, document.clone()));
+        }
+        if is_changed { self.view_changed(step, id, document) } else { Ok(()) }
+    }
+
+    fn view_changed(
+        &mut self,
+        step: &mut Step<'_>,
+        id: SpaceId,
+        document: &DocumentName,
+    ) -> Result<(), Refusal> {
+        // The view is rebuilt from the store, so the open run must be there.
+        self.sign_run(step, id, document)?;
+        self.documents.invalidate_view(&self.document_key(id, document)?);
+        let history = self.loaded_history(id, document)?;
+        let shown = history.view_heads().last().and_then(|head| history.actor_of(head));
+        // Watchers and listings should not credit the document to an author whose change just left it.
+        let shown = shown.and_then(|actor| self.stored_incarnation(step, id, actor).ok().flatten());
+        let author = shown.map_or(self.identity.key(), |incarnation| incarnation.author());
+        step.touch(id, document, Touch { author, time: step.now.wall });
+        self.retire_excluded_actor(id, document)
+    }
+}
+
+/// A document's quarantine. A damaged row reads as one without a reason of its own.
+pub(crate) fn quarantine_rows(
+    store: &dyn StoreRead,
+    index: SpaceIndex,
+    document: &DocumentName,
+) -> Result<BTreeMap<ChangeHash, QuarantineRecord>, StoreError> {
+    let (prefix, mut rows) = (index.document_rows(document), BTreeMap::new());
+    walk_prefix(store, Table::Quarantine, &prefix, |key, row| {
+        let row = record(row, "quarantine record").unwrap_or_else(|_| QuarantineRecord::of_what_rests(None));
+        rows.extend(ChangeHash::from_slice(&key[prefix.len()..]).map(|hash| (hash, row)));
+        Ok(())
+    })?;
+    Ok(rows)
+}

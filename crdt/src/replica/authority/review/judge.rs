@@ -1,0 +1,130 @@
+//! Computes which changes of one document do not count: rules 7 to 11 of `docs/charter-rules.md`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Exclusion;
+use crate::charter::Accepted;
+use crate::history::{DocumentHistory, ItemKey};
+use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName};
+use crate::planted::is_planted;
+use crate::replica::space::Space;
+use crate::store::{StoreError, StoreRead};
+
+pub(super) struct Judgement {
+    pub(super) excluded: BTreeMap<ChangeHash, Exclusion>,
+    /// The cut changes that anti-entropy leaves out. Nodes hold different branches, so they would never agree on them.
+    pub(super) withheld: BTreeSet<ChangeHash>,
+    /// The actors whose branch here is not the pinned one.
+    pub(super) losers: Vec<Actor>,
+}
+
+impl Space {
+    pub(super) fn judge(
+        &mut self,
+        store: &dyn StoreRead,
+        document: &DocumentName,
+        history: &DocumentHistory,
+    ) -> Result<Judgement, StoreError> {
+        let mut late = BTreeMap::new();
+        for (actor, _) in history.actors().filter(|_| !is_planted("keep-revoked-changes")) {
+            if let Some(cutoff) = self.cutoff(store, document, actor)? {
+                late.extend(
+                    history
+                        .run_after(actor, cutoff.seq.max(history.floor().map_or(0, |floor| floor.seq(actor))))
+                        .map(|hash| (hash, Exclusion::Revoked(cutoff.removal))),
+                );
+            }
+        }
+        let (mut cut, mut undecided, mut pinned, mut losers) =
+            (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        for (actor, first) in
+            self.forks.cuts(document).into_iter().filter(|_| !is_planted("keep-first-branch"))
+        {
+            let after = |seq| history.run_after(actor, seq).next();
+            match self.pin(document, actor) {
+                None => cut.extend(after(first - 1)),
+                Some(pin) if pin.is_in(history, actor) => {
+                    pinned.extend(after(first - 1));
+                    cut.extend(after(pin.seq));
+                }
+                // This may be the start of the pinned branch, so fetching goes on from its end.
+                Some(pin) if after(pin.seq - 1).is_none() => undecided.extend(after(first - 1)),
+                Some(_) => {
+                    cut.extend(after(first - 1));
+                    losers.push(actor);
+                }
+            }
+        }
+        let excluding = |cut: &[ChangeHash]| exclusions(history, late.clone(), [cut, &undecided].concat());
+        if !pinned.is_empty() {
+            cut.extend(self.given_up(
+                store,
+                document,
+                history,
+                &history.descendants(pinned),
+                &excluding(&cut),
+            )?);
+        }
+        Ok(Judgement { excluded: excluding(&cut), withheld: history.descendants(cut), losers })
+    }
+
+    /// Those of the changes that only a pin `saved` which their authors have already re-issued.
+    fn given_up(
+        &self,
+        store: &dyn StoreRead,
+        document: &DocumentName,
+        history: &DocumentHistory,
+        saved: &BTreeSet<ChangeHash>,
+        excluded: &BTreeMap<ChangeHash, Exclusion>,
+    ) -> Result<Vec<ChangeHash>, StoreError> {
+        let authors = history.actors().map(|(actor, _)| Ok((actor, self.author(store, actor)?)));
+        let authors = authors.collect::<Result<BTreeMap<_, _>, StoreError>>()?;
+        let author = |hash: &ChangeHash| authors.get(&history.actor_of(hash)?).copied();
+        let (equivocators, mut given_up) = (self.equivocators(store, document)?, Vec::new());
+        for (reissue, originals) in
+            history.reissues().iter().filter(|(hash, _)| !excluded.contains_key(*hash))
+        {
+            let keys = author(reissue).map(|key| self.charter.lineage(key)).unwrap_or_default();
+            // Forking must not let an author withdraw its own accepted work.
+            let is_own =
+                |hash| author(hash).is_some_and(|key| keys.contains(&key) && !equivocators.contains(&key));
+            given_up.extend(originals.iter().filter(|hash| saved.contains(*hash) && is_own(*hash)));
+        }
+        Ok(given_up)
+    }
+
+    /// The last change of a forked actor that a revocation accepted, if the cut would take it.
+    pub(crate) fn pin(&self, document: &DocumentName, actor: Actor) -> Option<Accepted> {
+        let cut = self.forks.cut(document, actor)?;
+        self.charter.pin(document, ItemKey::of(document, actor)).filter(|pin| cut <= pin.seq)
+    }
+
+    /// The authors with a proven fork in a document.
+    pub(crate) fn equivocators(
+        &self,
+        store: &dyn StoreRead,
+        document: &DocumentName,
+    ) -> Result<BTreeSet<AuthorKey>, StoreError> {
+        self.forks.cuts(document).into_iter().map(|(actor, _)| self.author(store, actor)).collect()
+    }
+
+    pub(crate) fn author(&self, store: &dyn StoreRead, actor: Actor) -> Result<AuthorKey, StoreError> {
+        let missing = || StoreError::Corrupt(format!("the incarnation of actor {actor} is missing"));
+        Ok(self.incarnation(store, actor)?.ok_or_else(missing)?.author())
+    }
+}
+
+/// Everything from `cut` on, and the `late` changes on which nothing else that remains depends.
+fn exclusions(
+    history: &DocumentHistory,
+    late: BTreeMap<ChangeHash, Exclusion>,
+    cut: Vec<ChangeHash>,
+) -> BTreeMap<ChangeHash, Exclusion> {
+    let mut excluded = late;
+    excluded.extend(history.descendants(cut).into_iter().map(|hash| (hash, Exclusion::Forked)));
+    if !excluded.is_empty() {
+        let clean = history.ancestors(history.hashes().filter(|hash| !excluded.contains_key(hash)));
+        excluded.retain(|hash, _| !clean.contains(hash));
+    }
+    excluded
+}

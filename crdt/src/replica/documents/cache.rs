@@ -1,0 +1,271 @@
+//! The writer's in-memory state of documents: history indexes, built views, deltas that wait for a dependency,
+//! and the queue of documents to validate.
+//!
+//! All of it can be rebuilt from the store, and [`Documents::reload`] is the one way to do so. Nothing here
+//! writes to the store or knows the charter.
+
+mod scan;
+mod unchecked;
+
+use self::unchecked::Unchecked;
+use crate::admission::{Orphan, Orphans, Waiting};
+use crate::delta::VerifiedDelta;
+use crate::history::{DocumentHistory, Pending};
+use crate::id::{ChangeHash, DocumentName, SpaceId, StatementId};
+use crate::limits::{
+    DOCUMENTS_BYTES_MAX, DOCUMENTS_SPARED_BYTES, HISTORIES_BYTES_MAX, HISTORIES_SPARED_BYTES,
+};
+use crate::store::tables::{MetaRecord, SpaceIndex};
+use crate::store::{StoreError, StoreRead};
+use crate::time::Moment;
+use crate::view::{Built, DocumentKey, LargeDocuments, ViewCache, WriterView};
+
+/// Memory a replica holds beside its store, in bytes, as far as it is measured.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Memory {
+    /// Deltas that wait for something.
+    pub orphans: usize,
+    /// Indexes of documents' histories.
+    pub histories: usize,
+    /// Built documents.
+    pub views: usize,
+}
+
+/// See the module.
+pub(crate) struct Documents {
+    histories: ViewCache<DocumentHistory>,
+    views: ViewCache<WriterView>,
+    large: LargeDocuments,
+    orphans: Orphans,
+    /// Stored deltas whose dependencies have arrived, until the end of the step that found them.
+    ripe: Vec<VerifiedDelta>,
+    unchecked: Unchecked,
+}
+
+/// Which parts of a document were in memory.
+pub(crate) struct Loaded {
+    history: bool,
+    view: bool,
+}
+
+impl Documents {
+    pub(crate) fn new() -> Self {
+        Self {
+            histories: ViewCache::new(HISTORIES_BYTES_MAX),
+            views: ViewCache::new(DOCUMENTS_BYTES_MAX / 2),
+            large: LargeDocuments::default(),
+            orphans: Orphans::default(),
+            ripe: Vec::new(),
+            unchecked: Unchecked::default(),
+        }
+    }
+
+    /// Discards everything that may come from a failed commit.
+    pub(crate) fn reload(
+        &mut self,
+        store: &dyn StoreRead,
+        spaces: impl Iterator<Item = SpaceIndex>,
+        meta: &MetaRecord,
+        now: Moment,
+    ) -> Result<(), StoreError> {
+        // Every field is named, so that a new one cannot be missed. `large` only feeds a warning.
+        let Self { histories, views, large: _, orphans, ripe, unchecked } = self;
+        unchecked.reload(store, spaces, meta, now)?;
+        histories.clear();
+        views.clear();
+        *orphans = Orphans::default();
+        ripe.clear();
+        Ok(())
+    }
+
+    /// Drops a document's history and view. The next use reads them from the store.
+    pub(crate) fn invalidate(&mut self, key: &DocumentKey) {
+        self.histories.remove(key);
+        self.views.remove(key);
+    }
+
+    pub(crate) fn invalidate_view(&mut self, key: &DocumentKey) {
+        self.views.remove(key);
+    }
+
+    pub(crate) fn loaded(&self, key: &DocumentKey) -> Loaded {
+        Loaded { history: self.histories.holds(key), view: self.views.holds(key) }
+    }
+
+    /// Drops the parts of a document that were not in memory `before`.
+    pub(crate) fn unload_since(&mut self, key: &DocumentKey, before: &Loaded) {
+        if !before.view {
+            self.views.remove(key);
+        }
+        if !before.history {
+            self.histories.remove(key);
+        }
+    }
+
+    /// Cached documents of the space age out by themselves, since its index is never reused.
+    pub(crate) fn forget_space(&mut self, id: SpaceId, index: SpaceIndex) {
+        self.large.forget(index);
+        self.ripe.retain(|delta| delta.delta().space != id);
+    }
+
+    /// A loaded history, now the most recently used.
+    pub(crate) fn history(&mut self, key: &DocumentKey) -> Option<&mut DocumentHistory> {
+        self.histories.touch(key)
+    }
+
+    /// Caches a history read from the store, and queues its partly admitted deltas.
+    pub(crate) fn insert_history(
+        &mut self,
+        key: DocumentKey,
+        history: DocumentHistory,
+        pending: Vec<Pending>,
+    ) {
+        let bytes = history.approximate_bytes();
+        self.histories.insert(key, history, bytes);
+        for Pending { delta, missing } in pending {
+            let from = delta.author();
+            match missing {
+                Some(missing) => {
+                    self.orphans.hold(Waiting::Change(missing), Orphan { delta, from });
+                }
+                None => self.ripe.push(delta),
+            }
+        }
+    }
+
+    /// Updates the memory estimate of a history that changed.
+    pub(crate) fn measure_history(&mut self, key: &DocumentKey) {
+        if let Some(bytes) = self.history(key).map(|history| history.approximate_bytes()) {
+            self.histories.resize(key, bytes);
+        }
+    }
+
+    /// A loaded view, now the most recently used.
+    pub(crate) fn view(&mut self, key: &DocumentKey) -> Option<&mut WriterView> {
+        self.views.touch(key)
+    }
+
+    /// A loaded view, without keeping it in memory for longer.
+    pub(crate) fn peek_view(&mut self, key: &DocumentKey) -> Option<&mut WriterView> {
+        self.views.peek(key)
+    }
+
+    /// Replaces a document's view by one that is still empty.
+    pub(crate) fn start_view(&mut self, key: DocumentKey, view: WriterView) {
+        self.views.insert(key, view, 0);
+    }
+
+    /// Updates the memory estimate and object count of a view that changed.
+    pub(crate) fn measure_view(&mut self, key: &DocumentKey) {
+        let Some(view) = self.views.touch(key) else { return };
+        self.large.note(key, view.objects());
+        let bytes = view.approximate_bytes();
+        self.views.resize(key, bytes);
+    }
+
+    pub(crate) fn note_objects(&mut self, key: &DocumentKey, objects: usize) {
+        self.large.note(key, objects);
+    }
+
+    pub(crate) fn large(&self) -> &LargeDocuments {
+        &self.large
+    }
+
+    /// Holds a delta until `waiting` arrives. Returns how many older ones were dropped for it.
+    pub(crate) fn hold(&mut self, waiting: Waiting, orphan: Orphan) -> usize {
+        self.orphans.hold(waiting, orphan)
+    }
+
+    /// Takes the deltas that waited for a change.
+    pub(crate) fn wake_change(
+        &mut self,
+        space: SpaceId,
+        document: &DocumentName,
+        change: ChangeHash,
+    ) -> Vec<Orphan> {
+        self.orphans.wake_in(space, document, change)
+    }
+
+    /// Takes the deltas that waited for a statement.
+    pub(crate) fn wake_statement(&mut self, space: SpaceId, statement: StatementId) -> Vec<Orphan> {
+        self.orphans.wake(Waiting::Statement(space, statement))
+    }
+
+    /// Takes a stored delta whose remaining changes can now be admitted.
+    pub(crate) fn take_ripe(&mut self) -> Option<VerifiedDelta> {
+        self.ripe.pop()
+    }
+
+    pub(crate) fn orphans(&self) -> &Orphans {
+        &self.orphans
+    }
+
+    /// The queue of documents to validate.
+    pub(crate) fn unchecked(&mut self) -> &mut Unchecked {
+        &mut self.unchecked
+    }
+
+    /// When the next validation is due.
+    pub(crate) fn wakeup(&self) -> Option<Moment> {
+        self.unchecked.wakeup()
+    }
+
+    /// Sets the memory budget for views. Histories get half as much, or their default if that is more.
+    pub(crate) fn set_budget(&mut self, bytes_max: usize) {
+        self.views.set_bytes_max(bytes_max);
+        self.histories.set_bytes_max(HISTORIES_BYTES_MAX.max(bytes_max / 2));
+    }
+
+    /// The memory budget for views, in bytes.
+    pub(crate) fn budget(&self) -> usize {
+        self.views.bytes_max()
+    }
+
+    /// Whether one step has loaded so much that trimming cannot wait for its end.
+    pub(crate) fn is_far_above_budget(&self) -> bool {
+        self.histories.is_far_above_budget() || self.views.is_far_above_budget()
+    }
+
+    /// Evicts down to the budget. Call it only when all changes are in the transaction.
+    pub(crate) fn trim(&mut self) {
+        self.histories.trim();
+        self.views.trim();
+    }
+
+    /// Whether [`Self::drop_idle`] could free anything.
+    pub(crate) fn may_drop_idle(&self) -> bool {
+        self.histories.bytes() > HISTORIES_SPARED_BYTES || self.views.bytes() > DOCUMENTS_SPARED_BYTES
+    }
+
+    /// Evicts what was not used since the last call.
+    pub(crate) fn drop_idle(&mut self) {
+        self.histories.drop_idle(HISTORIES_SPARED_BYTES);
+        self.views.drop_idle(DOCUMENTS_SPARED_BYTES);
+    }
+
+    pub(crate) fn memory(&self) -> Memory {
+        Memory { orphans: self.orphans.bytes(), histories: self.histories.bytes(), views: self.views.bytes() }
+    }
+
+    /// Cache statistics. Loading a history again counts like building a view again, which takes as long.
+    pub(crate) fn built(&self) -> Built {
+        self.views.built().with(Built { bytes: 0, ..self.histories.built() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_history_that_is_loaded_again_is_told_like_a_document_that_is_built_again() {
+        let mut documents = Documents::new();
+        documents.histories.set_bytes_max(0);
+        for name in ["a", "b", "a"] {
+            let document = (SpaceIndex(0), DocumentName::new(name).expect("a sound name"));
+            documents.insert_history(document, DocumentHistory::default(), Vec::new());
+            documents.trim();
+        }
+        assert_eq!(documents.built(), Built { bytes: 0, dropped: 2, again: 1 });
+    }
+}

@@ -1,0 +1,119 @@
+//! One space's expiring entries and their anti-entropy.
+//!
+//! A node that holds entries sends each neighbour a digest. Where two digests differ, each side sends its versions of
+//! those buckets, a page at a time. A space without entries causes no traffic and no wake-up.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::charter::Charter;
+use crate::entry::{Digest, SlotKey, Table};
+use crate::exchange::notice::{NOTICE_ITEMS_MAX, Notice};
+use crate::id::{AuthorKey, SpaceId};
+use crate::replica::sync::notices::outbox::Outbox;
+use crate::time::{Moment, Now};
+
+/// The time between digests starts here and doubles: a new neighbour may not know every author's rights yet.
+const PERIOD_MIN: Duration = Duration::from_millis(500);
+/// How long an entry can be missing after its gossip was lost.
+const PERIOD_MAX: Duration = Duration::from_secs(30);
+/// A page ends above this size, so that it does not delay other notices on a slow link.
+const PAGE_BYTES: usize = 64 * 1024;
+
+#[derive(Default)]
+pub(crate) struct Entries {
+    pub(super) table: Table,
+    neighbours: BTreeMap<AuthorKey, Neighbour>,
+    /// The fingerprint of the charter that the table was last checked against.
+    charter: [u8; 8],
+}
+
+struct Neighbour {
+    digest_at: Moment,
+    period: Duration,
+    /// Its digest differed, and it waits for ours.
+    wants_reply: bool,
+    transfer: Option<Transfer>,
+}
+
+struct Transfer {
+    difference: Digest,
+    after: Option<SlotKey>,
+}
+
+impl Entries {
+    pub(crate) fn on_greeting(&mut self, now: Moment, peer: AuthorKey) {
+        let new = Neighbour { digest_at: now, period: PERIOD_MIN, wants_reply: false, transfer: None };
+        self.neighbours.entry(peer).or_insert(new);
+    }
+
+    pub(crate) fn on_peer_down(&mut self, peer: AuthorKey) {
+        self.neighbours.remove(&peer);
+    }
+
+    pub(super) fn on_digest(&mut self, peer: AuthorKey, theirs: &Digest, is_reply: bool) {
+        let ours = self.table.digest();
+        if let Some(neighbour) = self.neighbours.get_mut(&peer).filter(|_| ours != *theirs) {
+            let difference = std::array::from_fn(|bucket| ours[bucket] ^ theirs[bucket]);
+            neighbour.transfer.get_or_insert(Transfer { difference, after: None });
+            neighbour.wants_reply |= !is_reply;
+        }
+    }
+
+    /// A sync brought something that gossip had missed, so the other neighbours probably lack it too.
+    pub(super) fn spread(&mut self, now: Moment) {
+        for neighbour in self.neighbours.values_mut() {
+            neighbour.digest_at = neighbour.digest_at.min(now + PERIOD_MIN);
+        }
+    }
+
+    pub(super) fn tick(&mut self, now: Now, charter: &Charter, outbox: &mut Outbox) {
+        if std::mem::replace(&mut self.charter, charter.fingerprint()) != self.charter {
+            self.table.retain(|(name, author)| charter.may_write(*author, name));
+        }
+        self.table.tick(now);
+        for (peer, neighbour) in &mut self.neighbours {
+            let digest = neighbour.digest(now.monotonic, charter.space(), &self.table);
+            // Pages are made one at a time, so they take no memory while they wait and their times are fresh.
+            let page = (neighbour.transfer.is_some() && outbox.is_idle(*peer))
+                .then(|| neighbour.page(now.monotonic, charter.space(), &self.table));
+            for notice in digest.into_iter().chain(page.flatten()).filter(|_| charter.is_member(*peer)) {
+                outbox.push(*peer, notice);
+            }
+        }
+    }
+
+    pub(crate) fn next_wakeup(&self) -> Option<Moment> {
+        let timer = self.table.next_wakeup()?;
+        Some(self.neighbours.values().map(|neighbour| neighbour.digest_at).fold(timer, Moment::min))
+    }
+}
+
+impl Neighbour {
+    fn digest(&mut self, now: Moment, space: SpaceId, table: &Table) -> Option<Notice> {
+        let is_due = self.digest_at <= now && !table.is_empty();
+        if is_due {
+            (self.digest_at, self.period) = (now + self.period, (self.period * 2).min(PERIOD_MAX));
+        }
+        let is_reply = std::mem::take(&mut self.wants_reply);
+        (is_due || is_reply).then(|| Notice::EntryDigest {
+            space,
+            digest: Box::new(table.digest()),
+            is_reply,
+        })
+    }
+
+    fn page(&mut self, now: Moment, space: SpaceId, table: &Table) -> Option<Notice> {
+        let Transfer { difference, after } = self.transfer.take()?;
+        let (mut entries, mut bytes) = (Vec::new(), 0);
+        for (key, envelope, remaining_ms) in table.differing(now, &difference, after) {
+            entries.push((envelope.clone(), remaining_ms));
+            bytes += envelope.body.len();
+            if entries.len() == NOTICE_ITEMS_MAX || bytes >= PAGE_BYTES {
+                self.transfer = Some(Transfer { difference, after: Some(key.clone()) });
+                break;
+            }
+        }
+        (!entries.is_empty()).then_some(Notice::Entries { space, entries })
+    }
+}

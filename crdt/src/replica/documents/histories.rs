@@ -1,0 +1,135 @@
+//! Saves the summaries and snapshots of long histories, and loads what a partial history lacks.
+
+use std::collections::BTreeMap;
+
+use super::validation::store_error;
+use crate::chunk::ChangeChunk;
+use crate::history::{Floor, Source, Start};
+use crate::id::{ChangeHash, DocumentName, SpaceId};
+use crate::replica::core::Core;
+use crate::replica::effect::{Note, Refusal};
+use crate::replica::step::Step;
+use crate::store::{StoreError, Table};
+use crate::view::{DocumentKey, Effort, Size, SnapshotOffer, WriterView};
+
+impl Core {
+    /// Saves what is due of a loaded document, all of whose changes must be in the transaction. A failure only costs speed.
+    pub(crate) fn save_caches(&mut self, step: &mut Step<'_>, key: &DocumentKey) {
+        if let Err(error) = self.try_save_caches(step, key) {
+            self.documents.invalidate_view(key);
+            step.note(Note::StoreFault { error });
+        }
+    }
+
+    fn try_save_caches(&mut self, step: &mut Step<'_>, key: &DocumentKey) -> Result<(), StoreError> {
+        let Some(history) = self.documents.history(key) else { return Ok(()) };
+        history.save(&mut step.transaction, key.0, &key.1)?;
+        let size = Size { changes: history.shown().changes, bytes: history.shown().bytes };
+        if !size.is_long() {
+            return Ok(());
+        }
+        self.documents.measure_history(key);
+        if let Some(view) = self.documents.peek_view(key).filter(|view| size.outgrows(view.extent())) {
+            *view = WriterView::new();
+            match view.refresh_recent(
+                Source { store: &step.transaction, space: key.0, name: &key.1 },
+                Effort::Brief,
+            )? {
+                Some(refreshed) if refreshed.poison.is_empty() => self.store_snapshot(step, refreshed.offer),
+                _ => {
+                    self.documents.invalidate_view(key);
+                    self.documents.unchecked().note(step.now.monotonic, step.commit, key.clone());
+                }
+            }
+            self.documents.measure_view(key);
+        }
+        Ok(())
+    }
+
+    /// Whether a snapshot still fits the history is checked whenever it is used.
+    pub(crate) fn store_snapshot(&self, step: &mut Step<'_>, offer: Option<SnapshotOffer>) {
+        if let Some(offer) =
+            offer.filter(|offer| self.spaces.values().any(|space| space.index == offer.space))
+        {
+            offer.store(&mut step.transaction);
+        }
+    }
+
+    /// Loads a history so that it can judge these chunks, and knows whether it contains these hashes.
+    pub(crate) fn load_history_for(
+        &mut self,
+        step: &Step<'_>,
+        (space, name): (SpaceId, &DocumentName),
+        chunks: &[ChangeChunk],
+        hashes: &[ChangeHash],
+    ) -> Result<(), StoreError> {
+        self.load_history(step, space, name)?;
+        let Ok(key) = self.document_key(space, name) else { return Ok(()) };
+        for start in [Start::Nothing, Start::Whole] {
+            let Some(history) = self.documents.history(&key).filter(|history| !history.is_whole()) else {
+                break;
+            };
+            if history.recall(Source { store: &step.transaction, space: key.0, name }, chunks, hashes)? {
+                self.documents.measure_history(&key);
+                break;
+            }
+            self.reload_history(step, space, name, start)?;
+        }
+        Ok(())
+    }
+
+    /// Loads every change of a history that is excluded, or that a removal, a fork or the `invalid` ones may exclude.
+    pub(crate) fn load_for_review(
+        &mut self,
+        step: &Step<'_>,
+        id: SpaceId,
+        name: &DocumentName,
+        invalid: &[ChangeHash],
+    ) -> Result<(), Refusal> {
+        self.load_history_for(step, (id, name), &[], invalid)?;
+        let space = self.spaces.get_mut(&id).ok_or(Refusal::UnknownSpace(id))?;
+        let source = Source { store: &step.transaction, space: space.index, name };
+        let history = self.documents.history(&(space.index, name.clone()));
+        let Some(history) = history.filter(|history| !history.is_whole() || history.floor().is_some()) else {
+            return Ok(());
+        };
+        if source.has_rows(Table::Forks)? {
+            return Ok(self.reload_history(step, id, name, Start::Whole)?);
+        }
+        let mut cutoffs = BTreeMap::new();
+        for (actor, last) in history.actors() {
+            let cutoff = space.cutoff(source.store, name, actor)?.filter(|cutoff| cutoff.seq < last);
+            cutoffs.extend(cutoff.map(|cutoff| (actor, cutoff.seq)));
+        }
+        let invalid: Vec<_> =
+            invalid.iter().filter_map(|hash| history.actor_of(hash).zip(history.seq_of(hash))).collect();
+        // A late change below a head that stands is shown.
+        let is_shown = |floor: &Floor| {
+            let is_late_head = |(actor, cutoff): (_, &u64)| {
+                floor.tips.get(actor).is_some_and(|tip| tip.seq > *cutoff && floor.heads.contains(&tip.hash))
+            };
+            !cutoffs.iter().any(is_late_head) && invalid.iter().all(|(actor, seq)| floor.seq(*actor) < *seq)
+        };
+        let is_affected = !(cutoffs.is_empty() && invalid.is_empty() && history.excluded().is_empty());
+        if is_affected && !history.floor().is_some_and(is_shown) {
+            history.extend_to(source, source.floor(is_shown)?)?;
+        }
+        Ok(())
+    }
+
+    fn reload_history(
+        &mut self,
+        step: &Step<'_>,
+        space: SpaceId,
+        document: &DocumentName,
+        start: Start,
+    ) -> Result<(), StoreError> {
+        self.read_history(step, space, document, start)?;
+        // The own changes of this step are not stored yet.
+        let history = self.loaded_history(space, document).map_err(store_error)?;
+        for (chunk, _) in step.runs.get(&(space, document.clone())).into_iter().flat_map(|run| &run.changes) {
+            history.insert(chunk);
+        }
+        Ok(())
+    }
+}

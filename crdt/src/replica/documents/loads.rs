@@ -1,0 +1,94 @@
+//! Hands slow loads of a document to the shell, so that they hold up no other document.
+//!
+//! Meanwhile its writes wait in order. While its history loads, its deltas are left to anti-entropy.
+
+pub(crate) mod job;
+pub(crate) mod state;
+
+use self::job::{Finished, Load, LoadResult, Part};
+use crate::history::Source;
+use crate::id::{DocumentName, SpaceId};
+use crate::replica::core::Core;
+use crate::replica::effect::Refusal;
+use crate::replica::step::Step;
+use crate::store::StoreError;
+use crate::view::{Effort, Size, WriterView};
+
+/// Ends a write whose document is being loaded. A client sees it only when no more writes can wait.
+pub(crate) const LOADING: Refusal = Refusal::TooMany { what: "writes waiting for a document to load" };
+
+impl Core {
+    /// Whether a history is in memory or quick to load. Otherwise it is being loaded now.
+    pub(crate) fn has_history(
+        &mut self,
+        step: &Step<'_>,
+        id: SpaceId,
+        name: &DocumentName,
+    ) -> Result<bool, StoreError> {
+        let Ok(key) = self.document_key(id, name) else { return Ok(true) };
+        if self.documents.history(&key).is_some() || self.loads.effort(&key) == Effort::Full {
+            return Ok(true);
+        }
+        let changes = Source { store: &step.transaction, space: key.0, name }.unsummarised()?;
+        let is_slow = Size { changes, bytes: 0 }.is_slow();
+        if is_slow {
+            self.loads.start(Load { id, key, part: Part::History });
+        }
+        Ok(!is_slow)
+    }
+
+    /// Takes the result of a load, and goes on with the writes that waited for it.
+    pub(crate) fn loaded(&mut self, step: &mut Step<'_>, LoadResult { load, finished }: LoadResult) {
+        let is_installed = finished.is_some_and(|finished| self.install(step, &load, *finished).is_ok());
+        // A sweep may have passed over it meanwhile.
+        let (id, name) = (&load.id, &load.key.1);
+        if let Some(space) =
+            self.spaces.get_mut(id).filter(|space| space.charter.revision() > 0 || space.forks.affects(name))
+        {
+            space.review.queue.insert(name.clone());
+        }
+        // After a failure steps load the document themselves, which reports the cause.
+        for (ticket, write) in self.loads.finish(&load.key, is_installed) {
+            self.write(step, ticket, &write);
+        }
+        self.loads.settle(&load.key);
+    }
+
+    fn install(
+        &mut self,
+        step: &mut Step<'_>,
+        Load { id, key, .. }: &Load,
+        finished: Finished,
+    ) -> Result<(), Refusal> {
+        if self.space(*id)?.index != key.0 {
+            return Ok(());
+        }
+        let (name, now) = (&key.1, step.now.monotonic);
+        self.sign_run(step, *id, name)?;
+        match finished {
+            Finished::History(record, loaded) => {
+                let (history, pending) = *loaded;
+                let is_current =
+                    record == Source { store: &step.transaction, space: key.0, name }.record()?;
+                if is_current
+                    && self.documents.history(key).is_none()
+                    && !step.touched.contains_key(&(*id, name.clone()))
+                {
+                    self.documents.insert_history(key.clone(), history, pending);
+                    self.save_caches(step, key);
+                }
+                self.documents.unchecked().note(now, step.commit, key.clone());
+                self.sessions().ask_again(now, *id, name);
+            }
+            Finished::View(view, refreshed) => {
+                self.store_snapshot(step, refreshed.offer);
+                if !refreshed.poison.is_empty() {
+                    self.quarantine(step, *id, name, &refreshed.poison)?;
+                }
+                self.documents.start_view(key.clone(), WriterView::Built(view));
+                self.documents.measure_view(key);
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,84 @@
+//! A load that runs beside the replica.
+
+use std::cell::Cell;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use crate::history::{Loaded, Source, Start};
+use crate::id::SpaceId;
+use crate::incarnation::VerifiedIncarnation;
+use crate::replica::event::Event;
+use crate::replica::space::stored_incarnation;
+use crate::store::tables::DocumentRecord;
+use crate::store::{StoreError, StoreRead};
+use crate::view::{BuiltView, DocumentKey, Effort, Refreshed};
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Part {
+    History,
+    /// A short history that is slow to build.
+    WholeView,
+    /// See [`BuiltView::reach`].
+    View(Option<u64>),
+}
+
+/// Work from [`crate::replica::Replica::take_loads`]. Its event must reach the replica, or writes wait for ever.
+#[derive(Clone, Debug)]
+pub struct Load {
+    pub(crate) id: SpaceId,
+    pub(crate) key: DocumentKey,
+    pub(crate) part: Part,
+}
+
+pub(super) enum Finished {
+    /// With the record from before it was read.
+    History(Option<DocumentRecord>, Box<Loaded>),
+    View(Box<BuiltView>, Refreshed),
+}
+
+/// What [`Load::run`] found.
+pub struct LoadResult {
+    pub(super) load: Load,
+    pub(super) finished: Option<Box<Finished>>,
+}
+
+impl std::fmt::Debug for LoadResult {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.load.fmt(formatter)
+    }
+}
+
+impl Load {
+    /// Does the work, on any thread.
+    pub fn run(self, store: &dyn StoreRead) -> Event {
+        let finished = catch_unwind(AssertUnwindSafe(|| self.read(store).ok())).ok().flatten();
+        Event::Loaded(LoadResult { load: self, finished: finished.map(Box::new) })
+    }
+
+    fn read(&self, store: &dyn StoreRead) -> Result<Finished, StoreError> {
+        let source @ Source { space, name, .. } = Source { store, space: self.key.0, name: &self.key.1 };
+        let mut view = Box::new(BuiltView::empty());
+        let refreshed = match self.part {
+            Part::History => {
+                let (record, known) = (source.record()?, Cell::new(None));
+                // An actor's deltas are verified one after the other.
+                let incarnation = |actor| {
+                    let same = known.take().filter(|known: &VerifiedIncarnation| known.actor() == actor);
+                    let found =
+                        same.map_or_else(|| stored_incarnation(store, space, actor), |same| Ok(Some(same)))?;
+                    known.set(found.clone());
+                    Ok(found)
+                };
+                return Ok(Finished::History(
+                    record,
+                    Box::new(source.load(self.id, Start::Summary, &incarnation)?),
+                ));
+            }
+            Part::WholeView => Refreshed { poison: view.refresh(store, space, name)?, offer: None },
+            Part::View(before) => {
+                *view = before.map_or_else(BuiltView::empty, BuiltView::before);
+                view.refresh_recent(source, Effort::Full)?.unwrap_or_default()
+            }
+        };
+        Ok(Finished::View(view, refreshed))
+    }
+}

@@ -1,0 +1,107 @@
+//! The loads that wait or run, and the writes that wait for them.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use super::job::Load;
+use crate::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};
+use crate::replica::input::{RequestTicket, Write};
+use crate::view::{DocumentKey, Effort};
+
+/// Loads that run at once.
+const RUNNING_MAX: usize = 2;
+/// Documents that are tracked. Further ones are loaded in the step.
+const DOCUMENTS_MAX: usize = 4_096;
+/// Loads in a row after which the waiting writes load their document in the step, so that they end.
+const ROUNDS_MAX: u32 = 32;
+
+#[derive(Default)]
+struct Tracked {
+    is_loading: bool,
+    has_failed: bool,
+    /// The write that has waited longest, and for how many loads.
+    first: Option<RequestTicket>,
+    rounds: u32,
+    writes: Vec<(RequestTicket, Write)>,
+    bytes: usize,
+}
+
+#[derive(Default)]
+pub(crate) struct Loads {
+    is_enabled: bool,
+    documents: BTreeMap<DocumentKey, Tracked>,
+    queued: VecDeque<Load>,
+    running: usize,
+}
+
+impl Loads {
+    /// The loads to run now. From the first call on, slow loads are left to the caller.
+    pub(crate) fn take(&mut self) -> Vec<Load> {
+        self.is_enabled = true;
+        let count = self.queued.len().min(RUNNING_MAX - self.running);
+        self.running += count;
+        self.queued.drain(..count).collect()
+    }
+
+    /// How long a step may take to load this document.
+    pub(crate) fn effort(&self, key: &DocumentKey) -> Effort {
+        let has_room = self.is_enabled && self.documents.len() < DOCUMENTS_MAX;
+        let may_wait = self
+            .documents
+            .get(key)
+            .map_or(has_room, |tracked| !tracked.has_failed && tracked.rounds < ROUNDS_MAX);
+        if may_wait { Effort::Brief } else { Effort::Full }
+    }
+
+    pub(crate) fn is_loading(&self, key: &DocumentKey) -> bool {
+        self.documents.get(key).is_some_and(|tracked| tracked.is_loading)
+    }
+
+    /// Does nothing while the document has a load.
+    pub(crate) fn start(&mut self, load: Load) {
+        if !std::mem::replace(&mut self.documents.entry(load.key.clone()).or_default().is_loading, true) {
+            self.queued.push_back(load);
+        }
+    }
+
+    /// Returns whether the write now waits for its document's load.
+    pub(crate) fn hold(&mut self, key: &DocumentKey, ticket: RequestTicket, write: &Write) -> bool {
+        let (writes, bytes) = self
+            .documents
+            .values()
+            .fold((0, 0), |(writes, bytes), tracked| (writes + tracked.writes.len(), bytes + tracked.bytes));
+        let has_room = writes < INBOX_INPUTS_MAX && bytes < INBOX_BYTES_MAX;
+        let Some(tracked) = self.documents.get_mut(key).filter(|tracked| tracked.is_loading && has_room)
+        else {
+            return false;
+        };
+        tracked.bytes += write.edit.weight();
+        tracked.writes.push((ticket, write.clone()));
+        true
+    }
+
+    /// Ends a load, and returns the writes that waited.
+    pub(crate) fn finish(&mut self, key: &DocumentKey, has_succeeded: bool) -> Vec<(RequestTicket, Write)> {
+        let Some(tracked) = self.documents.get_mut(key).filter(|tracked| tracked.is_loading) else {
+            return Vec::new();
+        };
+        self.running = self.running.saturating_sub(1);
+        let first = tracked.writes.first().map(|(ticket, _)| *ticket);
+        let rounds = if first == tracked.first { tracked.rounds + 1 } else { 1 };
+        let next = Tracked { has_failed: !has_succeeded, first, rounds, ..Tracked::default() };
+        std::mem::replace(tracked, next).writes
+    }
+
+    /// Forgets a document, unless its load failed or its writes started another.
+    pub(crate) fn settle(&mut self, key: &DocumentKey) {
+        if self.documents.get(key).is_some_and(|tracked| !tracked.is_loading && !tracked.has_failed) {
+            self.documents.remove(key);
+        }
+    }
+
+    /// A step has loaded the document, so an earlier failure is over.
+    pub(crate) fn succeeded(&mut self, key: &DocumentKey) {
+        if self.documents.get(key).is_some_and(|tracked| tracked.has_failed) {
+            self.documents.remove(key);
+        }
+    }
+}

@@ -1,0 +1,254 @@
+//! From a step's own changes to signed deltas, and the records of every document it touched.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use minicbor::bytes::ByteVec;
+
+use crate::delta::{Delta, VerifiedDelta};
+use crate::gossip::Frame;
+use crate::history::{ItemKey, stored_delta};
+use crate::id::{ChangeHash, DocumentName, SpaceId};
+use crate::incarnation::Incarnation;
+use crate::limits::{DELTA_BYTES_MAX, DELTA_CHANGES_MAX, GOSSIP_BYTES_MAX};
+use crate::planted::is_planted;
+use crate::replica::core::Core;
+use crate::replica::effect::{DocumentChange, Effect, Note, Refusal};
+use crate::replica::space::Space;
+use crate::replica::step::{Run, Step, Touch};
+use crate::store::tables::{DeltaRecord, DocumentRecord, FrontierRecord, SpaceIndex, document_record};
+use crate::store::{StoreRead, Table};
+
+/// New documents of one step that stay built after it. What single writes make is likely to be written
+/// again; of a bulk import nothing is touched again soon, and its peak would stay with the process, since
+/// the allocator gives little of it back.
+const MADE_KEPT_MAX: usize = 16;
+
+/// How long a new incarnation rides along with its deltas: whoever was there hears it at least once.
+const INCARNATION_INLINE: Duration = Duration::from_secs(60);
+
+/// The row of an actor's last delta, with its first number, where its end waited: with the `new` changes behind number `known`,
+/// which may be that end. What rests on its beginning came after that, and is handed on after it, so its arrival stays.
+fn continued(
+    known: u64,
+    step: &Step<'_>,
+    space: SpaceIndex,
+    sent: &Delta,
+    new: &[ByteVec],
+) -> Option<(u64, DeltaRecord)> {
+    let last = stored_delta(&step.transaction, space, &sent.document, sent.actor, known);
+    let (first_seq, mut last) = last.ok().flatten().filter(|(_, last)| last.pending_bytes() > 0)?;
+    let held = usize::try_from(known + 1 - first_seq).ok()?;
+    let waited = last.changes.get(held..)?;
+    if !waited.starts_with(new) {
+        // Of an author that contradicts itself both are kept: together they prove it.
+        if !new.starts_with(waited) {
+            return None;
+        }
+        last.changes.truncate(held);
+        last.changes.extend_from_slice(new);
+        last.signature = sent.signature.0;
+    }
+    let bytes: usize = last.changes.iter().map(|change| change.len()).sum();
+    let fits = last.changes.len() <= DELTA_CHANGES_MAX && bytes <= DELTA_BYTES_MAX;
+    fits.then_some((first_seq, last))
+}
+
+impl Space {
+    /// Gossips a delta, or announces it if it is too large.
+    pub(crate) fn publish(
+        &self,
+        step: &mut Step<'_>,
+        delta: &VerifiedDelta,
+        incarnation: Option<Incarnation>,
+    ) {
+        let frame = Frame::Delta { incarnation, delta: delta.delta().clone() };
+        let mut payload = frame.seal(&self.key);
+        if payload.len() > GOSSIP_BYTES_MAX
+            && let Frame::Delta { incarnation, .. } = frame
+        {
+            let announcement = delta.announcement();
+            payload = Frame::Announcement { incarnation, announcement }.seal(&self.key);
+        }
+        step.effects.push(Effect::Publish { topic: self.topic, payload });
+    }
+}
+
+impl Core {
+    /// Signs the open run of a document, stores it and queues its announcement.
+    pub(crate) fn sign_run(
+        &mut self,
+        step: &mut Step<'_>,
+        space: SpaceId,
+        document: &DocumentName,
+    ) -> Result<(), Refusal> {
+        match step.runs.remove_entry(&(space, document.clone())) {
+            Some((place, run)) => {
+                let delta = self.signed(place, run)?;
+                self.take_signed(step, &delta)
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn signed(&self, place: (SpaceId, DocumentName), run: Run) -> Result<VerifiedDelta, Refusal> {
+        let (space, document) = place;
+        VerifiedDelta::sign_parsed(&self.identity, space, document, run.actor, run.changes)
+            .map_err(|_| Refusal::Internal)
+    }
+
+    fn take_signed(&mut self, step: &mut Step<'_>, delta: &VerifiedDelta) -> Result<(), Refusal> {
+        let sent = delta.delta();
+        self.store_delta(step, sent.space, delta, delta.last_seq(), delta.last_hash());
+        if self.repair.peers().is_empty() {
+            // Nobody could hear it; whoever connects later asks for what it lacks.
+            return Ok(());
+        }
+        let space = self.space(sent.space)?;
+        let young = space.own.as_ref().filter(|own| {
+            own.incarnation.actor() == sent.actor && step.now.monotonic.since(own.born) < INCARNATION_INLINE
+        });
+        let incarnation = young.map(|own| own.incarnation.certificate().clone());
+        space.publish(step, delta, incarnation);
+        Ok(())
+    }
+
+    /// Writes a delta and raises its actor's frontier to `seq`. Gives the first number of its row, and the bytes there that
+    /// are not in history.
+    pub(crate) fn store_delta(
+        &mut self,
+        step: &mut Step<'_>,
+        space: SpaceId,
+        delta: &VerifiedDelta,
+        seq: u64,
+        hash: ChangeHash,
+    ) -> Option<(u64, u64)> {
+        let space = self.spaces.get_mut(&space)?;
+        self.arrival += 1;
+        self.compaction.note_work(step.now.monotonic);
+        let sent = delta.delta();
+        let document = &sent.document;
+        let held = space.items.item(ItemKey::of(document, sent.actor));
+        let name = held.map_or_else(|| Arc::new(document.clone()), |item| item.document.clone());
+        // What is in history is not stored again: whoever signed a large change again and again would fill the disk with it.
+        let known = held.map(|item| item.tip.seq).filter(|known| *known < seq).unwrap_or(0);
+        let next = sent.first_seq.max(known + 1);
+        let repeated = usize::try_from(next - sent.first_seq).unwrap_or(usize::MAX);
+        let new = sent.changes.get(repeated..).unwrap_or_default();
+        let is_own = space.own.as_ref().is_some_and(|own| own.incarnation.actor() == sent.actor);
+        let history = if is_own { None } else { self.documents.history(&(space.index, document.clone())) };
+        let waits = history.is_some_and(|history| history.waits(sent.actor));
+        let last = if waits { continued(known, step, space.index, sent, new) } else { None };
+        let (first_seq, mut stored) = last.unwrap_or_else(|| {
+            let (changes, signature) = (new.to_vec(), sent.signature.0);
+            (next, DeltaRecord { arrival: self.arrival, changes, signature, admitted: 0 })
+        });
+        stored.admitted = seq + 1 - first_seq;
+        let is_lost = is_planted("lose-last-record") && self.arrival.is_multiple_of(16);
+        if !is_lost {
+            let key = space.index.delta(document, sent.actor, first_seq);
+            step.transaction.put(Table::Deltas, key, &stored);
+        }
+        let tip = FrontierRecord { seq, hash };
+        step.transaction.put(Table::Frontiers, space.index.actor_rows(document, sent.actor), &tip);
+        if !(is_own && is_planted("summary-without-own")) {
+            space.items.raise(&name, sent.actor, tip);
+        }
+        Some((first_seq, stored.pending_bytes()))
+    }
+
+    /// Ends the step: every run signed, every touched document's record written.
+    pub(crate) fn finish(&mut self, step: &mut Step<'_>) -> Result<(), Refusal> {
+        self.review_marked(step)?;
+        // One after the other, so that what signing takes stays in the processor's cache.
+        let runs = std::mem::take(&mut step.runs);
+        let signed = runs.into_iter().map(|(place, run)| self.signed(place, run));
+        for delta in signed.collect::<Result<Vec<_>, _>>()? {
+            self.take_signed(step, &delta)?;
+        }
+        for ((space, document), touch) in std::mem::take(&mut step.touched) {
+            self.write_record(step, space, &document, touch)?;
+            self.save_caches(step, &(self.space(space)?.index, document));
+        }
+        let made = std::mem::take(&mut step.made);
+        if made.len() > MADE_KEPT_MAX {
+            for document in &made {
+                self.documents.invalidate(document);
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the record of a document anew, from its history.
+    pub(crate) fn write_record(
+        &mut self,
+        step: &mut Step<'_>,
+        space_id: SpaceId,
+        document: &DocumentName,
+        touch: Touch,
+    ) -> Result<(), Refusal> {
+        let history = self.loaded_history(space_id, document)?;
+        let heads = history.view_heads();
+        let known = DocumentRecord {
+            // What nothing is shown of does not exist, like what was deleted.
+            deleted: history.deleted() || heads.is_empty(),
+            heads,
+            changes: history.changes(),
+            commit: step.commit,
+            author: touch.author,
+            time: touch.time,
+            bytes: Some(history.change_bytes()),
+            pending: history.pending_bytes(),
+        };
+        let cached = self.document_key(space_id, document)?;
+        self.documents.measure_history(&cached);
+        self.put_record(step, space_id, document, Some(known))
+    }
+
+    /// Puts a document's record, of the present commit, in the place of the one before, and tells watchers.
+    /// Without one, nothing is left of the document.
+    pub(crate) fn put_record(
+        &mut self,
+        step: &mut Step<'_>,
+        space_id: SpaceId,
+        document: &DocumentName,
+        known: Option<DocumentRecord>,
+    ) -> Result<(), Refusal> {
+        let position = self.position(step.commit);
+        let space = self.spaces.get_mut(&space_id).ok_or(Refusal::UnknownSpace(space_id))?;
+        let key = space.index.document(document.as_str());
+        let old = step.transaction.value(Table::Documents, &key)?;
+        if old.is_none() && known.is_some() {
+            step.made.push((space.index, document.clone()));
+        }
+        // What a damaged record said follows from history, and is written anew here.
+        let old = old.and_then(|value| match document_record(document, &value) {
+            Ok(old) => Some(old),
+            Err(error) => {
+                step.effects.push(Effect::Note(Note::StoreFault { error }));
+                None
+            }
+        });
+        if let Some(old) = &old {
+            step.transaction.remove(Table::Changed, space.index.changed(old.commit, document));
+        }
+        space.recount(old.as_ref(), known.as_ref());
+        let told = known.as_ref().or(old.as_ref());
+        step.effects.push(Effect::Changed(DocumentChange {
+            space: space_id,
+            document: document.clone(),
+            heads: known.as_ref().map_or_else(Vec::new, |known| known.heads.clone()),
+            author: told.map_or_else(|| self.identity.key(), |told| told.author),
+            position,
+            deleted: known.as_ref().is_none_or(|known| known.deleted),
+        }));
+        match known {
+            Some(known) => {
+                step.transaction.put(Table::Documents, key, &known);
+                step.transaction.put(Table::Changed, space.index.changed(step.commit, document), &());
+            }
+            None => step.transaction.remove(Table::Documents, key),
+        }
+        Ok(())
+    }
+}

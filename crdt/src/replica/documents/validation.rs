@@ -1,0 +1,239 @@
+//! Documents that others changed and nobody has built since: built when the node rests, so that what the
+//! validator refuses leaves the heads of every node, not only of those where somebody reads.
+//!
+//! Promises: a change of somebody else is looked at once its node has rested for a moment, and at the
+//! latest after ten minutes of a run; one step looks at few documents, and leaves those that take long to a reader; a restart
+//! forgets none, since the store's own row says up to which commit everything was looked at. What rules of another release
+//! kept out of a document is judged anew in the same way. Only a document that takes more memory than all built ones should
+//! is left to whoever asks for it, or a small host would end by it after each start.
+
+use super::loads::LOADING;
+use crate::document::{OP_BYTES, Poison};
+use crate::history::{DocumentHistory, Source};
+use crate::id::{DocumentName, SpaceId};
+use crate::limits::{
+    BUILD_BYTES_MAX, CHECK_BYTES_MAX, CHECK_GRAPH_BYTES_MAX, CHECK_GRAPH_WORK_MAX, CHECK_OPS_MAX,
+    DOCUMENT_OPS_MAX,
+};
+use crate::replica::core::Core;
+use crate::replica::effect::{Effect, Note, Refusal};
+use crate::replica::step::Step;
+use crate::store::StoreError;
+use crate::view::DocumentKey;
+
+/// Documents looked at in one step.
+const CHECK_DOCUMENTS: usize = 32;
+/// Changes of the documents looked at in one step, the last document not counted: building takes about
+/// 10 µs a change.
+const CHECK_CHANGES: u64 = 2_000;
+/// A document of more changes stays built for a while after it was looked at, since building it again at
+/// each change would cost more than keeping it.
+const CHEAP_CHANGES: u64 = 4;
+/// A large history of changes that take no more memory than this is probably one of rewrites, with a small snapshot.
+const SMALL_CHANGE_BYTES: u64 = 16 * 1024;
+
+/// What became of a document whose turn it was.
+enum Looked {
+    /// It is done with, after so many changes.
+    Done { changes: u64 },
+    /// It takes long.
+    TakesLong,
+}
+
+impl Core {
+    /// Looks at some documents, if it is time.
+    pub(crate) fn check_tick(&mut self, step: &mut Step<'_>) {
+        let now = step.now.monotonic;
+        if self.documents.unchecked().is_due(now) {
+            self.check_some(step);
+            self.documents.unchecked().pause(now);
+        }
+        if let Some(document) = self.documents.unchecked().next_long(now) {
+            self.check_beside(step, document);
+        }
+    }
+
+    fn check_some(&mut self, step: &mut Step<'_>) {
+        let mut looked_at = 0;
+        for _ in 0..CHECK_DOCUMENTS {
+            let Some(document) = self.documents.unchecked().next().filter(|_| looked_at < CHECK_CHANGES)
+            else {
+                break;
+            };
+            match self.check(step, &document) {
+                Ok(Looked::Done { changes }) => looked_at += changes,
+                Ok(Looked::TakesLong) => {
+                    self.documents.unchecked().takes_long(&document);
+                    break;
+                }
+                Err(error) => step.note(Note::StoreFault { error }),
+            }
+            // What cannot be built now is built, or refused, when somebody asks for it.
+            self.documents.unchecked().built(&document);
+        }
+    }
+
+    /// Builds one document, unless it takes long.
+    fn check(&mut self, step: &mut Step<'_>, document: &DocumentKey) -> Result<Looked, StoreError> {
+        let Some(space) = self.space_of(document) else { return Ok(Looked::Done { changes: 0 }) };
+        if !self.has_history(step, space, &document.1)? {
+            // It is queued again when it is loaded.
+            return Ok(Looked::Done { changes: 0 });
+        }
+        let before = self.documents.loaded(document);
+        self.load_history(step, space, &document.1)?;
+        if let Some(history) = self.documents.history(document).filter(|history| takes_long(history)) {
+            let may_shrink = building_bytes(history) / history.changes() <= SMALL_CHANGE_BYTES;
+            // Half of what all built ones should take is the writer's.
+            let is_too_large = building_bytes(history) / 2 > self.documents.budget() as u64;
+            let source = Source { store: &step.transaction, space: document.0, name: &document.1 };
+            let is_too_large = is_too_large && !may_shrink && !source.has_snapshot()?;
+            // Reading its history may have taken long enough for one step.
+            let done = Looked::Done { changes: CHECK_CHANGES };
+            return Ok(if is_too_large { done } else { Looked::TakesLong });
+        }
+        match self.load(step, space, &document.1) {
+            Err(refusal) if refusal == LOADING => return Ok(Looked::TakesLong),
+            loaded => loaded.map_err(store_error)?,
+        }
+        let changes = self.documents.history(document).map_or(0, |history| history.changes());
+        // A document that this step touched is saved at its end.
+        if !step.touched.contains_key(&(space, document.1.clone())) {
+            self.save_caches(step, document);
+        }
+        // The record of what was put in quarantine is written at the end of the step, from history.
+        if changes <= CHEAP_CHANGES && !step.touched.contains_key(&(space, document.1.clone())) {
+            self.documents.unload_since(document, &before);
+        }
+        Ok(Looked::Done { changes })
+    }
+
+    /// Has a reader build a document.
+    fn check_beside(&mut self, step: &mut Step<'_>, document: DocumentKey) {
+        let Some(space) = self.space_of(&document) else {
+            return self.documents.unchecked().built_beside(step.now.monotonic);
+        };
+        if self.documents.unchecked().take_outdated(&document)
+            && let Err(refusal) = self.take_outdated_back(step, space, &document.1)
+        {
+            step.note(Note::StoreFault { error: store_error(refusal) });
+        }
+        step.effects.push(Effect::Build { space, document: document.1 });
+    }
+
+    /// A reader has built a document, without these changes.
+    pub(crate) fn checked_beside(
+        &mut self,
+        step: &mut Step<'_>,
+        space: SpaceId,
+        document: &DocumentName,
+        poison: &[Poison],
+    ) -> Result<(), StoreError> {
+        self.documents.unchecked().built_beside(step.now.monotonic);
+        if poison.is_empty() || self.space(space).is_err() {
+            return Ok(());
+        }
+        self.quarantine(step, space, document, poison).map_err(store_error)
+    }
+
+    fn space_of(&self, document: &DocumentKey) -> Option<SpaceId> {
+        self.spaces.values().find(|space| space.index == document.0).map(|space| space.id)
+    }
+}
+
+pub(crate) fn store_error(refusal: Refusal) -> StoreError {
+    match refusal {
+        Refusal::Store(error) => error,
+        refusal => StoreError::Corrupt(refusal.to_string()),
+    }
+}
+
+/// Whether building a document takes long, or much memory.
+pub(crate) fn takes_long(history: &DocumentHistory) -> bool {
+    history.ops() > CHECK_OPS_MAX
+        || history.change_bytes() > CHECK_BYTES_MAX
+        || history.shown().graph_bytes() > CHECK_GRAPH_BYTES_MAX
+        || history.shown().graph_work() > CHECK_GRAPH_WORK_MAX
+}
+
+/// Estimated memory that building a document takes.
+fn building_bytes(history: &DocumentHistory) -> u64 {
+    let ops = history.ops().min(DOCUMENT_OPS_MAX) * OP_BYTES as u64;
+    let changes = history.change_bytes();
+    ops + changes + changes.min(BUILD_BYTES_MAX) + history.shown().graph_bytes()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::chunk::ChangeChunk;
+    use crate::id::{Actor, ChangeHash, StoreId};
+    use crate::store::MemoryStore;
+    use crate::time::Moment;
+
+    /// A history of so many actors, each with one change of so many bytes.
+    fn history(actors: u128, bytes: u32) -> DocumentHistory {
+        let mut history = DocumentHistory::default();
+        for number in 1..=actors {
+            let actor = Actor(number.to_be_bytes());
+            let mut hash = [1; 32];
+            hash[16..].copy_from_slice(&actor.0);
+            history.insert(&ChangeChunk {
+                hash: ChangeHash(hash),
+                dependencies: Vec::new(),
+                actor,
+                seq: 1,
+                start_op: 1,
+                ops: 0,
+                time: 0,
+                message: None,
+                other_actors: Vec::new(),
+                name_bytes: 0,
+                bytes,
+            });
+        }
+        history
+    }
+
+    #[test]
+    fn what_thousands_of_actors_wrote_or_megabytes_is_left_to_a_reader() {
+        let takes_long = |actors, bytes| takes_long(&history(actors, bytes));
+        assert_eq!([600, 5_000].map(|actors| takes_long(actors, 100)), [false, true]);
+        assert_eq!([7, 9].map(|changes| takes_long(changes, 1 << 20)), [false, true]);
+    }
+
+    #[test]
+    fn what_takes_more_memory_than_is_set_for_documents_is_left_to_whoever_asks() {
+        let is_built = |documents_bytes: usize| {
+            let store = MemoryStore::new(StoreId([1; 16]));
+            let (mut core, mut step, space) = Core::alone(&store);
+            core.documents.set_budget(documents_bytes / 2);
+            let name = DocumentName::new("a").expect("a sound name");
+            let document = core.document_key(space, &name).expect("it is held");
+            core.documents.insert_history(document.clone(), history(9, 1 << 20), Vec::new());
+            core.documents.unchecked().note(Moment(0), 1, document);
+            core.check_some(&mut step);
+            core.documents.unchecked().next_long(Moment(0)).is_some()
+        };
+        // Its changes, and once more while they are applied.
+        assert_eq!([16 << 20, 20 << 20].map(is_built), [false, true]);
+    }
+
+    #[test]
+    fn of_several_that_take_long_one_step_reads_one() {
+        for megabytes in [9, 900] {
+            let store = MemoryStore::new(StoreId([1; 16]));
+            let (mut core, mut step, space) = Core::alone(&store);
+            let documents = ["a", "b"].map(|name| {
+                let name = DocumentName::new(name).expect("a sound name");
+                core.document_key(space, &name).expect("it is held")
+            });
+            for document in &documents {
+                core.documents.insert_history(document.clone(), history(megabytes, 1 << 20), Vec::new());
+                core.documents.unchecked().note(Moment(0), 1, document.clone());
+            }
+            core.check_some(&mut step);
+            assert_eq!(core.documents.unchecked().next().as_ref(), Some(&documents[1]));
+        }
+    }
+}

@@ -1,0 +1,368 @@
+//! Local writes: from a request to a change, which waits for the signature at the end of its step.
+
+use super::loads::LOADING;
+use crate::codec;
+use crate::document::{Commit, Deletion, Edit, EditError, Edited, LocalChange, fits, has_room, percent_used};
+use crate::feature::Feature;
+use crate::history::Source;
+use crate::id::{Actor, DocumentName, Position, SpaceId};
+use crate::incarnation::VerifiedIncarnation;
+use crate::limits::{DOCUMENT_OBJECTS_ADVISED, REQUEST_ID_BYTES_MAX, REQUEST_MEMORY};
+use crate::planted::is_planted;
+use crate::replica::core::Core;
+use crate::replica::effect::{Counted, Refusal, Reply, Written};
+use crate::replica::input::{Condition, EntityTag, RequestTicket, Write};
+use crate::replica::space::OwnIncarnation;
+use crate::replica::step::{Run, Step, Touch};
+use crate::store::tables::{RequestRecord, record};
+use crate::store::{StoreRead, Table};
+use crate::time::WallTime;
+use crate::view::Size;
+
+/// The action in [`Refusal::NotAllowed`] when a removed node tries to write.
+pub const WRITE_AFTER_REMOVAL: &str = "write: its membership in this space was revoked";
+
+impl Core {
+    /// Handles one write: it is refused as a whole, or becomes one change.
+    pub(crate) fn write(&mut self, step: &mut Step<'_>, ticket: RequestTicket, write: &Write) {
+        let reply = self.try_write(step, write);
+        let waits = reply.as_ref().is_err_and(|refusal| *refusal == LOADING)
+            && self
+                .document_key(write.space, &write.document)
+                .is_ok_and(|key| self.loads.hold(&key, ticket, write));
+        if !waits {
+            step.reply(ticket, reply.map(Reply::Written));
+        }
+    }
+
+    pub(crate) fn try_write(&mut self, step: &mut Step<'_>, write: &Write) -> Result<Written, Refusal> {
+        self.check_writer(write.space, &write.document)?;
+        let request = write.request_id.as_deref().map(|id| self.request_key(write, id)).transpose()?;
+        if let Some((key, digest)) = &request
+            && let Some(known) = self.remembered(step, key, digest, write)?
+        {
+            return Ok(known);
+        }
+        if let Some(full) = self.fullness(write.space) {
+            return Err(full);
+        }
+        if self.loads.is_loading(&self.document_key(write.space, &write.document)?)
+            || !self.has_history(step, write.space, &write.document)?
+        {
+            return Err(LOADING);
+        }
+        self.check_room(step, write)?;
+        self.load(step, write.space, &write.document)?;
+        self.check_condition(write)?;
+        let written = self.apply_edit(step, write)?;
+        if let Some((key, digest)) = request {
+            let expires = WallTime(step.now.wall.0.saturating_add(REQUEST_MEMORY.as_millis() as i64));
+            step.transaction.put(
+                Table::Requests,
+                key,
+                &RequestRecord { digest, expires, reply: codec::encode(&written) },
+            );
+            self.remembers_request(step.now.monotonic, expires);
+        }
+        Ok(written)
+    }
+
+    pub(crate) fn check_writer(&self, space: SpaceId, document: &DocumentName) -> Result<(), Refusal> {
+        let (charter, own) = (&self.space(space)?.charter, self.identity.key());
+        if charter.may_write(own, document) {
+            return Ok(());
+        }
+        Err(Refusal::NotAllowed {
+            action: if charter.is_removed(own) { WRITE_AFTER_REMOVAL } else { "write this document" },
+        })
+    }
+
+    /// The row a request id has, and what tells one write from another.
+    fn request_key(&self, write: &Write, id: &str) -> Result<(Vec<u8>, [u8; 32]), Refusal> {
+        if id.is_empty() || id.len() > REQUEST_ID_BYTES_MAX {
+            return Err(Refusal::TooMany { what: "bytes in the request id, or none" });
+        }
+        let index = self.space(write.space)?.index;
+        Ok(([index.all().as_slice(), id.as_bytes()].concat(), super::request_ids::digest(write)))
+    }
+
+    fn remembered(
+        &mut self,
+        step: &Step<'_>,
+        key: &[u8],
+        digest: &[u8; 32],
+        write: &Write,
+    ) -> Result<Option<Written>, Refusal> {
+        let Some(value) = step.transaction.value(Table::Requests, key)? else {
+            return Ok(None);
+        };
+        let known: RequestRecord = record(&value, "request record")?;
+        if known.expires < self.request_time(step.now) {
+            return Ok(None);
+        }
+        if is_planted("forget-requests") {
+            return Ok(None);
+        }
+        if known.digest != *digest {
+            return Err(Refusal::RequestIdReused(write.request_id.clone().unwrap_or_default()));
+        }
+        Ok(Some(record(&known.reply, "request reply")?))
+    }
+
+    /// Refuses what a full document does not take before it is built, since that takes longest for a full one.
+    fn check_room(&mut self, step: &Step<'_>, write: &Write) -> Result<(), Refusal> {
+        self.load_history(step, write.space, &write.document)?;
+        let history = self.loaded_history(write.space, &write.document)?;
+        if !matches!(write.edit, Edit::Remove)
+            && !has_room(history.shown())
+            && !self.limits_live_size(write)?
+        {
+            return Err(Refusal::Edit(EditError::Exhausted));
+        }
+        Ok(())
+    }
+
+    /// Whether a document's history may grow past the limits that release 0.1.0 has.
+    fn limits_live_size(&mut self, write: &Write) -> Result<bool, Refusal> {
+        let held = *self.loaded_history(write.space, &write.document)?.shown();
+        // Once it is past them, a member whose version is not known yet must not stop its writers.
+        Ok(Size { changes: held.changes, bytes: held.bytes }.is_long()
+            && percent_used(&held) >= 50
+            && (!fits(&held) || self.space(write.space)?.presence.lacking(Feature::ALL).next().is_none()))
+    }
+
+    fn check_condition(&mut self, write: &Write) -> Result<(), Refusal> {
+        let history = self.loaded_history(write.space, &write.document)?;
+        let heads = history.view_heads();
+        let exists = !heads.is_empty() && !history.deleted();
+        let Condition { heads: wanted, tags, absent, present } = &write.condition;
+        let heads_differ = wanted.as_ref().is_some_and(|wanted| {
+            let mut wanted = wanted.clone();
+            wanted.sort_unstable();
+            wanted != heads
+        });
+        let tag_differs = tags.as_ref().is_some_and(|tags| !exists || !tags.contains(&EntityTag::of(&heads)));
+        if heads_differ || tag_differs || (*absent && exists) || (*present && !exists) {
+            return Err(Refusal::Precondition { heads });
+        }
+        let needs_document = matches!(write.edit, Edit::Remove);
+        if needs_document && !exists {
+            return Err(Refusal::UnknownDocument(write.document.clone()));
+        }
+        Ok(())
+    }
+
+    fn apply_edit(&mut self, step: &mut Step<'_>, write: &Write) -> Result<Written, Refusal> {
+        let existed = {
+            let history = self.loaded_history(write.space, &write.document)?;
+            !history.view_heads().is_empty() && !history.deleted()
+        };
+        let (actor, edited) = match self.edit(step, write)? {
+            (actor, Ok(edited)) => (actor, edited),
+            (_, Err(error)) => return Err(self.edit_failed(step, write, error)),
+        };
+        let objects = self.loaded_view(write.space, &write.document)?.objects();
+        let Edited { changes, created, .. } = edited;
+        let changed = !changes.is_empty();
+        for change in changes {
+            self.take_own_change(step, write, actor, change)?;
+        }
+        step.count(Counted::Written, u64::from(changed));
+        if objects > DOCUMENT_OBJECTS_ADVISED {
+            self.documents.note_objects(&self.document_key(write.space, &write.document)?, objects);
+        }
+        let heads = self.loaded_history(write.space, &write.document)?.view_heads();
+        let created = created || (changed && !existed && !matches!(write.edit, Edit::Remove));
+        let commit = if changed { step.commit } else { step.commit - 1 };
+        Ok(Written { heads, position: self.position(commit), changed, created })
+    }
+
+    /// Makes the edit, as the actor that is returned; the document is built first where that takes all of it.
+    fn edit(
+        &mut self,
+        step: &mut Step<'_>,
+        write: &Write,
+    ) -> Result<(Actor, Result<Edited, EditError>), Refusal> {
+        let may_mark = matches!(write.edit, Edit::Remove)
+            && self.space(write.space)?.presence.lacking(Feature::ALL).next().is_none()
+            && !is_planted("delete-by-clearing");
+        let deletion = if may_mark { Deletion::Mark } else { Deletion::Clear };
+        let is_live = self.limits_live_size(write)?;
+        let changes = self.loaded_history(write.space, &write.document)?.shown().changes;
+        let mut may_trim = is_live;
+        loop {
+            // Building can find poison among the own changes, and this process then goes on as another actor.
+            let actor = self.own_actor(step, write.space)?;
+            let commit = Commit { actor, time_seconds: step.now.wall.0.div_euclid(1_000), message: None };
+            let view = self.loaded_view(write.space, &write.document)?;
+            view.limit_live_size(is_live);
+            let trimmed = view.extent().changes;
+            let can_go_back = trimmed > 0 && view.reach().is_none_or(|reach| trimmed < reach);
+            match view.edit_with(commit, &write.edit, deletion).transpose() {
+                Some(Err(EditError::UnknownBase(base))) if can_go_back => {
+                    self.load_history_for(step, (write.space, &write.document), &[], &[base])?;
+                    let history = self.loaded_history(write.space, &write.document)?;
+                    let Some((author, seq)) = history.actor_of(&base).zip(history.seq_of(&base)) else {
+                        return Ok((actor, Err(EditError::UnknownBase(base))));
+                    };
+                    let source = Source {
+                        store: &step.transaction,
+                        space: self.space(write.space)?.index,
+                        name: &write.document,
+                    };
+                    let below = source.floor(|floor| floor.seq(author) <= seq)?.held.changes;
+                    self.build(step, write.space, &write.document, Some(trimmed.min(below + 1)))?;
+                }
+                // The changes since the snapshot count until they are trimmed.
+                Some(Err(EditError::Exhausted))
+                    if may_trim && trimmed < changes && view.reach().is_none() =>
+                {
+                    may_trim = false;
+                    self.build(step, write.space, &write.document, None)?;
+                }
+                Some(edited) => return Ok((actor, edited)),
+                // Once built it says so no more.
+                None => self.build(step, write.space, &write.document, None)?,
+            }
+        }
+    }
+
+    /// A document that automerge failed on is built anew next time; what was written stays.
+    fn edit_failed(&mut self, step: &mut Step<'_>, write: &Write, error: EditError) -> Refusal {
+        let damaged = self.loaded_view(write.space, &write.document).is_ok_and(|view| view.is_damaged());
+        // A view that reaches back holds more than the live size, and may have failed to reach further.
+        let reaches_back =
+            self.loaded_view(write.space, &write.document).is_ok_and(|view| view.reach().is_some());
+        if !damaged && !reaches_back {
+            return Refusal::Edit(error);
+        }
+        if let Err(refusal) = self.sign_run(step, write.space, &write.document) {
+            return refusal;
+        }
+        if let Ok(key) = self.document_key(write.space, &write.document) {
+            self.documents.invalidate_view(&key);
+        }
+        if matches!(error, EditError::Crash | EditError::Damaged) {
+            Refusal::Internal
+        } else {
+            Refusal::Edit(error)
+        }
+    }
+
+    fn take_own_change(
+        &mut self,
+        step: &mut Step<'_>,
+        write: &Write,
+        actor: Actor,
+        change: LocalChange,
+    ) -> Result<(), Refusal> {
+        let chunk = &change.chunk;
+        let history = self.loaded_history(write.space, &write.document)?;
+        // The document checks every change it makes, so this holds unless Starling itself is at fault;
+        // nothing was taken into history then.
+        if history.check(chunk).is_err() {
+            self.sign_run(step, write.space, &write.document)?;
+            let key = self.document_key(write.space, &write.document)?;
+            self.documents.invalidate_view(&key);
+            return Err(Refusal::Internal);
+        }
+        history.insert(chunk);
+        self.loaded_view(write.space, &write.document)?.wrote(actor, chunk.seq);
+        let touch = Touch { author: self.identity.key(), time: WallTime(chunk.time.saturating_mul(1_000)) };
+        step.touch(write.space, &write.document, touch);
+        let key = (write.space, write.document.clone());
+        if step.runs.get(&key).is_some_and(|run| !run.fits(actor, change.bytes.len())) {
+            self.sign_run(step, write.space, &write.document)?;
+        }
+        step.runs.entry(key).or_insert_with(|| Run::new(actor)).push(change);
+        Ok(())
+    }
+
+    /// The actor this process writes as in the space: a new one at the first write, and when the own
+    /// right has changed.
+    fn own_actor(&mut self, step: &mut Step<'_>, space: SpaceId) -> Result<Actor, Refusal> {
+        let own_key = self.identity.key();
+        let rights = self.space(space)?.charter.rights_of(own_key);
+        let space = self.spaces.get_mut(&space).ok_or(Refusal::UnknownSpace(space))?;
+        if let Some(own) = space.own.as_ref().filter(|own| own.rights == rights) {
+            return Ok(own.incarnation.actor());
+        }
+        let tips = space.charter.tips_for(own_key);
+        let nonce = (self.nonces)();
+        let nonce = if is_planted("reuse-incarnation") { [0; 16] } else { nonce };
+        let incarnation = VerifiedIncarnation::sign(&self.identity, space.id, nonce, tips);
+        let actor = incarnation.actor();
+        step.transaction.put(Table::Incarnations, space.index.incarnation(actor), incarnation.certificate());
+        space.own = Some(OwnIncarnation { incarnation, born: step.now.monotonic, rights });
+        Ok(actor)
+    }
+
+    /// Where this node stands with what the step has taken in so far.
+    pub(crate) fn position_of(&self, step: &Step<'_>) -> Position {
+        let commit = if step.transaction.is_empty() { self.last_commit() } else { step.commit };
+        self.position(commit)
+    }
+
+    pub(crate) fn position(&self, commit: u64) -> Position {
+        self.timeline.position(commit)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::chunk::ChangeChunk;
+    use crate::document::Json;
+    use crate::history::DocumentHistory;
+    use crate::id::{ChangeHash, DocumentName, StoreId};
+    use crate::limits::{CHANGE_OPS_MAX, DOCUMENT_OPS_MAX};
+    use crate::store::MemoryStore;
+
+    /// As many operations as a document takes, in changes side by side.
+    fn full(bytes: u32) -> DocumentHistory {
+        let mut history = DocumentHistory::default();
+        for number in 1..=(DOCUMENT_OPS_MAX / CHANGE_OPS_MAX) as u8 {
+            history.insert(&ChangeChunk {
+                hash: ChangeHash([number; 32]),
+                dependencies: Vec::new(),
+                actor: Actor([number; 16]),
+                seq: 1,
+                start_op: 1,
+                ops: CHANGE_OPS_MAX,
+                time: 0,
+                message: None,
+                other_actors: Vec::new(),
+                name_bytes: 0,
+                bytes,
+            });
+        }
+        history
+    }
+
+    #[test]
+    fn a_full_document_refuses_all_but_its_deletion_without_being_built() {
+        let store = MemoryStore::new(StoreId([1; 16]));
+        let (mut core, mut step, space) = Core::alone(&store);
+        let document = DocumentName::new("d").expect("a sound name");
+        let key = core.document_key(space, &document).expect("it is held");
+        core.documents.insert_history(key.clone(), full(100), Vec::new());
+
+        let write = |edit| Write {
+            space,
+            document: document.clone(),
+            edit,
+            condition: Condition::default(),
+            request_id: None,
+        };
+        let put = write(Edit::Put { value: Json::parse("{}").expect("JSON"), base: None });
+        assert_eq!(core.try_write(&mut step, &put), Err(Refusal::Edit(EditError::Exhausted)));
+        assert!(core.documents.view(&key).is_none());
+        assert_eq!(core.check_room(&step, &write(Edit::Remove)), Ok(()));
+        core.documents.insert_history(key, full(100_000), Vec::new());
+        assert_eq!(
+            core.check_room(&step, &put),
+            Ok(()),
+            "a long history has snapshots, and no member is old"
+        );
+    }
+}

@@ -1,0 +1,5 @@
+//! Store maintenance, done in bounded slices between other inputs.
+
+pub(super) mod compaction;
+pub(super) mod purge;
+pub(super) mod store_repair;

@@ -1,0 +1,273 @@
+//! Places of the store that a verification found wrong, put right between all other inputs.
+//!
+//! A place is judged again here, against what the step has written so far; what was written since it was
+//! found counts. What this process remembers rightly heals what the store forgot. A row that goes must be
+//! kept elsewhere before: where one is not, nothing is done, and the reply names it. Nothing is remembered
+//! between two requests.
+
+use std::collections::BTreeSet;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use crate::history::{ItemKey, frontier};
+use crate::id::{Actor, AuthorKey, DocumentName, SpaceId, StatementId};
+use crate::incarnation::VerifiedIncarnation;
+use crate::replica::core::Core;
+use crate::replica::effect::{Refusal, Reply};
+use crate::replica::step::Step;
+use crate::store::tables::{
+    DocumentRecord, META_KEY, MetaRecord, SpaceIndex, SpaceRecord, changed_key, delta_key, record,
+};
+use crate::store::{KeyRange, StoreError, StoreRead, Table, after_prefix, cache};
+use crate::verify::{Aside, AsideDigest, Authors, Checked, Damage, DocumentCheck, Finding, Mended};
+
+impl Core {
+    /// Mends one place, as far as it is still wrong.
+    pub(crate) fn mend(
+        &mut self,
+        step: &mut Step<'_>,
+        damage: &Damage,
+        kept: &BTreeSet<AsideDigest>,
+    ) -> Result<Reply, Refusal> {
+        let mended = match damage {
+            Damage::Charter(space) => self.mend_charter(step, *space)?,
+            Damage::Rows(rows) => {
+                for (table, key) in rows {
+                    self.mend_row(step, *table, key, kept)?;
+                }
+                Mended::default()
+            }
+            Damage::Document(space, document) => self.mend_document(step, *space, document, kept)?,
+        };
+        Ok(Reply::Mended(Box::new(mended)))
+    }
+
+    /// Writes a space's row and its statements anew where the store says something else.
+    fn mend_charter(&self, step: &mut Step<'_>, id: SpaceId) -> Result<Mended, StoreError> {
+        let mut mended = Mended::default();
+        let Some(space) = self.spaces.get(&id) else { return Ok(mended) };
+        let mut find = |code, what| mended.findings.push(found(code, id, what));
+        let counters = step.transaction.value(Table::Meta, META_KEY)?;
+        let counters = counters.and_then(|row| record::<MetaRecord>(&row, "meta record").ok());
+        if counters.unwrap_or_default().commit != self.last_commit() {
+            find("meta", "the store's counters were not those of this node".to_owned());
+            // Each step that writes anything puts the present ones there.
+            step.transaction.put(Table::Meta, META_KEY.to_vec(), &MetaRecord::default());
+        }
+        let row = step.transaction.value(Table::Spaces, &id.0)?;
+        let stored = row.and_then(|row| record::<SpaceRecord>(&row, "space record").ok());
+        let known = space.record();
+        let agrees = |stored: SpaceRecord| {
+            (stored.index, stored.epoch_key, stored.genesis) == (known.index, known.epoch_key, known.genesis)
+        };
+        if !stored.is_some_and(agrees) {
+            find("space", format!("the row of space {id} was not what this node knows"));
+            step.transaction.put(Table::Spaces, id.0.to_vec(), &space.record());
+        }
+        for statement in space.charter.statements() {
+            let (key, known) = (space.index.statement(statement.id()), statement.to_bytes());
+            if step.transaction.value(Table::Statements, &key)?.as_ref() != Some(&known) {
+                find("statement", format!("statement {} was not as this node knows it", statement.id()));
+                step.transaction.put_bytes(Table::Statements, key, known);
+            }
+        }
+        Ok(mended)
+    }
+
+    /// Removes a row that says nothing, or writes it anew from memory.
+    fn mend_row(
+        &mut self,
+        step: &mut Step<'_>,
+        table: Table,
+        key: &[u8],
+        kept: &BTreeSet<AsideDigest>,
+    ) -> Result<(), StoreError> {
+        let Some(value) = step.transaction.value(table, key)? else { return Ok(()) };
+        // What was written since is not what was found wrong.
+        if !kept.contains(&AsideDigest::of(table, key, &value)) {
+            return Ok(());
+        }
+        let index = key.first_chunk::<4>().map(|number| SpaceIndex(u32::from_be_bytes(*number)));
+        let space = self.spaces.values().find(|space| Some(space.index) == index).map(|space| space.id);
+        let name = key.get(4..).unwrap_or_default();
+        let is_right = match (table, space) {
+            (Table::Incarnations, Some(space)) => {
+                Actor::from_slice(name).is_some_and(|actor| self.recall(step, space, actor).is_some())
+            }
+            (Table::Statements, Some(space)) => {
+                let statement = StatementId::from_slice(name);
+                statement.is_some_and(|id| self.spaces[&space].charter.statement(id).is_some())
+            }
+            (Table::Changed, Some(_)) => is_last_change(step, key)?,
+            (Table::Peers, _) => match AuthorKey::from_slice(key) {
+                Some(peer) => {
+                    self.store_peer(step, peer);
+                    true
+                }
+                None => false,
+            },
+            _ => false,
+        };
+        if !is_right {
+            step.transaction.remove(table, key.to_vec());
+        }
+        Ok(())
+    }
+
+    /// The incarnation of an actor as this process remembers it, written anew.
+    fn recall(&mut self, step: &mut Step<'_>, id: SpaceId, actor: Actor) -> Option<VerifiedIncarnation> {
+        let space = self.spaces.get_mut(&id)?;
+        let own = space.own.as_ref().map(|own| own.incarnation.clone());
+        let known = own.filter(|own| own.actor() == actor).or_else(|| self.screener.incarnation(actor));
+        let Some(known) = known.filter(|known| known.space() == id) else {
+            // Whoever brings it again has it stored.
+            space.forget_writer(actor);
+            return None;
+        };
+        let key = space.index.incarnation(actor);
+        step.transaction.put(Table::Incarnations, key, known.certificate());
+        Some(known)
+    }
+
+    /// Who wrote a document, and what was wrong with the rows that say so.
+    fn authors_of(
+        &mut self,
+        step: &mut Step<'_>,
+        id: SpaceId,
+        index: SpaceIndex,
+        document: &DocumentName,
+    ) -> Result<(Authors, Vec<Finding>), Refusal> {
+        let (mut authors, mut findings) = (Authors::new(id, index), Vec::new());
+        for actor in actors(&step.transaction, index, document)? {
+            let stored = self.space(id)?.stored_incarnation(&step.transaction, actor).ok().flatten();
+            let known = match stored {
+                Some(stored) => Some(stored),
+                None => self.recall(step, id, actor).inspect(|_| {
+                    let what = format!("the incarnation of actor {actor} was missing");
+                    findings.push(found("incarnation", id, what));
+                }),
+            };
+            if let Some(known) = known {
+                authors.learn(&self.space(id)?.charter, known);
+            }
+        }
+        Ok((authors, findings))
+    }
+
+    /// Judges a document with everything that follows from its deltas, and puts it right.
+    fn mend_document(
+        &mut self,
+        step: &mut Step<'_>,
+        id: SpaceId,
+        document: &DocumentName,
+        kept: &BTreeSet<AsideDigest>,
+    ) -> Result<Mended, Refusal> {
+        let Some(index) = self.spaces.get(&id).map(|space| space.index) else { return Ok(Mended::default()) };
+        // What this step wrote of it is judged with the rest.
+        self.sign_run(step, id, document)?;
+        if let Some(touch) = step.touched.remove(&(id, document.clone())) {
+            self.write_record(step, id, document, touch)?;
+        }
+        let (authors, mut findings) = self.authors_of(step, id, index, document)?;
+        let meta = MetaRecord { commit: step.commit, arrival: self.arrival, checked: 0 };
+        let checked = DocumentCheck::new(&authors, document.clone()).run(&step.transaction, meta)?;
+        let is_missing = |row: &&Aside| !kept.contains(&row.digest());
+        let keep: Vec<Aside> = checked.wrong.mend.aside.iter().filter(is_missing).cloned().collect();
+        if !keep.is_empty() || checked.wrong.mend.batch.is_empty() {
+            return Ok(Mended { findings, losses: Vec::new(), keep });
+        }
+        findings.extend_from_slice(&checked.wrong.findings);
+        let losses = checked.wrong.losses.clone();
+        self.put_right(step, id, document, checked)?;
+        Ok(Mended { findings, losses, keep })
+    }
+
+    /// Writes what puts a document right, and makes memory agree with it.
+    fn put_right(
+        &mut self,
+        step: &mut Step<'_>,
+        id: SpaceId,
+        document: &DocumentName,
+        checked: Checked,
+    ) -> Result<(), Refusal> {
+        let Checked { arrival, record, wrong, .. } = checked;
+        for (table, key, value) in wrong.mend.batch.iter() {
+            match (table, value) {
+                (Table::Meta, None) if key.starts_with(cache::PREFIX) => {
+                    step.transaction.remove(table, key.to_vec())
+                }
+                // These follow as they do after any change.
+                (Table::Documents | Table::Changed | Table::Meta, _) => {}
+                (table, Some(value)) => step.transaction.put_bytes(table, key.to_vec(), value.to_vec()),
+                (table, None) => step.transaction.remove(table, key.to_vec()),
+            }
+        }
+        self.arrival = self.arrival.max(arrival);
+        let record = record.map(|record| DocumentRecord { commit: step.commit, ..record });
+        self.put_record(step, id, document, record)?;
+        let space = self.spaces.get_mut(&id).ok_or(Refusal::UnknownSpace(id))?;
+        let tips = frontier(&step.transaction, space.index, document)?;
+        if let Some(own) = space.own.as_ref().map(|own| own.incarnation.actor())
+            && let Some(item) = space.items.item(ItemKey::of(document, own))
+            && tips.get(&own).is_none_or(|tip| tip.seq < item.tip.seq)
+        {
+            // Its numbers were used: this process goes on as another actor, or it would fork itself.
+            space.own = None;
+        }
+        space.items.replace(&Arc::new(document.clone()), &tips);
+        let proofs = wrong.mend.aside.iter().filter(|row| row.table == Table::Forks);
+        for (actor, _) in proofs.clone().filter_map(|row| delta_key(&row.key)) {
+            space.forks.remove_cut(document, actor);
+        }
+        let proof_bytes = proofs.map(|row| row.value.len() as u64).sum();
+        space.proof_bytes = space.proof_bytes.saturating_sub(proof_bytes);
+        let key = (space.index, document.clone());
+        self.documents.invalidate(&key);
+        self.mark_for_review(step, id, document);
+        self.documents.unchecked().note(step.now.monotonic, step.commit, key);
+        if !wrong.losses.is_empty() {
+            self.sessions().ask_again(step.now.monotonic, id, document);
+        }
+        Ok(())
+    }
+}
+
+fn found(code: &'static str, space: SpaceId, what: String) -> Finding {
+    Finding { code, space: Some(space), document: None, what, mendable: true }
+}
+
+/// Whether a row of the order of changes names its document's last commit.
+fn is_last_change(step: &Step<'_>, key: &[u8]) -> Result<bool, StoreError> {
+    let (Some((commit, name)), Some(index)) = (changed_key(key), key.first_chunk::<4>()) else {
+        return Ok(false);
+    };
+    let index = SpaceIndex(u32::from_be_bytes(*index));
+    let row = step.transaction.value(Table::Documents, &index.document(name.as_str()))?;
+    let known = row.and_then(|row| record::<DocumentRecord>(&row, "document record").ok());
+    Ok(known.is_some_and(|known| known.commit == commit))
+}
+
+/// Every actor that rows of a document name.
+fn actors(
+    store: &dyn StoreRead,
+    index: SpaceIndex,
+    document: &DocumentName,
+) -> Result<BTreeSet<Actor>, StoreError> {
+    let rows = index.document_rows(document);
+    let past = after_prefix(&rows);
+    let end = past.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+    let mut actors = BTreeSet::new();
+    for table in [Table::Deltas, Table::Frontiers, Table::Forks] {
+        let mut start = rows.clone();
+        while let Some((key, _)) =
+            store.rows(table, KeyRange { start: Bound::Included(&start), end }, 1)?.pop()
+        {
+            let actor = key.get(rows.len()..).and_then(<[u8]>::first_chunk::<16>).map(|actor| Actor(*actor));
+            actors.extend(actor);
+            // Past all rows of that actor; past this one row where it names none.
+            let next = actor.and_then(|actor| after_prefix(&index.actor_rows(document, actor)));
+            start = next.unwrap_or_else(|| [key.as_slice(), &[0]].concat());
+        }
+    }
+    Ok(actors)
+}

@@ -1,0 +1,79 @@
+//! Addresses that are dialled whoever answers: of the configuration, added to the running node, and of tickets.
+
+use minicbor::{Decode, Encode};
+
+use crate::address::Address;
+use crate::limits::SEEDS_MAX;
+use crate::replica::core::Core;
+use crate::replica::effect::{Refusal, Reply};
+use crate::replica::step::Step;
+use crate::store::tables::record;
+use crate::store::{StoreError, StoreRead, Table};
+
+/// Key in [`Table::Meta`] of the addresses the operator added.
+const ADDED_KEY: &[u8] = b"seeds";
+/// Added addresses that outlive a restart. Past it the one added longest ago does not, so that a restart makes
+/// room for more.
+const ADDED_MAX: usize = SEEDS_MAX / 2;
+
+#[derive(Encode, Decode)]
+#[cbor(map)]
+struct AddedRecord {
+    /// The last one first.
+    #[n(0)]
+    addresses: Vec<Address>,
+}
+
+impl Core {
+    /// Takes the seeds up again after a start. A full list keeps the first ones: those of the configuration.
+    pub(crate) fn load_seeds(&mut self, store: &dyn StoreRead) -> Result<(), StoreError> {
+        let mut seeds = self.options.seeds.clone();
+        // While nobody has witnessed a join, its ticket may be all that says where anybody is.
+        let tickets = self.spaces.values().filter_map(|space| space.ticket.as_deref());
+        seeds.extend(tickets.flat_map(|ticket| ticket.addresses.iter().cloned()));
+        seeds.extend(added(store)?);
+        for seed in seeds {
+            self.connect.add_seed(self.now, seed).ok();
+        }
+        Ok(())
+    }
+
+    /// Dials an address now and for ever.
+    pub(crate) fn add_peer(&mut self, step: &mut Step<'_>, address: Address) -> Result<Reply, Refusal> {
+        let mut addresses = added(&step.transaction)?;
+        self.connect
+            .add_seed(step.now.monotonic, address.clone())
+            .map_err(|_| Refusal::TooMany { what: "seed addresses" })?;
+        addresses.retain(|known| *known != address);
+        addresses.insert(0, address);
+        addresses.truncate(ADDED_MAX);
+        step.transaction.put(Table::Meta, ADDED_KEY.to_vec(), &AddedRecord { addresses });
+        Ok(Reply::Done)
+    }
+
+    /// Forgets addresses. One that the configuration or the ticket of a pending join names is back after a restart.
+    pub(crate) fn remove_peer(&mut self, step: &mut Step<'_>, gone: &[Address]) -> Result<Reply, Refusal> {
+        let mut addresses = added(&step.transaction)?;
+        let before = addresses.len();
+        addresses.retain(|address| !gone.contains(address));
+        let was_added = addresses.len() < before;
+        let mut was_seed = false;
+        for address in gone {
+            was_seed |= self.connect.remove_seed(address);
+        }
+        if was_added {
+            step.transaction.put(Table::Meta, ADDED_KEY.to_vec(), &AddedRecord { addresses });
+        } else if !was_seed {
+            let seeds = self.connect.seeds().map(|(address, _)| address.clone()).collect();
+            return Err(Refusal::UnknownAddress { seeds });
+        }
+        Ok(Reply::Done)
+    }
+}
+
+/// What the operator added. A row that cannot be read costs these addresses and not the start.
+fn added(store: &dyn StoreRead) -> Result<Vec<Address>, StoreError> {
+    let row = store.value(Table::Meta, ADDED_KEY)?;
+    let added = row.and_then(|row| record::<AddedRecord>(&row, "record of seeds").ok());
+    Ok(added.map(|added| added.addresses).unwrap_or_default())
+}

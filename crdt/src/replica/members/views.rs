@@ -1,0 +1,92 @@
+//! Tells neighbours about members and fetched changes, so that news spreads soon after a heal or a restart.
+
+pub(crate) mod schedule;
+
+use crate::connect::AddressSource;
+use crate::exchange::notice::{NOTICE_ITEMS_MAX, Notice};
+use crate::id::{AuthorKey, SpaceId};
+use crate::presence::{Hearsay, Progress, State, StateChange, View};
+use crate::replica::core::Core;
+use crate::replica::step::Step;
+use crate::time::Moment;
+
+/// A neighbour that lacks more changes than this is still catching up, and not worth a sync yet.
+const CATCHING_UP: u64 = 64;
+
+impl Core {
+    pub(crate) fn send_views(&mut self, step: &Step<'_>) {
+        for space in self.spaces.values_mut() {
+            for peer in space.views.take_fetched(step.now.monotonic) {
+                if space.charter.is_member(peer) {
+                    self.notices.push(peer, Notice::Fetched(space.id, space.progress()));
+                }
+            }
+            let due = space.views.take_due(step.now.monotonic, &mut self.rng, &space.presence);
+            if let Some(peer) = due.filter(|peer| space.charter.is_member(*peer)) {
+                self.notices.push(peer, Notice::View { space: space.id, view: space.presence.view() });
+            }
+        }
+    }
+
+    pub(crate) fn take_fetched(&mut self, now: Moment, space: SpaceId, peer: AuthorKey, theirs: Progress) {
+        let Some(held) = self.spaces.get_mut(&space) else { return };
+        held.note_fingerprint(now, peer, theirs.fingerprint);
+        let own = held.progress();
+        let may_have_more = theirs.fingerprint != own.fingerprint
+            && own.changes.saturating_sub(theirs.changes) <= CATCHING_UP;
+        if may_have_more && self.fullness(space).is_none() {
+            self.sessions().repair_soon(now, peer);
+        }
+    }
+
+    pub(crate) fn take_view(&mut self, step: &mut Step<'_>, space: SpaceId, peer: AuthorKey, view: &View) {
+        let Some(held) = self.spaces.get_mut(&space) else { return };
+        let merged = held.presence.merge(step.now.monotonic, peer, view);
+        self.notices.drop_heartbeats(peer, space);
+        for page in merged.newer.chunks(NOTICE_ITEMS_MAX) {
+            let heartbeats = page.iter().map(|Hearsay { beacon, age, liveness }| {
+                (beacon.to_bytes().into(), u64::try_from(age.as_millis()).unwrap_or(u64::MAX), *liveness)
+            });
+            self.notices.push(peer, Notice::Heartbeats { space, heartbeats: heartbeats.collect() });
+        }
+        if let Some(view) = merged.reply {
+            self.notices.push(peer, Notice::View { space, view });
+        }
+        self.corrected(step, space, peer, merged.changes);
+    }
+
+    pub(crate) fn take_hearsay(
+        &mut self,
+        step: &mut Step<'_>,
+        space: SpaceId,
+        peer: AuthorKey,
+        heard: Vec<Hearsay>,
+    ) {
+        let Some(held) = self.spaces.get_mut(&space) else { return };
+        let (now, mut changes) = (step.now.monotonic, Vec::new());
+        for hearsay in heard {
+            let author = hearsay.beacon.author;
+            changes.extend(held.presence.on_hearsay(now, peer, hearsay));
+            if let Some(latest) = held.presence.member(author).and_then(|seen| seen.beacon.as_ref()) {
+                self.connect.on_addresses(
+                    now,
+                    &mut self.rng,
+                    author,
+                    &latest.facts.addresses,
+                    AddressSource::Beacon,
+                );
+            }
+        }
+        self.corrected(step, space, peer, changes);
+    }
+
+    fn corrected(&mut self, step: &mut Step<'_>, space: SpaceId, by: AuthorKey, changes: Vec<StateChange>) {
+        // A suspicion spreads in this node's next heartbeat.
+        if changes.iter().any(|change| change.to != State::Suspect)
+            && let Some(held) = self.spaces.get_mut(&space)
+        {
+            held.views.spread(step.now.monotonic, by);
+        }
+        self.member_changes(step, space, changes);
+    }
+}

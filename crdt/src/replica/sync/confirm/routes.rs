@@ -1,0 +1,75 @@
+//! The way back to each member that has asked for confirmation in one space, and the requests still to answer.
+
+use std::collections::BTreeMap;
+
+use crate::bucket::{Bucket, Rate};
+use crate::exchange::confirm::{ConfirmRequest, Signed};
+use crate::id::AuthorKey;
+use crate::time::Moment;
+
+/// Requests of one member that are answered and forwarded: slightly more than it sends.
+const REQUESTS: Rate = Rate { per_second: 25, burst: 100 };
+
+/// At most one route for each member, and the requests of one step.
+#[derive(Default)]
+pub(crate) struct Routes {
+    routes: BTreeMap<AuthorKey, Route>,
+    unanswered: Vec<Signed<ConfirmRequest>>,
+}
+
+struct Route {
+    via: AuthorKey,
+    number: (u64, u64),
+    allowance: Bucket,
+}
+
+impl Routes {
+    /// Notes which neighbour brought a request; false if the request is old or over its author's rate. Only a newer
+    /// request changes a route, which keeps routes free of loops.
+    pub(super) fn learn(&mut self, now: Moment, via: AuthorKey, request: &Signed<ConfirmRequest>) -> bool {
+        let first = Route { via, number: (0, 0), allowance: Bucket::full(now, REQUESTS) };
+        let route = self.routes.entry(request.author()).or_insert(first);
+        let is_taken = request.number > route.number && route.allowance.take(now, REQUESTS, 1).is_ok();
+        if is_taken {
+            (route.via, route.number) = (via, request.number);
+        }
+        is_taken
+    }
+
+    pub(super) fn next_hop(&self, to: AuthorKey) -> Option<AuthorKey> {
+        self.routes.get(&to).map(|route| route.via)
+    }
+
+    pub(super) fn answer_later(&mut self, request: Signed<ConfirmRequest>) {
+        self.unanswered.push(request);
+    }
+
+    pub(super) fn take_unanswered(&mut self) -> Vec<Signed<ConfirmRequest>> {
+        std::mem::take(&mut self.unanswered)
+    }
+
+    pub(crate) fn has_unanswered(&self) -> bool {
+        !self.unanswered.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::id::SpaceId;
+    use crate::identity::Identity;
+
+    #[test]
+    fn replayed_and_excess_requests_change_no_route() {
+        let (author, mut routes) = (Identity::from_seed(&[1; 32]), Routes::default());
+        let mut learn = |via, serial| {
+            let request =
+                ConfirmRequest { number: (1, serial), targets: vec![], documents: vec![], items: None };
+            routes.learn(Moment(0), AuthorKey([via; 32]), &Signed::sign(&author, SpaceId([1; 32]), request))
+        };
+        assert!(learn(1, 1) && !learn(2, 1));
+        assert!((2..=REQUESTS.burst).all(|serial| learn(1, serial)));
+        assert!(!learn(2, 1_000));
+        assert_eq!(routes.next_hop(author.key()), Some(AuthorKey([1; 32])));
+    }
+}

@@ -1,0 +1,87 @@
+//! The queue of fetches to serve.
+
+use std::collections::VecDeque;
+
+use crate::exchange::{Response, Want};
+use crate::id::{AuthorKey, SpaceId};
+use crate::limits::{EXCHANGE_CHUNK_BYTES, FETCH_WANTS_MAX};
+
+/// Fetches that wait: two of each peer there may be, and some more.
+pub(super) const WAITING_MAX: usize = 256;
+/// Those of one space: all its members may lack much at once, and others keep a place.
+pub(super) const WAITING_OF_SPACE_MAX: usize = WAITING_MAX / 4 * 3;
+/// When to come again.
+pub(super) const FULL_RETRY_MS: u32 = 1_000;
+/// Bytes of deltas in one answer, but for a single larger one. Two answers are under way at a time, and lost where the
+/// line breaks.
+pub(crate) const CHUNK_BYTES: usize = EXCHANGE_CHUNK_BYTES / 2;
+/// A peer's question for deltas.
+pub(crate) struct Fetch {
+    pub(crate) peer: AuthorKey,
+    pub(crate) id: u64,
+    pub(crate) space: SpaceId,
+    pub(crate) wants: Vec<Want>,
+    pub(crate) bytes_max: Option<u64>,
+}
+
+/// Fetches that wait for their turn.
+#[derive(Default)]
+pub(crate) struct Fetches {
+    pub(super) waiting: VecDeque<Fetch>,
+    /// Whose turn was last.
+    pub(super) served: Option<SpaceId>,
+}
+
+impl Fetches {
+    /// Keeps a fetch until its turn. Gives the answer where there is no place.
+    pub(crate) fn put_off(&mut self, mut fetch: Fetch) -> Option<Response> {
+        let of_space = self.waiting.iter().filter(|waiting| waiting.space == fetch.space).count();
+        if self.waiting.len() >= WAITING_MAX || of_space >= WAITING_OF_SPACE_MAX {
+            return Some(Response::Busy { retry_after_ms: FULL_RETRY_MS });
+        }
+        fetch.wants.truncate(FETCH_WANTS_MAX);
+        fetch.wants.shrink_to_fit();
+        self.waiting.push_back(fetch);
+        None
+    }
+
+    /// Takes the fetch that waits longest in the space whose turn it is.
+    pub(super) fn take(&mut self) -> Option<Fetch> {
+        let spaces = || self.waiting.iter().map(|fetch| fetch.space);
+        let space = spaces().filter(|space| Some(*space) > self.served).min().or_else(|| spaces().min())?;
+        let first = self.waiting.iter().position(|fetch| fetch.space == space)?;
+        self.served = Some(space);
+        self.waiting.remove(first)
+    }
+
+    /// Whether none waits.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    /// Drops those of a peer that is gone.
+    pub(crate) fn forget(&mut self, peer: AuthorKey) {
+        self.waiting.retain(|fetch| fetch.peer != peer);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn put_off(fetches: &mut Fetches, space: u8, id: u64) -> bool {
+        let (peer, space) = (AuthorKey([1; 32]), SpaceId([space; 32]));
+        fetches.put_off(Fetch { peer, id, space, wants: Vec::new(), bytes_max: None }).is_none()
+    }
+
+    #[test]
+    fn a_small_space_waits_for_one_fetch_of_a_large_one_and_keeps_its_place() {
+        let mut fetches = Fetches::default();
+        let large = (0..1_000).filter(|id| put_off(&mut fetches, 1, *id)).count();
+        assert_eq!(large, WAITING_OF_SPACE_MAX);
+        assert!(put_off(&mut fetches, 2, 1_000) && put_off(&mut fetches, 2, 1_001));
+        let mut served = || fetches.take().map(|fetch| fetch.id);
+        assert_eq!([served(), served(), served(), served(), served()], [0, 1_000, 1, 1_001, 2].map(Some));
+        assert_eq!(std::iter::from_fn(served).count(), large - 3);
+    }
+}

@@ -1,0 +1,101 @@
+//! Notices that wait to be sent. Each peer has one in flight, and acknowledgements that wait meanwhile are merged.
+//!
+//! Delivery is best effort: confirmation requests and views are repeated by their senders.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::exchange::confirm::Envelope;
+use crate::exchange::notice::{NOTICE_ITEMS_MAX, Notice};
+use crate::id::{AuthorKey, SpaceId};
+use crate::limits::SPACES_MAX;
+
+/// Notices that wait for one peer: a view and some heartbeats for every space. Further ones are dropped.
+const QUEUED_MAX: usize = 2 * SPACES_MAX;
+
+/// Attempts to tell a peer that this node depends on its connection, or no longer does.
+const SENDS_MAX: u8 = 4;
+
+/// One queue for each connected peer that has not refused a notice as unsupported.
+#[derive(Default)]
+pub(crate) struct Outbox(BTreeMap<AuthorKey, Queue>);
+
+#[derive(Default)]
+struct Queue {
+    notices: VecDeque<Notice>,
+    in_flight: bool,
+    /// What the peer was last told about this node's connections.
+    well_connected: bool,
+    /// How often it is still told so again if that is lost.
+    repeats: u8,
+}
+
+impl Outbox {
+    pub(crate) fn open(&mut self, peer: AuthorKey) {
+        self.0.insert(peer, Queue::default());
+    }
+
+    pub(crate) fn close(&mut self, peer: AuthorKey) {
+        self.0.remove(&peer);
+    }
+
+    pub(crate) fn push(&mut self, peer: AuthorKey, notice: Notice) {
+        if let Some(queue) = self.0.get_mut(&peer).filter(|queue| queue.notices.len() < QUEUED_MAX) {
+            queue.notices.push_back(notice);
+        }
+    }
+
+    /// How many notices wait for a peer; `None` if it takes none.
+    pub(crate) fn queued(&self, peer: AuthorKey) -> Option<usize> {
+        self.0.get(&peer).map(|queue| queue.notices.len())
+    }
+
+    pub(crate) fn push_ack(&mut self, peer: AuthorKey, space: SpaceId, ack: Envelope, hops: u8) {
+        match self.0.get_mut(&peer).and_then(|queue| queue.notices.back_mut()) {
+            Some(Notice::Acks { space: of, acks }) if *of == space && acks.len() < NOTICE_ITEMS_MAX => {
+                acks.push((ack, hops))
+            }
+            _ => self.push(peer, Notice::Acks { space, acks: vec![(ack, hops)] }),
+        }
+    }
+
+    /// Drops the heartbeats that were queued for an earlier view of the peer.
+    pub(crate) fn drop_heartbeats(&mut self, peer: AuthorKey, of: SpaceId) {
+        if let Some(queue) = self.0.get_mut(&peer) {
+            queue
+                .notices
+                .retain(|notice| !matches!(notice, Notice::Heartbeats { space, .. } if *space == of));
+        }
+    }
+
+    /// Whether a notice pushed now would be the next to be sent.
+    pub(crate) fn is_idle(&self, peer: AuthorKey) -> bool {
+        self.0.get(&peer).is_some_and(|queue| queue.notices.is_empty())
+    }
+
+    /// The notice in flight was answered or lost.
+    pub(crate) fn settle(&mut self, peer: AuthorKey, is_answered: bool) {
+        if let Some(queue) = self.0.get_mut(&peer) {
+            queue.in_flight = false;
+            queue.repeats = if is_answered { 0 } else { queue.repeats.saturating_sub(1) };
+        }
+    }
+
+    /// The notices to send now. A change in whether this node is well connected goes first.
+    pub(super) fn take_ready(&mut self, well_connected: bool) -> Vec<(AuthorKey, Notice)> {
+        let idle = self.0.iter_mut().filter(|(_, queue)| !queue.in_flight);
+        idle.filter_map(|(peer, queue)| {
+            let is_news = std::mem::replace(&mut queue.well_connected, well_connected) != well_connected;
+            if is_news {
+                queue.repeats = SENDS_MAX;
+            }
+            let notice = if queue.repeats > 0 {
+                Notice::WellConnected(well_connected)
+            } else {
+                queue.notices.pop_front()?
+            };
+            queue.in_flight = true;
+            Some((*peer, notice))
+        })
+        .collect()
+    }
+}

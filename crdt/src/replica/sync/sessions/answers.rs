@@ -1,0 +1,108 @@
+//! How a sync session continues after an answer or a failure.
+
+use std::time::Duration;
+
+use rand_chacha::rand_core::Rng;
+
+use super::standoff::Holdings;
+use super::{Goal, Goals, REPAIR_BUSY, REPAIR_RETRY, REPAIR_RETRY_DOUBLINGS, Sessions, Task};
+use crate::exchange::Reconciliation;
+use crate::history::ItemKey;
+use crate::id::{Actor, AuthorKey, DocumentName, SpaceId};
+use crate::jitter::between;
+use crate::replica::step::Step;
+use crate::time::Moment;
+
+impl Sessions<'_> {
+    /// Ends a dialogue before its time; another one follows later.
+    pub(crate) fn dialogue_failed(&mut self, now: Moment, key: AuthorKey, retry: Option<Duration>) {
+        let Some(peer) = self.state.peers.get_mut(&key) else { return };
+        peer.running = false;
+        peer.tasks.clear();
+        let doubled = REPAIR_RETRY * 2_u32.pow(peer.failures.min(REPAIR_RETRY_DOUBLINGS));
+        peer.failures = peer.failures.saturating_add(1);
+        let delay = retry.map_or(doubled, |retry| retry.clamp(REPAIR_BUSY.0, REPAIR_BUSY.1));
+        peer.due = now + between(self.context.rng, delay, delay * 3 / 2);
+    }
+
+    pub(crate) fn push_task(&mut self, key: AuthorKey, task: Task) {
+        if let Some(peer) = self.state.peers.get_mut(&key) {
+            // What was just learnt comes before what was planned earlier.
+            peer.tasks.push_front(task);
+        }
+    }
+
+    pub(crate) fn reconcile_on(
+        &mut self,
+        step: &Step<'_>,
+        key: AuthorKey,
+        space: SpaceId,
+        holdings: Holdings,
+        run: Box<Reconciliation>,
+    ) {
+        if !run.is_done() {
+            self.push_task(key, Task::Reconcile { space, holdings, run });
+            return;
+        }
+        let is_complete = run.is_complete();
+        let Reconciliation { wants, offers, forked, .. } = *run;
+        let now = step.now.monotonic;
+        let forked: Vec<_> =
+            forked.into_iter().filter_map(|item| Some((item, self.unproven_fork(space, item)?))).collect();
+        let Some(peer) = self.state.peers.get(&key) else { return };
+        let takes = !self.is_full(space);
+        let wants =
+            wants.into_iter().filter(|(item, seq)| takes && !peer.is_refused(now, (space, *item), *seq));
+        let mut goals: Goals = wants.map(|(item, seq)| (item, Goal::Reach(seq))).collect();
+        for (item, seq) in forked {
+            if !peer.is_refused(now, (space, item), seq) {
+                goals.insert(item, Goal::Contradict(seq));
+            }
+        }
+        // Without room what else the other side has more of would not be fetched either.
+        if goals.is_empty() && (is_complete || !takes) {
+            self.stand_off(now, key, space, holdings);
+        } else {
+            self.end_standoff(key, space);
+        }
+        if !offers.is_empty() {
+            let items = offers.into_iter().map(|offer| offer.mine).collect();
+            self.push_task(key, Task::Offer { space, items });
+        }
+        if !goals.is_empty() {
+            self.push_task(key, Task::Fetch { space, goals });
+        }
+    }
+
+    /// From where to fetch a differing item's other branch, unless the fork is already proven there.
+    fn unproven_fork(&mut self, space: SpaceId, item: ItemKey) -> Option<u64> {
+        let space = self.context.spaces.get(&space)?;
+        let item = space.items.item(item)?;
+        match space.forks.cut(&item.document, item.actor) {
+            None => Some(item.tip.seq),
+            // The branches part before the known cut. Random probes find the place in a logarithmic number of rounds.
+            Some(cut) => (item.tip.seq < cut).then(|| 1 + self.context.rng.next_u64() % item.tip.seq.max(1)),
+        }
+    }
+
+    /// Plans to ask a peer for its other change at `seq`, which proves a fork.
+    pub(crate) fn plan_contradiction(
+        &mut self,
+        now: Moment,
+        key: AuthorKey,
+        space: SpaceId,
+        document: &DocumentName,
+        actor: Actor,
+        seq: u64,
+    ) {
+        let (item, is_full) = (ItemKey::of(document, actor), self.is_full(space));
+        if let Some(peer) = self.state.peers.get_mut(&key) {
+            // For a proof that was refused there is no more room than then.
+            if is_full && peer.is_refused(now, (space, item), seq) {
+                return;
+            }
+            peer.plan_fetch(space, Goals::from([(item, Goal::Contradict(seq))]));
+        }
+        self.repair_soon(now, key);
+    }
+}

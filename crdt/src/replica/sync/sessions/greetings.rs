@@ -1,0 +1,117 @@
+//! What two nodes compare first: greetings, and the statements of their charters.
+
+use std::collections::BTreeMap;
+
+use rand_chacha::rand_core::Rng;
+
+use super::standoff::Holdings;
+use super::{Pull, REPAIR_LATER, Sessions, Task};
+use crate::charter::VerifiedStatement;
+use crate::exchange::{Greeting, Reconciliation, greeting_tag};
+use crate::id::{AuthorKey, SpaceId};
+use crate::jitter::between;
+use crate::replica::space::Space;
+use crate::time::Moment;
+
+impl Sessions<'_> {
+    /// Plans to ask for the statements of common spaces that differ, and to show a peer that it is a member.
+    pub(crate) fn plan_statements(&mut self, key: AuthorKey, theirs: &BTreeMap<SpaceId, Greeting>) {
+        let own = self.context.identity.key();
+        let Some(peer) = self.state.peers.get_mut(&key) else { return };
+        for space in self.context.spaces.values() {
+            // A removed key is served nothing, so its removal is pushed: to it, and by it if it removed itself.
+            let removed = if space.charter.is_member(key) { own } else { key };
+            if space.charter.is_removed(removed) && peer.pushed.insert(space.id) {
+                let ids = space.charter.proof_of_removal(removed).collect();
+                peer.tasks.push_back(Task::Push { space: space.id, ids });
+                continue;
+            }
+            match theirs.get(&space.id) {
+                Some(greeting) if greeting.statements != space.charter.fingerprint() => {
+                    let pull = Pull::new(&space.charter);
+                    peer.tasks.push_back(Task::Statements { space: space.id, pull });
+                }
+                // The peer may not know yet that this node is a member: show it, once, and greet anew.
+                None if space.charter.is_member(key)
+                    && space.charter.is_member(own)
+                    && peer.pushed.insert(space.id) =>
+                {
+                    let ids = space.charter.statements().map(VerifiedStatement::id).collect();
+                    peer.tasks.push_back(Task::Push { space: space.id, ids });
+                    peer.tasks.push_back(Task::Hello);
+                }
+                // Hosts that approved their own joins know nothing of each other. A stranger sees only this join.
+                None if !space.charter.is_member(key) && !peer.introduced.contains(&space.id) => {
+                    if let Some(join) = space.charter.self_approved_join(own) {
+                        peer.introduced.insert(space.id);
+                        peer.tasks.push_back(Task::Push { space: space.id, ids: [join].into() });
+                        peer.tasks.push_back(Task::Hello);
+                    }
+                }
+                Some(_) | None => {}
+            }
+        }
+    }
+
+    /// Syncs soon with the peers whose membership may have changed, and lets statements be pushed to them once more.
+    pub(crate) fn show_charter_again(&mut self, space: SpaceId, is_affected: impl Fn(&AuthorKey) -> bool) {
+        for key in self.state.peers.keys().copied().filter(is_affected).collect::<Vec<_>>() {
+            self.state.peers.entry(key).and_modify(|peer| {
+                peer.pushed.remove(&space);
+            });
+            self.repair_soon(self.context.now, key);
+        }
+    }
+
+    /// Plans to compare the items of common spaces that differ, where that may bring something.
+    pub(crate) fn plan_comparisons(
+        &mut self,
+        now: Moment,
+        key: AuthorKey,
+        theirs: &BTreeMap<SpaceId, Greeting>,
+    ) {
+        let (mut tasks, mut equal) = (Vec::new(), Vec::new());
+        let mut common: Vec<(&SpaceId, &Greeting)> = theirs.iter().collect();
+        if let Some(peer) = self.state.peers.get(&key) {
+            common.sort_by_key(|(space, _)| peer.pace.place(**space));
+        }
+        for (id, greeting) in common {
+            let Some(space) = self.context.spaces.get(id) else { continue };
+            let holdings = Holdings { mine: space.items.fingerprint(), theirs: greeting.items };
+            if holdings.mine == holdings.theirs {
+                equal.push(*id);
+            } else if !self.is_standoff(now, key, *id, greeting.items) {
+                let run = Box::new(Reconciliation::new(&space.items, self.context.rng.next_u64()));
+                tasks.push(Task::Reconcile { space: *id, holdings, run });
+            }
+        }
+        let own = self.context.identity.key();
+        let Some(peer) = self.state.peers.get_mut(&key) else { return };
+        for space in equal {
+            peer.standoffs.remove(&space);
+        }
+        // Both sides greet when a connection comes up: only one then compares everything.
+        if !peer.greeting || own < key {
+            peer.tasks.extend(tasks);
+        } else if !tasks.is_empty() {
+            let due = now + between(self.context.rng, REPAIR_LATER.1, REPAIR_LATER.1 * 2);
+            peer.due = peer.due.min(due);
+        }
+    }
+}
+
+/// How a peer is greeted in those of these spaces that this node is a member of.
+pub(crate) fn greetings_for<'s>(
+    own: AuthorKey,
+    peer: AuthorKey,
+    spaces: impl Iterator<Item = &'s Space>,
+) -> Vec<Greeting> {
+    let shared = spaces.filter(|space| space.charter.is_member(own));
+    shared
+        .map(|space| Greeting {
+            tag: greeting_tag(space.id, own, peer),
+            statements: space.charter.fingerprint(),
+            items: space.items.fingerprint(),
+        })
+        .collect()
+}

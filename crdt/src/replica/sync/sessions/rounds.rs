@@ -1,0 +1,94 @@
+//! Fetches a document that has more wanted runs than fit into one request.
+//!
+//! Runs are listed by hash, so any page of them depends on the others. But an answer starts with the earliest runs of its
+//! page. Each *round* therefore probes every page once, and then fetches the runs that came first, together, until they
+//! depend on a later one. The earliest missing delta is always among them, so every round makes progress.
+
+use std::collections::BTreeSet;
+use std::mem::take;
+
+use super::Goals;
+use crate::history::ItemKey;
+use crate::limits::FETCH_WANTS_MAX;
+
+/// Runs of one page that count as early. An honest answer has fewer, and the bound makes the probing end.
+const EARLY_MAX: usize = FETCH_WANTS_MAX / 8;
+
+/// One round for one document.
+#[derive(Default)]
+pub(crate) struct Round {
+    unprobed: Goals,
+    early: Goals,
+    late: Goals,
+    has_begun: bool,
+    is_probed: bool,
+    has_grown: bool,
+}
+
+impl Round {
+    /// Takes the documents that need rounds out of `goals`.
+    pub(super) fn split_off(goals: &mut Goals) -> Vec<Self> {
+        let keys =
+            if goals.len() > FETCH_WANTS_MAX { Vec::from_iter(goals.keys().copied()) } else { Vec::new() };
+        let documents = keys.chunk_by(|one, next| one.document() == next.document());
+        let large = documents.filter(|keys| keys.len() > FETCH_WANTS_MAX);
+        let taken = large.map(|keys| keys.iter().filter_map(|key| goals.remove_entry(key)).collect());
+        taken.map(|unprobed| Self { unprobed, ..Self::default() }).collect()
+    }
+
+    /// One of its runs, unless it has begun.
+    pub(super) fn first(&self) -> Option<ItemKey> {
+        self.unprobed.keys().next().copied().filter(|_| !self.has_begun)
+    }
+
+    /// The runs to ask for next. None at the end of the round.
+    pub(super) fn next_page(&mut self) -> Option<Goals> {
+        self.has_begun = true;
+        if self.unprobed.is_empty() && self.early.len() > FETCH_WANTS_MAX {
+            self.unprobed = take(&mut self.early);
+        }
+        self.is_probed = self.unprobed.is_empty();
+        let page = match self.is_probed {
+            true => take(&mut self.early),
+            false => std::iter::from_fn(|| self.unprobed.pop_first()).take(FETCH_WANTS_MAX).collect(),
+        };
+        (!page.is_empty()).then_some(page)
+    }
+
+    /// Takes a page back, given the runs that its answer had deltas of and whether the document grew by them.
+    pub(crate) fn answered(&mut self, page: Goals, told: &BTreeSet<ItemKey>, has_grown: bool) {
+        self.has_grown |= has_grown;
+        let early: BTreeSet<_> =
+            page.keys().filter(|key| told.contains(*key)).take(EARLY_MAX).copied().collect();
+        for (key, goal) in page {
+            let is_early = if self.is_probed { has_grown } else { early.contains(&key) };
+            if is_early { &mut self.early } else { &mut self.late }.insert(key, goal);
+        }
+    }
+
+    /// What is left for another round. Nothing if this one brought nothing.
+    pub(super) fn rest(self) -> Goals {
+        if self.has_grown { self.late } else { Goals::new() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::replica::sync::sessions::Goal;
+
+    #[test]
+    fn a_round_ends_although_a_peer_answers_with_every_run() {
+        let key = |number: u128| ItemKey(number.to_be_bytes());
+        let mut goals: Goals =
+            (0..20_000).chain([u128::MAX]).map(|number| (key(number), Goal::Reach(1))).collect();
+        let (mut round, mut pages) = (Round::split_off(&mut goals).remove(0), 0);
+        assert_eq!(goals.len(), 1, "another document stays");
+        while let Some(page) = round.next_page() {
+            assert!(page.len() <= FETCH_WANTS_MAX);
+            pages += 1;
+            round.answered(page.clone(), &page.into_keys().collect(), false);
+        }
+        assert_eq!((pages, round.rest().len()), (20 + 3 + 1, 0));
+    }
+}

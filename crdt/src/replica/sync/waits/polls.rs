@@ -1,0 +1,43 @@
+//! The confirmation requests that this node has gossiped lately.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use super::state::Question;
+use crate::id::SpaceId;
+use crate::time::Moment;
+
+/// Least time between two requests. Waits that begin meanwhile share the next one.
+const SPACING: Duration = Duration::from_millis(50);
+/// Requests whose acknowledgements still count: those of 12 seconds at the highest rate.
+const OPEN_MAX: usize = 256;
+
+#[derive(Default)]
+pub(crate) struct Polls {
+    open: VecDeque<((SpaceId, [u8; 32]), Question)>,
+    serial: u64,
+    next_at: Moment,
+}
+
+impl Polls {
+    /// When the next request may be sent.
+    pub(super) fn next_at(&self) -> Moment {
+        self.next_at
+    }
+
+    /// Starts a request and returns its serial number.
+    pub(super) fn begin(&mut self, now: Moment) -> u64 {
+        self.next_at = now + SPACING;
+        self.serial += 1;
+        self.serial
+    }
+
+    pub(super) fn remember(&mut self, space: SpaceId, digest: [u8; 32], question: Question) {
+        self.open.push_front(((space, digest), question));
+        self.open.truncate(OPEN_MAX);
+    }
+
+    pub(super) fn find(&self, space: SpaceId, digest: [u8; 32]) -> Option<&Question> {
+        self.open.iter().find(|(id, _)| *id == (space, digest)).map(|(_, question)| question)
+    }
+}
