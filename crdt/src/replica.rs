@@ -24,6 +24,7 @@ mod members;
 mod options;
 mod report;
 mod space;
+mod spaces;
 mod status;
 mod step;
 mod sync;
@@ -264,7 +265,7 @@ impl<S: Store> Replica<S> {
     /// Turns the effects of a step that is not durable into refusals, and reads the store again.
     fn fail(&mut self, now: Now, mut effects: Vec<Effect>, error: &StoreError) -> Vec<Effect> {
         self.core.doubted = true;
-        let waiting = self.core.give_compaction_up();
+        let waiting = self.core.compaction.abort();
         if !is_planted("write-on-after-failed-commit") {
             self.stale = self.core.load_store(&self.store, now).is_err();
         }

@@ -1,6 +1,6 @@
 //! Everything the replica knows besides its store; handlers in the sibling modules connect its components.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
@@ -8,10 +8,13 @@ use rand_chacha::rand_core::SeedableRng;
 use super::documents::cache::Documents;
 use super::documents::entries::state::Entries;
 use super::documents::loads::state::Loads;
+use super::documents::request_ids::RequestIds;
 use super::effect::{Effect, Note, Refusal};
-use super::maintenance::compaction::state::Compaction;
+use super::maintenance::compaction::Compaction;
+use super::maintenance::purge::Purge;
 use super::options::Options;
-use super::space::{Room, Space, still_leaving};
+use super::space::{Room, Space};
+use super::spaces::Spaces;
 use super::step::Step;
 use super::sync::compare::state::Comparing;
 use super::sync::fetches::state::Fetches;
@@ -27,7 +30,7 @@ use crate::gossip::Screener;
 use crate::id::{AuthorKey, DocumentName, SpaceId};
 use crate::identity::Identity;
 use crate::presence::Everybody;
-use crate::store::tables::{META_KEY, MetaRecord, SpaceIndex, SpaceRecord, record, walk_prefix};
+use crate::store::tables::{META_KEY, MetaRecord, SpaceRecord, record, walk_prefix};
 use crate::store::{StoreError, StoreRead, Table, Timeline};
 use crate::time::{Moment, Now};
 use crate::view::{DocumentKey, WriterView};
@@ -49,9 +52,10 @@ pub(super) struct Core {
     pub(super) rng: ChaCha8Rng,
     pub(super) nonces: NonceSource,
     pub(super) screener: Screener,
-    pub(super) spaces: BTreeMap<SpaceId, Space>,
+    pub(super) spaces: Spaces,
     pub(super) documents: Documents,
     pub(super) loads: Loads,
+    pub(super) request_ids: RequestIds,
     pub(super) entries: BTreeMap<SpaceId, Entries>,
     pub(super) repair: Repair,
     /// Peers' questions for deltas that wait for their turn.
@@ -72,10 +76,7 @@ pub(super) struct Core {
     pub(super) arrival: u64,
     pub(super) now: Moment,
     pub(super) compaction: Compaction,
-    /// Spaces that were left and of which rows remain.
-    pub(super) leaving: BTreeSet<SpaceIndex>,
-    /// The number the next space gets: one that this process never used, since caches go by it.
-    pub(super) next_space: u32,
+    pub(super) purge: Purge,
     commit: u64,
     pub(super) upkeep: Upkeep,
 }
@@ -97,9 +98,10 @@ impl Core {
             rng: ChaCha8Rng::from_seed(seed),
             nonces,
             screener: Screener::default(),
-            spaces: BTreeMap::new(),
+            spaces: Spaces::default(),
             documents: Documents::new(),
             loads: Loads::default(),
+            request_ids: RequestIds::new(now.monotonic),
             entries: BTreeMap::new(),
             repair: Repair::default(),
             fetches: Fetches::default(),
@@ -116,8 +118,7 @@ impl Core {
             arrival: 0,
             now: now.monotonic,
             compaction: Compaction::new(now.monotonic),
-            leaving: BTreeSet::new(),
-            next_space: 0,
+            purge: Purge::new(now.monotonic),
             commit: 0,
             upkeep: Upkeep::new(now.monotonic),
         };
@@ -162,10 +163,9 @@ impl Core {
             }
             space.refresh_key(&mut self.rng, &self.screener);
         }
-        self.spaces = spaces;
-        self.leaving = still_leaving(store)?;
-        let used = self.spaces.values().map(|space| space.index).chain(self.leaving.iter().copied());
-        self.next_space = used.map(|index| index.0.saturating_add(1)).fold(self.next_space, u32::max);
+        *self.spaces = spaces;
+        self.purge.reload(store)?;
+        self.spaces.reserve_indexes(self.purge.indexes());
         (self.commit, self.arrival) = (meta.commit, meta.arrival);
         self.now = now.monotonic;
         self.documents.reload(store, self.spaces.values().map(|space| space.index), &meta, self.now)?;
@@ -192,7 +192,7 @@ impl Core {
     }
 
     pub(super) fn space(&self, space: SpaceId) -> Result<&Space, Refusal> {
-        self.spaces.get(&space).ok_or(Refusal::UnknownSpace(space))
+        self.spaces.require(space)
     }
 
     pub(super) fn document_key(

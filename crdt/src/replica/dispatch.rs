@@ -131,7 +131,7 @@ impl Core {
             LocalRequest::CreateSpace { name, nonce, epoch_key } => {
                 self.create_space(step, name, nonce, epoch_key)
             }
-            LocalRequest::Compact => match self.compact(step, ticket) {
+            LocalRequest::Compact => match self.compaction.request(step, self.arrival, ticket) {
                 Ok(()) => return,
                 Err(refusal) => Err(refusal),
             },

@@ -16,8 +16,8 @@ use crate::incarnation::{Incarnation, VerifiedIncarnation};
 use crate::presence::{Presence, Progress};
 use crate::seal::{self, EpochKey};
 use crate::store::tables::{
-    DocumentRecord, LEAVING_PREFIX, SpaceIndex, SpaceRecord, delta_key, document_record, frontier_key,
-    named_key, record, walk_prefix,
+    DocumentRecord, SpaceIndex, SpaceRecord, delta_key, document_record, frontier_key, named_key, record,
+    walk_prefix,
 };
 use crate::store::{StoreError, StoreRead, Table, cache};
 use crate::time::{Moment, Now};
@@ -334,22 +334,4 @@ impl Space {
             writer.unstored = None;
         }
     }
-}
-
-/// The spaces that were left and of which rows remain.
-///
-/// # Errors
-/// [`StoreError`] of the store.
-pub(super) fn still_leaving(
-    store: &dyn StoreRead,
-) -> Result<std::collections::BTreeSet<SpaceIndex>, StoreError> {
-    let mut leaving = std::collections::BTreeSet::new();
-    crate::store::tables::walk_prefix(store, Table::Meta, LEAVING_PREFIX, |key, _| {
-        let number = key.get(LEAVING_PREFIX.len()..).and_then(|number| number.try_into().ok());
-        let number = number
-            .ok_or_else(|| StoreError::Corrupt("the mark of a space that was left is malformed".into()))?;
-        leaving.insert(SpaceIndex(u32::from_be_bytes(number)));
-        Ok(())
-    })?;
-    Ok(leaving)
 }

@@ -9,8 +9,8 @@ use crate::chunk::ChangeChunk;
 use crate::document::LocalChange;
 use crate::id::{Actor, AuthorKey, DocumentName, SpaceId};
 use crate::limits::{DELTA_BYTES_MAX, DELTA_CHANGES_MAX};
-use crate::store::StoreRead;
 use crate::store::tables::Transaction;
+use crate::store::{StoreError, StoreRead};
 use crate::time::{Now, WallTime};
 use crate::view::DocumentKey;
 
@@ -104,6 +104,13 @@ impl<'s> Step<'s> {
 
     pub(super) fn note(&mut self, note: Note) {
         self.effects.push(Effect::Note(note));
+    }
+
+    /// Runs one independent part of the step. A store error is reported and does not stop the other parts.
+    pub(super) fn attempt(&mut self, part: impl FnOnce(&mut Self) -> Result<(), StoreError>) {
+        if let Err(error) = part(self) {
+            self.note(Note::StoreFault { error });
+        }
     }
 
     pub(super) fn touch(&mut self, space: SpaceId, document: &DocumentName, touch: Touch) {

@@ -11,23 +11,16 @@ use std::time::Duration;
 
 use self::state::{DROP_IDLE_EVERY, SIGHTINGS_STORED_EVERY};
 use super::core::Core;
-use super::effect::{Effect, Note};
+use super::effect::Effect;
 use super::event::Action;
 use super::step::Step;
 use crate::connect::ConnectAction;
 use crate::id::AuthorKey;
-use crate::limits::REQUEST_MEMORY;
 use crate::presence::{Everybody, Reason, Sighting, State};
-use crate::store::tables::{RequestRecord, record};
-use crate::store::{KeyRange, StoreError, StoreRead, Table};
-use crate::time::{Moment, Now, WallTime};
+use crate::store::tables::record;
+use crate::store::{StoreError, StoreRead, Table};
+use crate::time::Moment;
 
-/// Least time between two rounds over remembered requests that drop what has expired.
-const FORGET_REQUESTS_EVERY: Duration = Duration::from_secs(60);
-/// Between two pages of a round.
-const FORGET_REQUESTS_PAUSE: Duration = Duration::from_secs(1);
-/// Remembered requests looked at in one page.
-const FORGET_REQUESTS_ROWS: usize = 512;
 /// Sustained interval between writes of peers' addresses, so that flapping peers cause few commits.
 const PEERS_STORED_EVERY: Duration = Duration::from_secs(2);
 /// Writes allowed ahead of that rate, so that a new address is normally durable in the step that learns it.
@@ -44,10 +37,10 @@ impl Core {
     /// What time alone brings about.
     pub(super) fn tick(&mut self, step: &mut Step<'_>) {
         let now = step.now.monotonic;
-        self.part(step, Self::admit_ripe);
+        step.attempt(|step| self.admit_ripe(step));
         self.sweep_tick(step);
         self.rekey_tick(step);
-        self.part(step, Self::forks_tick);
+        step.attempt(|step| self.forks_tick(step));
         let mut from = Bound::Unbounded;
         while let Some((space, held)) = self.spaces.range_mut((from, Bound::Unbounded)).next() {
             let space = *space;
@@ -69,14 +62,14 @@ impl Core {
         self.connect_tick(step);
         self.serve_fetch(step);
         self.sessions().repair_news(now);
-        self.part(step, |core, step| core.sessions().repair_tick(step));
+        step.attempt(|step| self.sessions().repair_tick(step));
         self.wait_tick(step);
         self.compare_tick(step);
         self.entries_tick(step.now);
         self.send_views(step);
         self.send_notices(step);
-        self.part(step, Self::leave_tick);
-        self.part(step, Self::compact_tick);
+        step.attempt(|step| self.purge.tick(step, &self.repair));
+        step.attempt(|step| self.compaction.tick(step, &self.spaces, self.arrival, &self.repair));
         self.check_tick(step);
         if now >= self.upkeep.store_sightings_at {
             self.upkeep.store_sightings_at = now + SIGHTINGS_STORED_EVERY;
@@ -94,21 +87,7 @@ impl Core {
             self.upkeep.drop_idle_at = now + DROP_IDLE_EVERY;
             self.documents.drop_idle();
         }
-        if self.upkeep.forget_requests_at.is_some_and(|at| at <= now) {
-            self.upkeep.forget_requests_at = Some(now + FORGET_REQUESTS_EVERY);
-            self.part(step, Self::forget_requests);
-        }
-    }
-
-    /// Does one part; rows that it cannot read keep no other from its turn.
-    pub(super) fn part(
-        &mut self,
-        step: &mut Step<'_>,
-        part: impl FnOnce(&mut Self, &mut Step<'_>) -> Result<(), StoreError>,
-    ) {
-        if let Err(error) = part(self, step) {
-            step.note(Note::StoreFault { error });
-        }
+        step.attempt(|step| self.request_ids.tick(step));
     }
 
     /// Tells the connect policy about one member: whoever is away in every space it shares with this
@@ -170,9 +149,7 @@ impl Core {
         self.connect.forget_stored();
         self.repair.store_failed(now, &mut self.rng);
         self.upkeep.store_peers_at = now + TOLD_AGAIN_AFTER;
-        // What was forgotten may be there again.
-        self.upkeep.forget_after.clear();
-        self.upkeep.forget_requests_at = Some(now + FORGET_REQUESTS_EVERY);
+        self.request_ids.commit_failed(now);
     }
 
     /// Whether the store does not know yet what is new about peers and members.
@@ -215,54 +192,6 @@ impl Core {
         }
     }
 
-    /// Drops remembered requests that have expired, a page at a time, round and round. After a round the
-    /// next begins when the first of those left expires, if any is left.
-    fn forget_requests(&mut self, step: &mut Step<'_>) -> Result<(), StoreError> {
-        let (now, time) = (step.now, self.request_time(step.now));
-        let after = std::mem::take(&mut self.upkeep.forget_after);
-        let range = KeyRange { start: Bound::Excluded(after.as_slice()), end: Bound::Unbounded };
-        let rows = step.transaction.rows(Table::Requests, range, FORGET_REQUESTS_ROWS)?;
-        let more = rows.len() == FORGET_REQUESTS_ROWS;
-        if more {
-            self.upkeep.forget_after = rows.last().map(|(key, _)| key.clone()).unwrap_or_default();
-        }
-        for (key, value) in rows {
-            match record::<RequestRecord>(&value, "request record") {
-                Ok(known) if known.expires >= time => {
-                    let first = self.upkeep.first_expiry.get_or_insert(known.expires);
-                    *first = known.expires.min(*first);
-                }
-                Ok(_) => step.transaction.remove(Table::Requests, key),
-                // A damaged row remembers nothing, and would be met again in each round.
-                Err(error) => {
-                    step.transaction.remove(Table::Requests, key);
-                    step.note(Note::StoreFault { error });
-                }
-            }
-        }
-        self.upkeep.forget_requests_at = if more {
-            Some(now.monotonic + FORGET_REQUESTS_PAUSE)
-        } else {
-            self.upkeep.first_expiry.take().map(|first| {
-                let left = u64::try_from(first.0.saturating_sub(time.0)).unwrap_or(0);
-                now.monotonic + FORGET_REQUESTS_EVERY.max(Duration::from_millis(left.saturating_add(1)))
-            })
-        };
-        Ok(())
-    }
-
-    /// The time by which remembered requests expire.
-    pub(super) fn request_time(&mut self, now: Now) -> WallTime {
-        self.upkeep.clocks.time(now)
-    }
-
-    /// A request was remembered until `expires`.
-    pub(super) fn remembers_request(&mut self, now: Moment, expires: WallTime) {
-        // The round under way may be past its row already.
-        self.upkeep.first_expiry.get_or_insert(expires);
-        self.upkeep.forget_requests_at.get_or_insert(now + REQUEST_MEMORY);
-    }
-
     /// When time alone will bring something about.
     pub(super) fn next_wakeup(&self) -> Moment {
         let presence = self.spaces.values().filter_map(|space| space.presence.next_wakeup());
@@ -274,15 +203,15 @@ impl Core {
             .chain(self.spaces.values().any(|space| space.routes.has_unanswered()).then_some(self.now))
             .chain(self.compare_wakeup())
             .chain(self.entries.values().filter_map(|entries| entries.next_wakeup()))
-            .chain(self.compact_wakeup())
+            .chain(self.compaction.wakeup(self.now, self.arrival, &self.repair))
             .chain(self.documents.wakeup())
-            .chain(self.leave_wakeup())
+            .chain(self.purge.wakeup(&self.repair))
             .chain(self.sweep_wakeup())
             .chain(self.forks_wakeup())
             .chain((!self.fetches.is_empty()).then_some(self.now))
             .chain(self.is_to_be_stored().then_some(self.upkeep.store_peers_at))
             .chain(self.documents.may_drop_idle().then_some(self.upkeep.drop_idle_at))
-            .chain(self.upkeep.forget_requests_at)
+            .chain(self.request_ids.wakeup())
             .fold(Moment(u64::MAX), Moment::min)
     }
 }

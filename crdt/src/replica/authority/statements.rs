@@ -2,153 +2,21 @@
 
 use crate::address::Address;
 use crate::budget::{Offence, Usage};
-use crate::charter::{
-    Genesis, InsertError, Inserted, Invite, IssueError, JoinRefused, JoinRequest, Label, StatementBody,
-    Ticket, VerifiedStatement, VoidReason,
-};
+use crate::charter::{InsertError, Inserted, IssueError, VerifiedStatement, VoidReason};
 use crate::exchange::Response;
 use crate::gossip::{Frame, ScreenedStatement, statement_offence};
-use crate::id::{AuthorKey, SpaceId, StatementId};
-use crate::limits::{ADDRESSES_MAX, EXCHANGE_CHUNK_BYTES, SPACES_MAX};
+use crate::id::{AuthorKey, SpaceId};
+use crate::limits::ADDRESSES_MAX;
 use crate::presence::VerifiedBeacon;
 use crate::replica::core::Core;
-use crate::replica::effect::{Counted, Effect, Note, Refusal, Reply, Verdict};
-use crate::replica::input::LocalRequest;
-use crate::replica::space::Space;
+use crate::replica::effect::{Counted, Effect, Note, Refusal, Verdict};
 use crate::replica::step::Step;
 use crate::replica::sync::requests::busy;
-use crate::seal::EpochKey;
-use crate::store::tables::SpaceIndex;
 use crate::store::{StoreError, Table};
-use crate::time::WallTime;
-
-/// Addresses of other members that a ticket can carry.
-const TICKET_PEERS_MAX: usize = 2;
 
 impl Core {
-    /// Makes a space with this node as its founder.
-    pub(crate) fn create_space(
-        &mut self,
-        step: &mut Step<'_>,
-        name: Label,
-        nonce: [u8; 16],
-        key: EpochKey,
-    ) -> Result<Reply, Refusal> {
-        let founders = vec![self.identity.key()];
-        let genesis = Genesis::new(name, step.now.wall, nonce, founders)
-            .map_err(|_| Refusal::TooMany { what: "founders" })?;
-        let id = genesis.space_id();
-        self.hold_space(step, genesis, key, None)?;
-        Ok(Reply::Space(id))
-    }
-
-    fn hold_space(
-        &mut self,
-        step: &mut Step<'_>,
-        genesis: Genesis,
-        key: EpochKey,
-        ticket: Option<Box<Ticket>>,
-    ) -> Result<(), Refusal> {
-        let id = genesis.space_id();
-        if self.spaces.contains_key(&id) {
-            return Err(Refusal::KnownSpace(id));
-        }
-        if self.spaces.len() >= SPACES_MAX {
-            return Err(Refusal::TooMany { what: "spaces" });
-        }
-        let index = SpaceIndex(self.next_space);
-        self.next_space = self.next_space.checked_add(1).ok_or(Refusal::TooMany { what: "spaces" })?;
-        let own = self.identity.key();
-        let space = Space::new(genesis, index, key, ticket, own, step.now);
-        step.transaction.put(Table::Spaces, id.0.to_vec(), &space.record());
-        self.screener.learn_space(id, space.key.clone());
-        step.effects.push(Effect::Subscribe(space.topic));
-        self.spaces.insert(id, space);
-        self.members_changed = true;
-        for (peer, spoke) in
-            self.repair.peers().iter().map(|(key, peer)| (*key, peer.spoke)).collect::<Vec<_>>()
-        {
-            if spoke {
-                self.presence_up(step, id, peer);
-            }
-            self.sessions().repair_now(step.now.monotonic, peer);
-        }
-        Ok(())
-    }
-
-    /// Takes a ticket: holds its space, dials its addresses, and asks members to witness.
-    pub(crate) fn join(&mut self, step: &mut Step<'_>, ticket: Box<Ticket>) -> Result<Reply, Refusal> {
-        let space = ticket.genesis.space_id();
-        for address in ticket.addresses.clone() {
-            // A full list of seeds only means that others are tried instead.
-            self.connect.add_seed(step.now.monotonic, address).ok();
-        }
-        match self.spaces.get_mut(&space) {
-            None => {
-                let (genesis, key) = (ticket.genesis.clone(), ticket.epoch_key.clone());
-                self.hold_space(step, genesis, key, Some(ticket))?;
-            }
-            Some(held)
-                if held.ticket.is_none() && held.charter.has_joined(self.identity.key(), ticket.invite) => {}
-            Some(held) => {
-                held.ticket = Some(ticket);
-                held.join_refused = None;
-                let record = held.record();
-                step.transaction.put(Table::Spaces, space.0.to_vec(), &record);
-            }
-        }
-        for peer in self.repair.peers().keys().copied().collect::<Vec<_>>() {
-            self.sessions().repair_now(step.now.monotonic, peer);
-        }
-        let joined = self.spaces.get(&space).is_some_and(|space| space.ticket.is_none());
-        Ok(Reply::Joining { space, joined })
-    }
-
-    /// Opens an invite and makes its ticket.
-    pub(crate) fn invite(&mut self, step: &mut Step<'_>, request: LocalRequest) -> Result<Reply, Refusal> {
-        let LocalRequest::Invite { space, role, prefix, uses, expires_in, secret } = request else {
-            return Err(Refusal::Internal);
-        };
-        let expires = expires_in.map(|within| {
-            let within = i64::try_from(within.as_millis()).unwrap_or(i64::MAX);
-            WallTime(step.now.wall.0.saturating_add(within))
-        });
-        let body = StatementBody::Invite(Invite { invite_key: secret.key(), role, prefix, uses, expires });
-        let id = self.issue(step, space, body)?;
-        let held = self.space(space)?;
-        let (genesis, key) = (held.charter.genesis().clone(), held.ticket_key.clone());
-        let mut addresses = self.announced_addresses();
-        // Relays serve members only, but the holder of a ticket can join at the relay itself.
-        addresses.iter_mut().for_each(Address::strip_circuit);
-        let members = || self.repair.peers().iter().filter(|(key, _)| held.charter.is_member(**key));
-        // Nobody has dialled this node, so it may be behind NAT without knowing it yet.
-        if members().all(|(_, peer)| !peer.inbound) {
-            let dialled = members().map(|(_, peer)| &peer.address).filter(|address| !address.is_relayed());
-            let new = Vec::from_iter(
-                dialled.filter(|address| !addresses.contains(address)).take(TICKET_PEERS_MAX).cloned(),
-            );
-            addresses.truncate(ADDRESSES_MAX - new.len());
-            addresses.extend(new);
-        }
-        Ok(Reply::Ticket(Box::new(Ticket::new(genesis, key, id, &secret, addresses))))
-    }
-
-    fn announced_addresses(&self) -> Vec<Address> {
+    pub(crate) fn announced_addresses(&self) -> Vec<Address> {
         self.listening.iter().take(ADDRESSES_MAX).cloned().collect()
-    }
-
-    /// Signs, stores and gossips a statement of this node.
-    fn issue(
-        &mut self,
-        step: &mut Step<'_>,
-        space_id: SpaceId,
-        body: StatementBody,
-    ) -> Result<StatementId, Refusal> {
-        let space = self.space(space_id)?;
-        let statement = space.charter.issue(&self.identity, step.now.wall, body)?;
-        let id = statement.id();
-        self.submit(step, space_id, vec![statement])?;
-        Ok(id)
     }
 
     pub(crate) fn submit(
@@ -334,38 +202,6 @@ impl Core {
         Ok(inserted)
     }
 
-    /// Witnesses a join, if it may be. Returns the statements that make the joiner a member.
-    pub(crate) fn witness(
-        &mut self,
-        step: &mut Step<'_>,
-        peer: AuthorKey,
-        request: &JoinRequest,
-    ) -> Result<Vec<Vec<u8>>, WitnessFault> {
-        if request.member != peer {
-            return Err(WitnessFault::Refused(JoinRefused::BadSignature));
-        }
-        let space = self.spaces.get(&request.space).ok_or(WitnessFault::UnknownSpace)?;
-        let own = self.identity.key();
-        let body = space.charter.witness(request, own, step.now.wall).map_err(|reason| {
-            if space.charter.is_barred(peer, request.invite) {
-                WitnessFault::Revoked
-            } else {
-                WitnessFault::Refused(reason)
-            }
-        })?;
-        if let Some(body) = body {
-            self.issue(step, request.space, body).map_err(|_| WitnessFault::Failed)?;
-        }
-        let space = self.spaces.get(&request.space).ok_or(WitnessFault::UnknownSpace)?;
-        let mut room = EXCHANGE_CHUNK_BYTES;
-        let fitting = space.charter.statements().map(|statement| statement.to_bytes()).take_while(|bytes| {
-            let fits = bytes.len() <= room;
-            room = room.saturating_sub(bytes.len());
-            fits
-        });
-        Ok(fitting.collect())
-    }
-
     /// Handles a beacon that came by gossip.
     pub(crate) fn take_beacon(
         &mut self,
@@ -442,14 +278,6 @@ impl From<StatementFault> for Refusal {
             StatementFault::Store(error) => Self::Store(error),
         }
     }
-}
-
-/// Why a join was not witnessed.
-pub(crate) enum WitnessFault {
-    UnknownSpace,
-    Refused(JoinRefused),
-    Revoked,
-    Failed,
 }
 
 impl Core {

@@ -48,9 +48,7 @@ impl Core {
 
     /// Whether a snapshot still fits the history is checked whenever it is used.
     pub(crate) fn store_snapshot(&self, step: &mut Step<'_>, offer: Option<SnapshotOffer>) {
-        if let Some(offer) =
-            offer.filter(|offer| self.spaces.values().any(|space| space.index == offer.space))
-        {
+        if let Some(offer) = offer.filter(|offer| self.spaces.by_index(offer.space).is_some()) {
             offer.store(&mut step.transaction);
         }
     }

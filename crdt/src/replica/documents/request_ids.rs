@@ -1,153 +1,144 @@
-//! What tells one write from another that has the same request id.
+//! Request IDs make writes idempotent: a repeated write changes nothing and gets the first reply.
 //!
-//! The digest is kept in the store for a day, so it is a hash over fields, like everything that is
-//! signed: no version of this program and no change of a type's shape gives one write two digests.
+//! An ID is committed with its write and expires after [`REQUEST_MEMORY`].
 
-use crate::codec::Signable;
-use crate::document::{Edit, Patch, PatchStep};
-use crate::replica::input::{Condition, Write};
+mod clock;
+mod digest;
 
-/// A hash over document, edit and condition.
-pub(crate) fn digest(write: &Write) -> [u8; 32] {
-    let start = Signable::new("starling/request").bytes(write.document.as_str().as_bytes());
-    with_condition(with_edit(start, &write.edit), &write.condition).hash()
+use std::ops::Bound;
+use std::time::Duration;
+
+use self::clock::Clocks;
+use crate::codec;
+use crate::limits::{REQUEST_ID_BYTES_MAX, REQUEST_MEMORY};
+use crate::planted::is_planted;
+use crate::replica::effect::{Note, Refusal, Written};
+use crate::replica::input::Write;
+use crate::replica::step::Step;
+use crate::store::tables::{RequestRecord, SpaceIndex, record};
+use crate::store::{KeyRange, StoreError, StoreRead, Table};
+use crate::time::{Moment, WallTime};
+
+/// Least time between two rounds over remembered requests that drop what has expired.
+const FORGET_REQUESTS_EVERY: Duration = Duration::from_secs(60);
+/// Between two pages of a round.
+const FORGET_REQUESTS_PAUSE: Duration = Duration::from_secs(1);
+/// Remembered requests looked at in one page.
+const FORGET_REQUESTS_ROWS: usize = 512;
+
+/// The request ID of one write.
+pub(crate) struct RequestId<'a> {
+    text: &'a str,
+    key: Vec<u8>,
+    /// Distinguishes this write from another with the same ID.
+    digest: [u8; 32],
 }
 
-fn with_edit(fields: Signable, edit: &Edit) -> Signable {
-    let named = |kind: u64, pointer: &crate::document::Pointer| {
-        fields.clone().number(kind).bytes(pointer.to_string().as_bytes())
-    };
-    match edit {
-        Edit::Put { value, base } => {
-            let put = fields.clone().number(0).bytes(value.to_text().as_bytes());
-            with_list(put, base.as_deref(), |hash| &hash.0)
+impl<'a> RequestId<'a> {
+    /// Returns `None` if the write has no ID.
+    pub(crate) fn of(write: &'a Write, space: SpaceIndex) -> Result<Option<Self>, Refusal> {
+        let Some(text) = write.request_id.as_deref() else { return Ok(None) };
+        if text.is_empty() || text.len() > REQUEST_ID_BYTES_MAX {
+            return Err(Refusal::TooMany { what: "bytes in the request id, or none" });
         }
-        Edit::Set { pointer, value } => named(1, pointer).bytes(value.to_text().as_bytes()),
-        Edit::Unset { pointer } => named(2, pointer),
-        Edit::Insert { pointer, value } => named(3, pointer).bytes(value.to_text().as_bytes()),
-        Edit::Splice { pointer, at, delete, insert } => {
-            named(4, pointer).number(*at as u64).number(*delete as u64).bytes(insert.as_bytes())
-        }
-        Edit::Merge { pointer, patch } => named(5, pointer).bytes(patch.to_text().as_bytes()),
-        Edit::Increment { pointer, by } => named(6, pointer).number(by.cast_unsigned()),
-        Edit::Remove => fields.clone().number(7),
-        Edit::Resolve { pointer, value } => {
-            let resolve = named(8, pointer).number(u64::from(value.is_some()));
-            value.iter().fold(resolve, |fields, value| fields.bytes(value.to_text().as_bytes()))
-        }
-        Edit::Revert { to } => with_list(fields.clone().number(9), Some(to), |hash| &hash.0),
-        Edit::Patch(patch) => with_patch(fields.clone().number(10), patch),
+        let key = [space.all().as_slice(), text.as_bytes()].concat();
+        Ok(Some(Self { text, key, digest: digest::digest(write) }))
     }
 }
 
-fn with_patch(fields: Signable, patch: &Patch) -> Signable {
-    patch.steps().iter().fold(fields.number(patch.steps().len() as u64), |fields, step| {
-        let (kind, path, more) = match step {
-            PatchStep::Add { path, value } => (0, path, Some(value.to_text())),
-            PatchStep::Remove { path } => (1, path, None),
-            PatchStep::Replace { path, value } => (2, path, Some(value.to_text())),
-            PatchStep::Move { from, path } => (3, path, Some(from.to_string())),
-            PatchStep::Copy { from, path } => (4, path, Some(from.to_string())),
-            PatchStep::Test { path, value } => (5, path, Some(value.to_text())),
+/// Looks up, stores and expires request IDs.
+pub(crate) struct RequestIds {
+    /// Time of the next page of the expiry scan. `None` while no ID is stored.
+    expire_at: Option<Moment>,
+    /// Last key of the running scan.
+    cursor: Vec<u8>,
+    /// Earliest expiry that the running scan has seen.
+    first_expiry: Option<WallTime>,
+    clocks: Clocks,
+}
+
+impl RequestIds {
+    /// The first scan is due at once, since the store may hold IDs.
+    pub(crate) fn new(now: Moment) -> Self {
+        Self { expire_at: Some(now), cursor: Vec::new(), first_expiry: None, clocks: Clocks::default() }
+    }
+
+    /// Returns the reply to an earlier write with this ID.
+    pub(crate) fn lookup(&mut self, step: &Step<'_>, id: &RequestId<'_>) -> Result<Option<Written>, Refusal> {
+        let Some(value) = step.transaction.value(Table::Requests, &id.key)? else {
+            return Ok(None);
         };
-        let fields = fields.number(kind).bytes(path.to_string().as_bytes());
-        more.iter().fold(fields, |fields, more| fields.bytes(more.as_bytes()))
-    })
-}
-
-fn with_condition(fields: Signable, condition: &Condition) -> Signable {
-    let Condition { heads, tags, absent, present } = condition;
-    let fields = with_list(fields, heads.as_deref(), |hash| &hash.0);
-    let fields = with_list(fields, tags.as_deref(), |tag| &tag.0);
-    fields.number(u64::from(*absent)).number(u64::from(*present))
-}
-
-/// An optional list is 0, or one more than its length and then its items.
-fn with_list<T>(fields: Signable, list: Option<&[T]>, bytes: impl Fn(&T) -> &[u8]) -> Signable {
-    let Some(list) = list else { return fields.number(0) };
-    list.iter().fold(fields.number(1 + list.len() as u64), |fields, item| fields.bytes(bytes(item)))
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::*;
-    use crate::document::Json;
-    use crate::id::{ChangeHash, SpaceId};
-    use crate::replica::EntityTag;
-
-    fn write(edit: Edit, condition: Condition) -> Write {
-        let document = "doc".parse().expect("a name");
-        Write { space: SpaceId([1; 32]), document, edit, condition, request_id: Some("id".into()) }
+        let known: RequestRecord = record(&value, "request record")?;
+        if known.expires < self.clocks.time(step.now) || is_planted("forget-requests") {
+            return Ok(None);
+        }
+        if known.digest != id.digest {
+            return Err(Refusal::RequestIdReused(id.text.to_owned()));
+        }
+        Ok(Some(record(&known.reply, "request reply")?))
     }
 
-    fn json(text: &str) -> Json {
-        Json::parse(text).expect("JSON")
+    pub(crate) fn remember(&mut self, step: &mut Step<'_>, id: RequestId<'_>, reply: &Written) {
+        let expires = WallTime(step.now.wall.0.saturating_add(REQUEST_MEMORY.as_millis() as i64));
+        let row = RequestRecord { digest: id.digest, expires, reply: codec::encode(reply) };
+        step.transaction.put(Table::Requests, id.key, &row);
+        // The running scan may already be past this row.
+        self.first_expiry.get_or_insert(expires);
+        self.expire_at.get_or_insert(step.now.monotonic + REQUEST_MEMORY);
     }
 
-    #[test]
-    fn writes_that_differ_in_anything_have_different_digests() {
-        let pointer = || "/a".parse().expect("a pointer");
-        let hash = ChangeHash([2; 32]);
-        let put = |base| Edit::Put { value: json(r#"{"a": 1}"#), base };
-        let patch = |text: &str| Edit::Patch(Patch::of(json(text)).expect("a patch"));
-        let edits = [
-            put(None),
-            put(Some(vec![])),
-            put(Some(vec![hash])),
-            put(Some(vec![hash, hash])),
-            Edit::Put { value: json(r#"{"a": "1"}"#), base: None },
-            Edit::Put { value: json(r#"{"a": {"$text": "1"}}"#), base: None },
-            Edit::Set { pointer: pointer(), value: json("1") },
-            Edit::Insert { pointer: pointer(), value: json("1") },
-            Edit::Merge { pointer: pointer(), patch: json("1") },
-            Edit::Unset { pointer: pointer() },
-            Edit::Increment { pointer: pointer(), by: 1 },
-            Edit::Increment { pointer: pointer(), by: -1 },
-            Edit::Splice { pointer: pointer(), at: 1, delete: 0, insert: "x".into() },
-            Edit::Splice { pointer: pointer(), at: 0, delete: 1, insert: "x".into() },
-            Edit::Remove,
-            Edit::Resolve { pointer: pointer(), value: None },
-            Edit::Resolve { pointer: pointer(), value: Some(json("1")) },
-            Edit::Revert { to: vec![] },
-            Edit::Revert { to: vec![hash] },
-            patch("[]"),
-            patch(r#"[{"op": "add", "path": "/a", "value": 1}]"#),
-            patch(r#"[{"op": "add", "path": "/a", "value": 2}]"#),
-            patch(r#"[{"op": "replace", "path": "/a", "value": 1}]"#),
-            patch(r#"[{"op": "test", "path": "/a", "value": 1}]"#),
-            patch(r#"[{"op": "remove", "path": "/a"}]"#),
-            patch(r#"[{"op": "remove", "path": "/a"}, {"op": "remove", "path": "/b"}]"#),
-            patch(r#"[{"op": "move", "from": "/b", "path": "/a"}]"#),
-            patch(r#"[{"op": "copy", "from": "/b", "path": "/a"}]"#),
-        ];
-        let conditions = [
-            Condition::default(),
-            Condition { absent: true, ..Condition::default() },
-            Condition { present: true, ..Condition::default() },
-            Condition { heads: Some(vec![hash]), ..Condition::default() },
-            Condition { tags: Some(vec![EntityTag([2; 16])]), ..Condition::default() },
-        ];
-        let mut digests = BTreeSet::new();
-        for edit in &edits {
-            for condition in &conditions {
-                let one = write(edit.clone(), condition.clone());
-                assert_eq!(digest(&one), digest(&one.clone()));
-                assert!(digests.insert(digest(&one)), "{one:?}");
+    /// Restarts the scan, because the rows that the failed commit removed may still be there.
+    pub(crate) fn commit_failed(&mut self, now: Moment) {
+        self.cursor.clear();
+        self.expire_at = Some(now + FORGET_REQUESTS_EVERY);
+    }
+
+    pub(crate) fn wakeup(&self) -> Option<Moment> {
+        self.expire_at
+    }
+
+    pub(crate) fn tick(&mut self, step: &mut Step<'_>) -> Result<(), StoreError> {
+        let now = step.now.monotonic;
+        if self.expire_at.is_none_or(|at| at > now) {
+            return Ok(());
+        }
+        self.expire_at = Some(now + FORGET_REQUESTS_EVERY);
+        self.expire_page(step)
+    }
+
+    /// Drops remembered requests that have expired, a page at a time, round and round. After a round the
+    /// next begins when the first of those left expires, if any is left.
+    fn expire_page(&mut self, step: &mut Step<'_>) -> Result<(), StoreError> {
+        let (now, time) = (step.now, self.clocks.time(step.now));
+        let after = std::mem::take(&mut self.cursor);
+        let range = KeyRange { start: Bound::Excluded(after.as_slice()), end: Bound::Unbounded };
+        let rows = step.transaction.rows(Table::Requests, range, FORGET_REQUESTS_ROWS)?;
+        let more = rows.len() == FORGET_REQUESTS_ROWS;
+        if more {
+            self.cursor = rows.last().map(|(key, _)| key.clone()).unwrap_or_default();
+        }
+        for (key, value) in rows {
+            match record::<RequestRecord>(&value, "request record") {
+                Ok(known) if known.expires >= time => {
+                    let first = self.first_expiry.get_or_insert(known.expires);
+                    *first = known.expires.min(*first);
+                }
+                Ok(_) => step.transaction.remove(Table::Requests, key),
+                // A damaged row remembers nothing, and would be met again in each round.
+                Err(error) => {
+                    step.transaction.remove(Table::Requests, key);
+                    step.note(Note::StoreFault { error });
+                }
             }
         }
-        let other =
-            Write { document: "other".parse().expect("a name"), ..write(Edit::Remove, Condition::default()) };
-        assert!(digests.insert(digest(&other)));
-    }
-
-    #[test]
-    fn the_digest_is_the_hash_of_its_fields() {
-        let by =
-            write(Edit::Increment { pointer: "/n".parse().expect("a pointer"), by: 3 }, Condition::default());
-        let fields = Signable::new("starling/request").bytes(b"doc").number(6).bytes(b"/n").number(3);
-        let fields = fields.number(0).number(0).number(0).number(0);
-        assert_eq!(digest(&by), fields.hash());
+        self.expire_at = if more {
+            Some(now.monotonic + FORGET_REQUESTS_PAUSE)
+        } else {
+            self.first_expiry.take().map(|first| {
+                let left = u64::try_from(first.0.saturating_sub(time.0)).unwrap_or(0);
+                now.monotonic + FORGET_REQUESTS_EVERY.max(Duration::from_millis(left.saturating_add(1)))
+            })
+        };
+        Ok(())
     }
 }

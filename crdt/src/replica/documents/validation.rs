@@ -75,7 +75,9 @@ impl Core {
 
     /// Builds one document, unless it takes long.
     fn check(&mut self, step: &mut Step<'_>, document: &DocumentKey) -> Result<Looked, StoreError> {
-        let Some(space) = self.space_of(document) else { return Ok(Looked::Done { changes: 0 }) };
+        let Some(space) = self.spaces.by_index(document.0).map(|space| space.id) else {
+            return Ok(Looked::Done { changes: 0 });
+        };
         if !self.has_history(step, space, &document.1)? {
             // It is queued again when it is loaded.
             return Ok(Looked::Done { changes: 0 });
@@ -110,7 +112,7 @@ impl Core {
 
     /// Has a reader build a document.
     fn check_beside(&mut self, step: &mut Step<'_>, document: DocumentKey) {
-        let Some(space) = self.space_of(&document) else {
+        let Some(space) = self.spaces.by_index(document.0).map(|space| space.id) else {
             return self.documents.unchecked().built_beside(step.now.monotonic);
         };
         if self.documents.unchecked().take_outdated(&document)
@@ -134,10 +136,6 @@ impl Core {
             return Ok(());
         }
         self.quarantine(step, space, document, poison).map_err(store_error)
-    }
-
-    fn space_of(&self, document: &DocumentKey) -> Option<SpaceId> {
-        self.spaces.values().find(|space| space.index == document.0).map(|space| space.id)
     }
 }
 

@@ -1,21 +1,20 @@
 //! Local writes: from a request to a change, which waits for the signature at the end of its step.
 
 use super::loads::LOADING;
-use crate::codec;
+use super::request_ids::RequestId;
 use crate::document::{Commit, Deletion, Edit, EditError, Edited, LocalChange, fits, has_room, percent_used};
 use crate::feature::Feature;
 use crate::history::Source;
 use crate::id::{Actor, DocumentName, Position, SpaceId};
 use crate::incarnation::VerifiedIncarnation;
-use crate::limits::{DOCUMENT_OBJECTS_ADVISED, REQUEST_ID_BYTES_MAX, REQUEST_MEMORY};
+use crate::limits::DOCUMENT_OBJECTS_ADVISED;
 use crate::planted::is_planted;
 use crate::replica::core::Core;
 use crate::replica::effect::{Counted, Refusal, Reply, Written};
 use crate::replica::input::{Condition, EntityTag, RequestTicket, Write};
 use crate::replica::space::OwnIncarnation;
 use crate::replica::step::{Run, Step, Touch};
-use crate::store::tables::{RequestRecord, record};
-use crate::store::{StoreRead, Table};
+use crate::store::Table;
 use crate::time::WallTime;
 use crate::view::Size;
 
@@ -37,9 +36,9 @@ impl Core {
 
     pub(crate) fn try_write(&mut self, step: &mut Step<'_>, write: &Write) -> Result<Written, Refusal> {
         self.check_writer(write.space, &write.document)?;
-        let request = write.request_id.as_deref().map(|id| self.request_key(write, id)).transpose()?;
-        if let Some((key, digest)) = &request
-            && let Some(known) = self.remembered(step, key, digest, write)?
+        let request = RequestId::of(write, self.space(write.space)?.index)?;
+        if let Some(id) = &request
+            && let Some(known) = self.request_ids.lookup(step, id)?
         {
             return Ok(known);
         }
@@ -55,14 +54,8 @@ impl Core {
         self.load(step, write.space, &write.document)?;
         self.check_condition(write)?;
         let written = self.apply_edit(step, write)?;
-        if let Some((key, digest)) = request {
-            let expires = WallTime(step.now.wall.0.saturating_add(REQUEST_MEMORY.as_millis() as i64));
-            step.transaction.put(
-                Table::Requests,
-                key,
-                &RequestRecord { digest, expires, reply: codec::encode(&written) },
-            );
-            self.remembers_request(step.now.monotonic, expires);
+        if let Some(id) = request {
+            self.request_ids.remember(step, id, &written);
         }
         Ok(written)
     }
@@ -75,38 +68,6 @@ impl Core {
         Err(Refusal::NotAllowed {
             action: if charter.is_removed(own) { WRITE_AFTER_REMOVAL } else { "write this document" },
         })
-    }
-
-    /// The row a request id has, and what tells one write from another.
-    fn request_key(&self, write: &Write, id: &str) -> Result<(Vec<u8>, [u8; 32]), Refusal> {
-        if id.is_empty() || id.len() > REQUEST_ID_BYTES_MAX {
-            return Err(Refusal::TooMany { what: "bytes in the request id, or none" });
-        }
-        let index = self.space(write.space)?.index;
-        Ok(([index.all().as_slice(), id.as_bytes()].concat(), super::request_ids::digest(write)))
-    }
-
-    fn remembered(
-        &mut self,
-        step: &Step<'_>,
-        key: &[u8],
-        digest: &[u8; 32],
-        write: &Write,
-    ) -> Result<Option<Written>, Refusal> {
-        let Some(value) = step.transaction.value(Table::Requests, key)? else {
-            return Ok(None);
-        };
-        let known: RequestRecord = record(&value, "request record")?;
-        if known.expires < self.request_time(step.now) {
-            return Ok(None);
-        }
-        if is_planted("forget-requests") {
-            return Ok(None);
-        }
-        if known.digest != *digest {
-            return Err(Refusal::RequestIdReused(write.request_id.clone().unwrap_or_default()));
-        }
-        Ok(Some(record(&known.reply, "request reply")?))
     }
 
     /// Refuses what a full document does not take before it is built, since that takes longest for a full one.

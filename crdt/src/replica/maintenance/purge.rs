@@ -4,15 +4,13 @@
 //! Its rows follow page by page, so that a large space keeps no step long; a mark in the store makes a
 //! node that stopped halfway go on.
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::time::Duration;
 
-use crate::id::SpaceId;
-use crate::replica::core::Core;
-use crate::replica::effect::{Effect, Refusal};
-use crate::replica::space::still_leaving;
 use crate::replica::step::Step;
-use crate::store::tables::{SpaceIndex, Transaction, evicted_key, gossip_key_key, leaving_key};
+use crate::replica::sync::sessions::Repair;
+use crate::store::tables::{LEAVING_PREFIX, SpaceIndex, Transaction, evicted_key, leaving_key, walk_prefix};
 use crate::store::{KeyRange, Store, StoreError, StoreRead, Table, after_prefix, cache};
 use crate::time::Moment;
 
@@ -21,62 +19,58 @@ const ROWS_REMOVED_MAX: usize = 64;
 /// After rows of a space that was left could not be read, how long until the next try.
 const UNREADABLE_PAUSE: Duration = Duration::from_secs(60);
 
-impl Core {
-    /// Leaves a space, whoever else holds it.
-    pub(crate) fn leave_space(&mut self, step: &mut Step<'_>, id: SpaceId) -> Result<(), Refusal> {
-        let space = self.space(id)?;
-        let (index, topic) = (space.index, space.topic);
-        let is_member = space.charter.is_member(self.identity.key());
-        let open = step.runs.keys().filter(|(space, _)| *space == id).cloned().collect::<Vec<_>>();
-        for (space, document) in open {
-            self.sign_run(step, space, &document)?;
-        }
-        step.touched.retain(|(space, _), _| *space != id);
-        if is_member {
-            self.speak(step, id, true);
-        }
-        step.effects.push(Effect::Unsubscribe(topic));
-        step.transaction.make_room();
-        step.transaction.remove(Table::Spaces, id.0.to_vec());
-        step.transaction.put_bytes(Table::Meta, leaving_key(index), Vec::new());
-        step.transaction.remove(Table::Meta, gossip_key_key(index));
-        self.spaces.remove(&id);
-        self.documents.forget_space(id, index);
-        self.screener.forget_space(topic);
-        self.repair.forget_space(id);
-        self.leaving.insert(index);
-        self.members_changed = true;
+/// The spaces that this node has left and whose rows are still in the store.
+pub(crate) struct Purge {
+    spaces: BTreeSet<SpaceIndex>,
+    due: Moment,
+}
+
+impl Purge {
+    pub(crate) fn new(now: Moment) -> Self {
+        Self { spaces: BTreeSet::new(), due: now }
+    }
+
+    pub(crate) fn reload(&mut self, store: &dyn StoreRead) -> Result<(), StoreError> {
+        self.spaces = still_leaving(store)?;
         Ok(())
     }
 
-    /// When the next page is removed; not while the store takes nothing.
-    pub(crate) fn leave_wakeup(&self) -> Option<Moment> {
-        (!self.leaving.is_empty()).then(|| self.repair.after_backoff(self.upkeep.remove_at))
+    pub(crate) fn indexes(&self) -> impl Iterator<Item = SpaceIndex> {
+        self.spaces.iter().copied()
     }
 
-    /// Removes a page of what is left of spaces this node has left: of the first whose rows can be read.
-    pub(crate) fn leave_tick(&mut self, step: &mut Step<'_>) -> Result<(), StoreError> {
+    /// Marks a space for removal, in memory and in the store.
+    pub(crate) fn start(&mut self, step: &mut Step<'_>, index: SpaceIndex) {
+        step.transaction.put_bytes(Table::Meta, leaving_key(index), Vec::new());
+        self.spaces.insert(index);
+    }
+
+    /// Time of the next page, which waits out the backoff after a failed commit.
+    pub(crate) fn wakeup(&self, repair: &Repair) -> Option<Moment> {
+        (!self.spaces.is_empty()).then(|| repair.after_backoff(self.due))
+    }
+
+    /// Removes one page of the first space whose rows can be read.
+    pub(crate) fn tick(&mut self, step: &mut Step<'_>, repair: &Repair) -> Result<(), StoreError> {
         let now = step.now.monotonic;
-        if self.leave_wakeup().is_none_or(|due| due > now) {
+        if self.wakeup(repair).is_none_or(|due| due > now) {
             return Ok(());
         }
-        self.upkeep.remove_at = now + UNREADABLE_PAUSE;
-        let mut removed = Ok(());
-        for index in self.leaving.clone() {
-            removed = self.remove_rows(step, index);
-            if removed.is_ok() {
-                self.upkeep.remove_at = now;
-                break;
+        self.due = now + UNREADABLE_PAUSE;
+        let mut outcome = Ok(());
+        for index in self.spaces.clone() {
+            match remove_some(&mut step.transaction, index) {
+                Ok(is_done) => {
+                    if is_done {
+                        self.spaces.remove(&index);
+                    }
+                    self.due = now;
+                    return Ok(());
+                }
+                Err(error) => outcome = Err(error),
             }
         }
-        removed
-    }
-
-    fn remove_rows(&mut self, step: &mut Step<'_>, index: SpaceIndex) -> Result<(), StoreError> {
-        if remove_some(&mut step.transaction, index)? {
-            self.leaving.remove(&index);
-        }
-        Ok(())
+        outcome
     }
 }
 
@@ -122,4 +116,20 @@ fn remove_page(
     let count = rows.len();
     rows.into_iter().for_each(|(key, _)| transaction.remove(table, key));
     Ok(count)
+}
+
+/// The spaces that were left and of which rows remain.
+///
+/// # Errors
+/// [`StoreError`] of the store.
+fn still_leaving(store: &dyn StoreRead) -> Result<BTreeSet<SpaceIndex>, StoreError> {
+    let mut leaving = BTreeSet::new();
+    walk_prefix(store, Table::Meta, LEAVING_PREFIX, |key, _| {
+        let number = key.get(LEAVING_PREFIX.len()..).and_then(|number| number.try_into().ok());
+        let number = number
+            .ok_or_else(|| StoreError::Corrupt("the mark of a space that was left is malformed".into()))?;
+        leaving.insert(SpaceIndex(u32::from_be_bytes(number)));
+        Ok(())
+    })?;
+    Ok(leaving)
 }

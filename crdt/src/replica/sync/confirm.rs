@@ -69,7 +69,7 @@ impl Core {
 
     pub(crate) fn take_acks(&mut self, now: Moment, id: SpaceId, acks: Vec<(Signed<Ack>, u8)>) {
         for (ack, hops) in acks {
-            let Some(space) = self.reading(ack.author(), id) else { continue };
+            let Some(space) = self.spaces.shared_with(ack.author(), id) else { continue };
             if ack.to == self.identity.key() {
                 self.acknowledged(now, id, &ack);
             } else if let Some((via, hops)) = space.routes.next_hop(ack.to).zip(hops.checked_add(1)) {

@@ -35,7 +35,7 @@ impl Core {
     /// Answers the fetch whose turn it is.
     pub(crate) fn serve_fetch(&mut self, step: &mut Step<'_>) {
         let Some(Fetch { peer, id, space, wants, bytes_max }) = self.fetches.take() else { return };
-        let response = match (self.serves(step.now.monotonic, peer), self.reading(peer, space)) {
+        let response = match (self.serves(step.now.monotonic, peer), self.spaces.shared_with(peer, space)) {
             (Err(over), _) => busy(over),
             (Ok(()), None) => not_admitted(),
             (Ok(()), Some(space)) => {

@@ -31,7 +31,7 @@ impl Core {
                 self.offend(step, peer, Offence::Flood, "too_many_requests");
             }
             busy(over)
-        } else if notice.space().is_some_and(|space| self.reading(peer, space).is_none()) {
+        } else if notice.space().is_some_and(|space| self.spaces.shared_with(peer, space).is_none()) {
             not_admitted()
         } else {
             match notice {
@@ -45,9 +45,7 @@ impl Core {
                 ScreenedNotice::Heartbeats(space, heard) => self.take_hearsay(step, space, peer, heard),
                 ScreenedNotice::WellConnected(is) => self.connect.on_connectivity(now, peer, is),
                 ScreenedNotice::GossipKey(space, covers, key) => self.take_key(space, peer, covers, key),
-                ScreenedNotice::Fork(verified) => {
-                    self.part(step, |core, step| core.take_proof(step, *verified))
-                }
+                ScreenedNotice::Fork(verified) => step.attempt(|step| self.take_proof(step, *verified)),
                 ScreenedNotice::Refused(why) => self.refuse(step, peer, why.offence(), why.code()),
             }
             Response::Done

@@ -1,6 +1,6 @@
 //! The answering side of exchanges: from what this node holds, keeping nothing about who asked.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use minicbor::bytes::ByteVec;
 
@@ -11,13 +11,13 @@ use crate::charter::JoinRequest;
 use crate::codec;
 use crate::exchange::{
     DocumentHeads, Greeting, ItemName, Look, MessageError, RefusalCode, Request, Response, Standing,
-    answer_ranges, encode_message, greeting_tag, items_asked,
+    answer_ranges, encode_message, items_asked,
 };
 use crate::gossip::ScreenedRequest;
 use crate::history::{ItemKey, Source};
 use crate::id::{AuthorKey, ChangeHash, DocumentName, SpaceId, StatementId};
 use crate::limits::{COMPARED_ITEMS_MAX, EXCHANGE_CHUNK_BYTES, SPACES_MAX, STATEMENT_TIPS_TOLD_MAX};
-use crate::replica::authority::statements::WitnessFault;
+use crate::replica::authority::admission::WitnessFault;
 use crate::replica::core::Core;
 use crate::replica::effect::{Counted, Effect, Note};
 use crate::replica::space::Space;
@@ -71,7 +71,7 @@ impl Core {
             Ok(()) => match request {
                 Err(error) => self.unreadable(step, peer, error),
                 Ok(ScreenedRequest::Plain(Request::Fetch { space, wants, bytes_max }))
-                    if self.reading(peer, space).is_some() =>
+                    if self.spaces.shared_with(peer, space).is_some() =>
                 {
                     let fetch = Fetch { peer, id, space, wants, bytes_max };
                     let refused = match self.serves(now, peer) {
@@ -126,7 +126,7 @@ impl Core {
                 self.answer_statements(step, peer, space, &tips, after)
             }
             Request::Reconcile { space, salt, ranges } => {
-                let Some(held) = self.reading(peer, space) else { return Ok(not_admitted()) };
+                let Some(held) = self.spaces.shared_with(peer, space) else { return Ok(not_admitted()) };
                 let now = step.now.monotonic;
                 if let Err(over) = self.serves(now, peer) {
                     return Ok(busy(over));
@@ -135,7 +135,7 @@ impl Core {
                 if let Err(over) = self.charge_served(now, peer, bytes) {
                     return Ok(busy(over));
                 }
-                match self.reading(peer, space) {
+                match self.spaces.shared_with(peer, space) {
                     None => not_admitted(),
                     Some(space) => Response::Ranges(answer_ranges(&space.items, salt, &ranges)),
                 }
@@ -143,7 +143,7 @@ impl Core {
             // Those of members were put off.
             Request::Fetch { .. } => not_admitted(),
             Request::Offer { space, items } => {
-                if self.reading(peer, space).is_none() {
+                if self.spaces.shared_with(peer, space).is_none() {
                     return Ok(not_admitted());
                 }
                 self.sessions().take_offer(step.now.monotonic, peer, space, &items);
@@ -154,23 +154,18 @@ impl Core {
                 if let Err(over) = self.budget.charge(step.now.monotonic, peer, usage) {
                     return Ok(busy(over));
                 }
-                match self.reading(peer, space) {
+                match self.spaces.shared_with(peer, space) {
                     None => not_admitted(),
                     Some(space) => Response::Looked(self.standing(step, space, &items)),
                 }
             }
             Request::Confirm { space, documents, items } => {
-                if self.reading(peer, space).is_none() {
+                if self.spaces.shared_with(peer, space).is_none() {
                     return Ok(not_admitted());
                 }
                 self.confirm(step, peer, space, &documents, items)?
             }
         })
-    }
-
-    /// The space, if the peer may read it.
-    pub(crate) fn reading(&self, peer: AuthorKey, space: SpaceId) -> Option<&Space> {
-        self.spaces.get(&space).filter(|space| space.charter.is_member(peer))
     }
 
     /// Whether a peer has a share left of what it is served. What a question costs is known only when most of the work is
@@ -194,18 +189,13 @@ impl Core {
         charged
     }
 
-    /// The spaces held here by the tags under which `asker` greets `asked`: a hash for each, however many tags come.
-    pub(crate) fn spaces_by_tag(&self, asker: AuthorKey, asked: AuthorKey) -> BTreeMap<[u8; 16], SpaceId> {
-        self.spaces.keys().map(|space| (greeting_tag(*space, asker, asked), *space)).collect()
-    }
-
     fn greet(&mut self, step: &mut Step<'_>, peer: AuthorKey, greetings: &[Greeting]) -> Response {
-        let tags = self.spaces_by_tag(peer, self.identity.key());
+        let tags = self.spaces.by_tag(peer, self.identity.key());
         let common: BTreeSet<SpaceId> = greetings
             .iter()
             .take(SPACES_MAX)
             .filter_map(|greeting| tags.get(&greeting.tag).copied())
-            .filter(|space| self.reading(peer, *space).is_some())
+            .filter(|space| self.spaces.shared_with(peer, *space).is_some())
             .collect();
         common.iter().for_each(|space| self.greeted(step, *space, peer));
         Response::Hello(greetings_for(
@@ -249,7 +239,7 @@ impl Core {
         tips: &[StatementId],
         after: u64,
     ) -> Response {
-        let Some(space) = self.reading(peer, space) else { return not_admitted() };
+        let Some(space) = self.spaces.shared_with(peer, space) else { return not_admitted() };
         let now = step.now.monotonic;
         if let Err(over) = self.serves(now, peer) {
             return busy(over);

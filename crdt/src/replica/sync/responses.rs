@@ -209,7 +209,7 @@ impl Core {
     }
 
     fn take_greetings(&mut self, step: &mut Step<'_>, key: AuthorKey, greetings: &[Greeting]) {
-        let tags = self.spaces_by_tag(key, self.identity.key());
+        let tags = self.spaces.by_tag(key, self.identity.key());
         let theirs: BTreeMap<SpaceId, Greeting> = greetings
             .iter()
             .take(self.spaces.len())

@@ -34,7 +34,8 @@ use crate::jitter::between;
 use crate::limits::EXCHANGES_MAX;
 use crate::replica::effect::Counted;
 use crate::replica::options::Options;
-use crate::replica::space::{Room, Space};
+use crate::replica::space::Room;
+use crate::replica::spaces::Spaces;
 use crate::replica::step::Step;
 use crate::store::StoreError;
 use crate::time::Moment;
@@ -129,7 +130,7 @@ pub(crate) struct Repair {
 pub(crate) struct Context<'a> {
     pub(crate) identity: &'a Identity,
     pub(crate) options: &'a Options,
-    pub(crate) spaces: &'a BTreeMap<SpaceId, Space>,
+    pub(crate) spaces: &'a Spaces,
     pub(crate) rng: &'a mut ChaCha8Rng,
     pub(crate) now: Moment,
 }
@@ -244,7 +245,7 @@ impl Repair {
     /// Whether a dialogue with this peer may start now. Whoever no charter admits shares one place, so
     /// that strangers who never answer keep nobody waiting; a node that waits to be witnessed knows no
     /// members yet.
-    fn may_start(&self, spaces: &BTreeMap<SpaceId, Space>) -> impl Fn(&Peer) -> bool + use<> {
+    fn may_start(&self, spaces: &Spaces) -> impl Fn(&Peer) -> bool + use<> {
         let running = self.peers.values().filter(|peer| peer.running).count();
         let strangers = self.peers.values().filter(|peer| peer.running && !peer.member).count();
         let joining = is_joining(spaces);
@@ -253,7 +254,7 @@ impl Repair {
     }
 
     /// When the next dialogue may start.
-    pub(crate) fn wakeup(&self, spaces: &BTreeMap<SpaceId, Space>) -> Option<Moment> {
+    pub(crate) fn wakeup(&self, spaces: &Spaces) -> Option<Moment> {
         let may_start = self.may_start(spaces);
         let due = self.peers.values().filter(|peer| may_start(peer)).map(|peer| peer.due).min();
         due.map(|due| self.rest.after(due))
@@ -261,7 +262,7 @@ impl Repair {
 }
 
 /// Whether this node waits to be witnessed somewhere.
-fn is_joining(spaces: &BTreeMap<SpaceId, Space>) -> bool {
+fn is_joining(spaces: &Spaces) -> bool {
     spaces.values().any(|space| space.ticket.is_some())
 }
 

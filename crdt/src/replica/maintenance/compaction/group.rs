@@ -1,0 +1,70 @@
+//! Merges consecutive deltas of one actor.
+
+use crate::id::Actor;
+use crate::limits::{DELTA_BYTES_MAX, DELTA_CHANGES_MAX};
+use crate::store::tables::DeltaRecord;
+
+/// Consecutive deltas of one actor that fit under one signature.
+pub(super) struct Group {
+    pub(super) key: Vec<u8>,
+    pub(super) actor: Actor,
+    pub(super) first_seq: u64,
+    pub(super) merged: DeltaRecord,
+    bytes: usize,
+    /// Bytes of its rows as they were read.
+    pub(super) read: u64,
+    pub(super) parts: u64,
+    /// Keys of the parts after the first, and of deltas that the others hold already.
+    pub(super) gone: Vec<Vec<u8>>,
+}
+
+impl Group {
+    pub(super) fn of(key: Vec<u8>, (actor, first_seq): (Actor, u64), stored: DeltaRecord, read: u64) -> Self {
+        let bytes = stored.changes.iter().map(|change| change.len()).sum();
+        Self { key, actor, first_seq, merged: stored, bytes, read, parts: 1, gone: Vec::new() }
+    }
+
+    fn next_seq(&self) -> u64 {
+        self.first_seq.saturating_add(self.merged.changes.len() as u64)
+    }
+
+    fn is_whole(stored: &DeltaRecord) -> bool {
+        stored.admitted == stored.changes.len() as u64
+    }
+
+    /// The part of this group at which a later delta would lie, if it lies inside.
+    fn covered(&self, first_seq: u64, stored: &DeltaRecord) -> bool {
+        let at = usize::try_from(first_seq.saturating_sub(self.first_seq)).unwrap_or(usize::MAX);
+        self.merged.changes.get(at..).is_some_and(|rest| rest.starts_with(&stored.changes))
+    }
+
+    pub(super) fn takes(&self, actor: Actor, first_seq: u64, stored: &DeltaRecord) -> bool {
+        if actor != self.actor || !Self::is_whole(&self.merged) || !Self::is_whole(stored) {
+            return false;
+        }
+        let bytes: usize = stored.changes.iter().map(|change| change.len()).sum();
+        let follows = first_seq == self.next_seq()
+            && self.merged.changes.len() + stored.changes.len() <= DELTA_CHANGES_MAX
+            && self.bytes + bytes <= DELTA_BYTES_MAX;
+        follows || self.covered(first_seq, stored)
+    }
+
+    pub(super) fn take(&mut self, key: Vec<u8>, first_seq: u64, stored: DeltaRecord, read: u64) {
+        self.parts += 1;
+        self.read += read;
+        self.gone.push(key);
+        if first_seq != self.next_seq() {
+            return;
+        }
+        self.bytes += stored.changes.iter().map(|change| change.len()).sum::<usize>();
+        self.merged.admitted += stored.admitted;
+        self.merged.signature = stored.signature;
+        // The place of the first part in the order of arrival: what others built on it follows.
+        self.merged.arrival = self.merged.arrival.min(stored.arrival);
+        self.merged.changes.extend(stored.changes);
+    }
+
+    pub(super) fn last_key(&self) -> Vec<u8> {
+        self.gone.last().unwrap_or(&self.key).clone()
+    }
+}

@@ -1,0 +1,216 @@
+//! One compaction pass over the documents that changed since the previous one.
+
+use std::ops::Bound;
+
+use minicbor::{Decode, Encode};
+
+use super::group::Group;
+use crate::delta::VerifiedDelta;
+use crate::id::{DocumentName, SpaceId};
+use crate::limits::DELTA_CHANGES_MAX;
+use crate::replica::effect::{Compacted, Note};
+use crate::replica::input::RequestTicket;
+use crate::replica::spaces::Spaces;
+use crate::replica::step::Step;
+use crate::store::tables::{DeltaRecord, SpaceIndex, changed_key, delta_key, record};
+use crate::store::{KeyRange, StoreError, StoreRead, Table, after_prefix};
+
+/// Deltas looked at in one slice. A run of changes that were signed one by one fits in it.
+const SLICE_DELTAS: usize = DELTA_CHANGES_MAX;
+
+/// Documents looked at in one slice.
+const SLICE_DOCUMENTS: usize = 128;
+
+/// How far compaction has come, across restarts.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode)]
+#[cbor(map)]
+pub(super) struct CompactedRecord {
+    /// Documents changed by later commits have not been looked at.
+    #[n(0)]
+    pub(super) commit: u64,
+    /// Deltas stored when the last pass began.
+    #[n(1)]
+    pub(super) arrival: u64,
+}
+
+/// One pass over what changed.
+pub(super) struct Pass {
+    pub(super) begun: CompactedRecord,
+    /// Documents of commits up to this one were looked at by an earlier pass.
+    since: u64,
+    space: Option<SpaceId>,
+    /// The last row of the order of changes that was taken.
+    after: Vec<u8>,
+    /// The document on the way, and where in its deltas.
+    document: Option<(SpaceIndex, DocumentName, Bound<Vec<u8>>)>,
+    pub(super) told: Compacted,
+    pub(super) waiting: Vec<RequestTicket>,
+}
+
+impl Pass {
+    pub(super) fn new(since: u64, begun: CompactedRecord) -> Self {
+        Self {
+            begun,
+            since,
+            space: None,
+            after: Vec::new(),
+            document: None,
+            told: Compacted::default(),
+            waiting: Vec::new(),
+        }
+    }
+
+    /// Does a bounded part of a pass; `true` when nothing is left.
+    pub(super) fn slice(&mut self, step: &mut Step<'_>, spaces: &Spaces) -> Result<bool, StoreError> {
+        let mut room = SLICE_DELTAS;
+        for _ in 0..SLICE_DOCUMENTS {
+            if self.document.is_none() && !self.next_document(step, spaces)? {
+                return Ok(true);
+            }
+            let looked = match self.compact_document(step, spaces) {
+                // Verification says what is damaged. The rest of that document stays as it is, and the others follow.
+                Err(error @ StoreError::Corrupt(_)) => {
+                    self.told.refused += 1;
+                    step.note(Note::StoreFault { error });
+                    SLICE_DELTAS
+                }
+                looked => looked?,
+            };
+            room = room.saturating_sub(looked);
+            if room == 0 {
+                return Ok(false);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Takes the next document in the order of changes; `false` when there is none.
+    fn next_document(&mut self, step: &Step<'_>, spaces: &Spaces) -> Result<bool, StoreError> {
+        loop {
+            let from = self.space.map_or(Bound::Unbounded, Bound::Included);
+            let Some((id, space)) = spaces.range((from, Bound::Unbounded)).next() else {
+                return Ok(false);
+            };
+            let (all, until) = (space.index.all(), self.begun.commit.saturating_add(1).to_be_bytes());
+            if self.space != Some(*id) || self.after.is_empty() {
+                self.space = Some(*id);
+                self.after = [all.as_slice(), &self.since.saturating_add(1).to_be_bytes()].concat();
+            }
+            let end = [all.as_slice(), &until].concat();
+            let range = KeyRange { start: Bound::Excluded(&self.after), end: Bound::Excluded(&end) };
+            let Some((key, _)) = step.transaction.rows(Table::Changed, range, 1)?.pop() else {
+                let Some((next, _)) = spaces.range((Bound::Excluded(*id), Bound::Unbounded)).next() else {
+                    return Ok(false);
+                };
+                (self.space, self.after) = (Some(*next), Vec::new());
+                continue;
+            };
+            let name = changed_key(&key).map(|(_, name)| name);
+            self.after = key;
+            if let Some(name) = name {
+                let start = Bound::Included(space.index.document_rows(&name));
+                self.document = Some((space.index, name, start));
+                self.told.documents += 1;
+                return Ok(true);
+            }
+        }
+    }
+
+    /// Merges what it can among the next deltas of the document on the way; gives how many it looked at.
+    fn compact_document(&mut self, step: &mut Step<'_>, spaces: &Spaces) -> Result<usize, StoreError> {
+        let Some((index, name, start)) = self.document.take() else { return Ok(0) };
+        let past = after_prefix(&index.document_rows(&name));
+        let end = past.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+        let from = match &start {
+            Bound::Included(key) => Bound::Included(key.as_slice()),
+            Bound::Excluded(key) => Bound::Excluded(key.as_slice()),
+            Bound::Unbounded => Bound::Unbounded,
+        };
+        let rows = step.transaction.rows(Table::Deltas, KeyRange { start: from, end }, SLICE_DELTAS)?;
+        let (looked, is_full) = (rows.len(), rows.len() == SLICE_DELTAS);
+        // All of them are read before any is counted or merged.
+        let deltas = rows.into_iter().map(|(key, value)| {
+            let place =
+                delta_key(&key).ok_or_else(|| StoreError::Corrupt("a delta key is malformed".into()))?;
+            let stored: DeltaRecord = record(&value, "delta record")?;
+            let read = (key.len() + value.len()) as u64;
+            Ok((key, place, stored, read))
+        });
+        let deltas = deltas.collect::<Result<Vec<_>, StoreError>>()?;
+        let mut group: Option<Group> = None;
+        for (key, (actor, first_seq), stored, read) in deltas {
+            self.told.deltas_before += 1;
+            self.told.bytes_before += read;
+            match &mut group {
+                Some(group) if group.takes(actor, first_seq, &stored) => {
+                    group.take(key, first_seq, stored, read);
+                }
+                _ => {
+                    let done = group.replace(Group::of(key, (actor, first_seq), stored, read));
+                    self.close(step, spaces, (index, &name), done)?;
+                }
+            }
+        }
+        // The last group of a full page may go on: it is begun anew, unless it filled the page.
+        match group {
+            Some(last) if is_full && last.parts < looked as u64 => {
+                self.told.deltas_before -= last.parts;
+                self.told.bytes_before -= last.read;
+                self.document = Some((index, name, Bound::Included(last.key)));
+            }
+            last => {
+                let next = last.as_ref().map(Group::last_key);
+                self.close(step, spaces, (index, &name), last)?;
+                self.document = next.filter(|_| is_full).map(|key| (index, name, Bound::Excluded(key)));
+            }
+        }
+        Ok(looked)
+    }
+
+    /// Puts a merged delta in the place of its parts, once its signature was checked.
+    fn close(
+        &mut self,
+        step: &mut Step<'_>,
+        spaces: &Spaces,
+        (index, name): (SpaceIndex, &DocumentName),
+        group: Option<Group>,
+    ) -> Result<(), StoreError> {
+        let Some(group) = group else { return Ok(()) };
+        if group.gone.is_empty() {
+            self.told.deltas_after += 1;
+            self.told.bytes_after += group.read;
+            return Ok(());
+        }
+        let (key, value) = (group.key.clone(), crate::codec::encode(&group.merged));
+        if !Self::is_signed(step, spaces, index, name, &group)? {
+            // One of the parts is damaged: verification says which, and nothing is touched here.
+            self.told.deltas_after += group.parts;
+            self.told.bytes_after += group.read;
+            self.told.refused += 1;
+            return Ok(());
+        }
+        self.told.deltas_after += 1;
+        self.told.bytes_after += (key.len() + value.len()) as u64;
+        group.gone.into_iter().for_each(|gone| step.transaction.remove(Table::Deltas, gone));
+        step.transaction.put_bytes(Table::Deltas, key, value);
+        Ok(())
+    }
+
+    fn is_signed(
+        step: &Step<'_>,
+        spaces: &Spaces,
+        index: SpaceIndex,
+        name: &DocumentName,
+        group: &Group,
+    ) -> Result<bool, StoreError> {
+        let space = spaces.by_index(index);
+        let Some(space) = space else { return Ok(false) };
+        let incarnation = match space.incarnation(&step.transaction, group.actor) {
+            Ok(Some(incarnation)) => incarnation,
+            Ok(None) | Err(StoreError::Corrupt(_)) => return Ok(false),
+            Err(error) => return Err(error),
+        };
+        let delta = group.merged.clone().into_delta(space.id, name.clone(), group.actor, group.first_seq);
+        Ok(VerifiedDelta::verify(delta, &incarnation).is_ok())
+    }
+}
