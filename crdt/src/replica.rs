@@ -70,6 +70,8 @@ pub struct Replica<S: Store> {
     reloaded: bool,
     /// What the durable parts of the current step do besides their effects.
     actions: Vec<Action>,
+    /// Earliest time for the next probe commit after a store failure.
+    probe_at: Moment,
 }
 
 impl<S: Store> Replica<S> {
@@ -87,7 +89,7 @@ impl<S: Store> Replica<S> {
         now: Now,
     ) -> Result<Self, StoreError> {
         let core = Core::new(&store, identity, options, seed, nonces, now)?;
-        Ok(Self { store, core, stale: false, reloaded: false, actions: Vec::new() })
+        Ok(Self { store, core, stale: false, reloaded: false, actions: Vec::new(), probe_at: now.monotonic })
     }
 
     /// What the shell must do once after opening: topics to follow, peers to refuse.
@@ -209,8 +211,8 @@ impl<S: Store> Replica<S> {
         let batch = transaction.into_batch();
         let failure = match finished {
             Ok(()) if batch.is_empty() && !self.needs_a_sound_store(&effects) => {
-                if tries_store && now.monotonic >= self.core.try_at {
-                    self.core.try_at = now.monotonic + STORE_TRIED_EVERY;
+                if tries_store && now.monotonic >= self.probe_at {
+                    self.probe_at = now.monotonic + STORE_TRIED_EVERY;
                     self.core.doubted = self.commit(&batch).is_err();
                 }
                 self.core.documents.trim();
@@ -272,7 +274,7 @@ impl<S: Store> Replica<S> {
         if is_planted("never-recover") {
             self.stale = true;
         }
-        self.core.tell_again(now.monotonic);
+        self.core.commit_failed(now.monotonic);
         for effect in &mut effects {
             match effect {
                 Effect::Ask { peer, id, .. } => self.core.question_lost(now.monotonic, *peer, *id),

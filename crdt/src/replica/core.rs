@@ -12,6 +12,8 @@ use super::documents::request_ids::RequestIds;
 use super::effect::{Effect, Note, Refusal};
 use super::maintenance::compaction::Compaction;
 use super::maintenance::purge::Purge;
+use super::members::heartbeats::Membership;
+use super::members::peers::Peers;
 use super::options::Options;
 use super::space::{Room, Space};
 use super::spaces::Spaces;
@@ -22,14 +24,9 @@ use super::sync::notices::outbox::Outbox;
 use super::sync::sessions::{Context, Repair, Sessions};
 use super::sync::waits::polls::Polls;
 use super::sync::waits::state::Waiter;
-use super::tick::state::Upkeep;
-use crate::address::Address;
-use crate::budget::Budget;
-use crate::connect::ConnectPolicy;
 use crate::gossip::Screener;
-use crate::id::{AuthorKey, DocumentName, SpaceId};
+use crate::id::{DocumentName, SpaceId};
 use crate::identity::Identity;
-use crate::presence::Everybody;
 use crate::store::tables::{META_KEY, MetaRecord, SpaceRecord, record, walk_prefix};
 use crate::store::{StoreError, StoreRead, Table, Timeline};
 use crate::time::{Moment, Now};
@@ -62,23 +59,17 @@ pub(super) struct Core {
     pub(super) fetches: Fetches,
     /// Set from a failed commit to the next one that succeeds: what the store shows may not be durable.
     pub(super) doubted: bool,
-    /// From when on the store may be tried because somebody wants to know whether it takes commits again.
-    pub(super) try_at: Moment,
-    pub(super) connect: ConnectPolicy,
-    /// Who the members are has changed: everyone's place with peers and the connect policy is looked at anew.
-    pub(super) members_changed: bool,
-    pub(super) budget: Budget,
+    pub(super) peers: Peers,
     pub(super) waiters: Vec<Waiter>,
     pub(super) polls: Polls,
     pub(super) notices: Outbox,
     pub(super) comparisons: Vec<Comparing>,
-    pub(super) listening: Vec<Address>,
+
     pub(super) arrival: u64,
     pub(super) now: Moment,
     pub(super) compaction: Compaction,
     pub(super) purge: Purge,
     commit: u64,
-    pub(super) upkeep: Upkeep,
 }
 
 impl Core {
@@ -90,7 +81,7 @@ impl Core {
         nonces: NonceSource,
         now: Now,
     ) -> Result<Self, StoreError> {
-        let connect = ConnectPolicy::new(identity.key());
+        let peers = Peers::new(identity.key(), now.monotonic);
         let mut core = Self {
             identity,
             options,
@@ -99,38 +90,27 @@ impl Core {
             nonces,
             screener: Screener::default(),
             spaces: Spaces::default(),
-            documents: Documents::new(),
+            documents: Documents::new(now.monotonic),
             loads: Loads::default(),
             request_ids: RequestIds::new(now.monotonic),
             entries: BTreeMap::new(),
             repair: Repair::default(),
             fetches: Fetches::default(),
             doubted: false,
-            try_at: now.monotonic,
-            connect,
-            members_changed: true,
-            budget: Budget::new(),
+            peers,
             waiters: Vec::new(),
             polls: Polls::default(),
             notices: Outbox::default(),
             comparisons: Vec::new(),
-            listening: Vec::new(),
+
             arrival: 0,
             now: now.monotonic,
             compaction: Compaction::new(now.monotonic),
             purge: Purge::new(now.monotonic),
             commit: 0,
-            upkeep: Upkeep::new(now.monotonic),
         };
         core.load_store(store, now)?;
-        walk_prefix(store, Table::Peers, &[], |key, value| {
-            if let Some(peer) = AuthorKey::from_slice(key) {
-                core.connect.restore_stored(now, peer, record(value, "peer record")?);
-            }
-            Ok(())
-        })?;
-        core.load_seeds(store)?;
-        core.load_heartbeat_counter(store)?;
+        core.peers.restore(store, now, &core.options.seeds, &mut core.spaces)?;
         Ok(core)
     }
 
@@ -175,7 +155,7 @@ impl Core {
             }
         }
         self.compaction.reload(store)?;
-        self.members_changed = true;
+        self.peers.members_changed();
         Ok(())
     }
 
@@ -183,6 +163,11 @@ impl Core {
     pub(super) fn sessions(&mut self) -> Sessions<'_> {
         let Self { identity, options, spaces, rng, now, .. } = self;
         self.repair.sessions(Context { identity, options, spaces, rng, now: *now })
+    }
+
+    pub(super) fn membership(&mut self) -> Membership<'_> {
+        let Self { identity, options, spaces, peers, notices, rng, doubted, .. } = self;
+        Membership { identity, options, spaces, peers, notices, rng, doubted: *doubted }
     }
 
     /// Why nothing more of a space is kept, if so: its quota on this node is used up.
@@ -231,15 +216,17 @@ impl Core {
         written
     }
 
-    /// Says farewell in every space.
+    /// Announces this node's departure and stores what it knows of peers.
     pub(super) fn leave(&mut self, step: &mut Step<'_>) {
-        let own = self.identity.key();
-        let joined = self.spaces.values().filter(|space| space.charter.is_member(own));
-        for space in joined.map(|space| space.id).collect::<Vec<_>>() {
-            self.speak(step, space, true);
-        }
-        self.store_peers(step);
-        self.store_sightings(step, Everybody::Too);
+        self.membership().leave_all(step);
+        self.peers.persist_all(step, &mut self.spaces);
+    }
+
+    /// Lets the components back off and forget what a failed commit may have lost.
+    pub(super) fn commit_failed(&mut self, now: Moment) {
+        self.peers.commit_failed(now);
+        self.repair.store_failed(now, &mut self.rng);
+        self.request_ids.commit_failed(now);
     }
 
     /// Topics to follow: following one twice changes nothing.
@@ -252,7 +239,10 @@ impl Core {
         let topics = self.topics_followed().into_iter();
         let faults = self.spaces.values().flat_map(|space| space.faults.iter().cloned());
         let faults = faults.map(|error| Effect::Note(Note::StoreFault { error }));
-        topics.chain(self.connect.blocked().map(|(peer, _)| Effect::Block(peer))).chain(faults).collect()
+        topics
+            .chain(self.peers.policy().blocked().map(|(peer, _)| Effect::Block(peer)))
+            .chain(faults)
+            .collect()
     }
 }
 

@@ -7,10 +7,11 @@ use super::event::Event;
 use super::input::{Input, LocalRequest, RequestTicket};
 use super::step::Step;
 use super::sync::compare::state::Wish;
+use super::sync::sessions::Asked;
+use crate::address::Address;
 use crate::charter::IssueError;
-use crate::connect::{AddressSource, Direction};
 use crate::gossip::ScreenedMessage;
-use crate::id::SpaceId;
+use crate::id::{AuthorKey, SpaceId};
 use crate::store::StoreError;
 
 impl Core {
@@ -76,7 +77,7 @@ impl Core {
                 Ok(())
             }
             Input::Dialled { target, peer } => {
-                self.connect.on_peer_up(step.now, &mut self.rng, peer, &Direction::Outbound(target));
+                self.peers.on_dialled(step.now, &mut self.rng, peer, target);
                 Ok(())
             }
             Input::PeerDown { peer } => {
@@ -84,19 +85,16 @@ impl Core {
                 Ok(())
             }
             Input::DialFailed { target } => {
-                self.connect.on_dial_failed(step.now.monotonic, &mut self.rng, &target);
+                self.peers.on_dial_failed(step.now.monotonic, &mut self.rng, &target);
                 Ok(())
             }
-            Input::Discovered { peer, addresses, source: AddressSource::Dialled } => {
-                self.connect.on_found(step.now.monotonic, &mut self.rng, peer, &addresses);
-                Ok(())
-            }
+
             Input::Discovered { peer, addresses, source } => {
-                self.connect.on_addresses(step.now.monotonic, &mut self.rng, peer, &addresses, source);
+                self.peers.on_discovered(step.now.monotonic, &mut self.rng, peer, &addresses, source);
                 Ok(())
             }
             Input::Offence { peer, offence, code } => {
-                self.offend(step, peer, offence, code);
+                self.peers.offend(step, peer, offence, code);
                 Ok(())
             }
             Input::RoundTrip { peer, time } => {
@@ -105,7 +103,7 @@ impl Core {
             }
             Input::Built { space, document, poison } => self.checked_beside(step, space, &document, &poison),
             Input::Listening { addresses } => {
-                self.announce(step.now.monotonic, addresses);
+                self.membership().set_addresses(step.now.monotonic, addresses);
                 Ok(())
             }
         }
@@ -150,14 +148,11 @@ impl Core {
             LocalRequest::Quarantine { space, document, poison } => {
                 self.quarantine(step, space, &document, &poison).map(|()| Reply::Done)
             }
-            LocalRequest::AddPeer { address } => self.add_peer(step, address),
-            LocalRequest::RemovePeer { addresses } => self.remove_peer(step, &addresses),
-            LocalRequest::Block { peer, duration } => self.block(step, peer, duration),
+            LocalRequest::AddPeer { address } => self.peers.add_peer(step, address),
+            LocalRequest::RemovePeer { addresses } => self.peers.remove_peer(step, &addresses),
+            LocalRequest::Block { peer, duration } => self.peers.block(step, peer, duration),
             LocalRequest::Unblock { peer } => {
-                if self.connect.unblock(now, peer) {
-                    step.effects.push(Effect::Unblock(peer));
-                    self.store_peer(step, peer);
-                }
+                self.peers.unblock(step, peer);
                 Ok(Reply::Done)
             }
             LocalRequest::Status => Ok(Reply::Status(Box::new(self.status(now, step.commit - 1)))),
@@ -166,9 +161,7 @@ impl Core {
         };
         step.reply(ticket, reply);
     }
-}
 
-impl Core {
     fn command(&mut self, step: &mut Step<'_>, space: SpaceId, command: Command) -> Result<Reply, Refusal> {
         match command {
             Command::Submit(statements) => self.submit(step, space, statements)?,
@@ -182,5 +175,46 @@ impl Core {
             Command::FormerMembers => return self.former_members(space).map(Reply::Members),
         }
         Ok(Reply::Done)
+    }
+
+    fn peer_up(&mut self, step: &mut Step<'_>, peer: AuthorKey, address: Address, inbound: bool) {
+        self.peers.on_peer_up(step.now, &mut self.rng, peer, inbound);
+        if peer == self.identity.key() {
+            return step.effects.push(Effect::Disconnect { peer, reason: "this_node" });
+        }
+        let now = step.now.monotonic;
+        self.notices.open(peer);
+        self.peers.on_route(now, &mut self.rng, peer, &address, inbound);
+        self.repair.connect(now, peer, address, inbound);
+        self.sessions().admit_peers();
+    }
+
+    fn peer_down(&mut self, step: &mut Step<'_>, peer: AuthorKey) {
+        let now = step.now.monotonic;
+        self.peers.on_peer_down(now, &mut self.rng, peer);
+        self.fetches.forget(peer);
+        self.entries.values_mut().for_each(|entries| entries.on_peer_down(peer));
+        self.notices.close(peer);
+        for asked in self.repair.disconnect(peer) {
+            // The request is repeated if the peer returns at once.
+            if let Asked::Compare(question) = asked {
+                self.compare_unasked(now, question);
+            }
+        }
+        self.membership().on_peer_down(step, peer);
+    }
+
+    /// Notes any message from a peer.
+    fn heard(&mut self, step: &mut Step<'_>, peer: AuthorKey) {
+        if self.repair.first_heard(peer) {
+            self.membership().on_first_message(step, peer);
+        }
+    }
+
+    /// Notes a peer's greeting in a space.
+    pub(super) fn greeted(&mut self, step: &mut Step<'_>, space: SpaceId, peer: AuthorKey) {
+        if let Some(since) = self.repair.peers().get(&peer).map(|known| known.since) {
+            self.membership().on_greeting(step, space, peer, since);
+        }
     }
 }

@@ -1,5 +1,5 @@
 //! Connections and failure detection: dialling, blocking, heartbeats and the exchange of membership views.
 
+pub(super) mod heartbeats;
 pub(super) mod peers;
-pub(super) mod seeds;
 pub(super) mod views;

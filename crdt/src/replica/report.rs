@@ -17,7 +17,7 @@ impl Core {
         Status {
             key: self.identity.key(),
             name: self.options.name.as_str().to_owned(),
-            addresses: self.listening.clone(),
+            addresses: self.peers.listening().to_vec(),
             spaces: self.spaces.values().map(|space| self.space_report(space)).collect(),
             peers: self.repair.peers().len(),
             position: self.position(commit),
@@ -97,8 +97,8 @@ impl Core {
 
     /// Peers that are connected, blocked, or did wrong and have not been forgiven, by key.
     pub(super) fn peer_reports(&self, now: Moment) -> Vec<PeerReport> {
-        let blocked: Vec<(AuthorKey, Option<Moment>)> = self.connect.blocked().collect();
-        let charged = self.budget.offenders(now).filter(|(_, standing)| standing.score > 0);
+        let blocked: Vec<(AuthorKey, Option<Moment>)> = self.peers.policy().blocked().collect();
+        let charged = self.peers.budget().offenders(now).filter(|(_, standing)| standing.score > 0);
         let charged = charged.map(|(key, _)| key);
         let keys: BTreeSet<AuthorKey> = self
             .repair
@@ -122,7 +122,7 @@ impl Core {
                     .iter()
                     .find(|(blocked, _)| *blocked == key)
                     .map(|(_, until)| until.map(|until| until.since(now))),
-                standing: self.budget.standing(now, key).filter(|standing| standing.offences > 0),
+                standing: self.peers.budget().standing(now, key).filter(|standing| standing.offences > 0),
             })
             .collect()
     }

@@ -55,12 +55,12 @@ impl Core {
         self.screener.learn_space(id, space.key.clone());
         step.effects.push(Effect::Subscribe(space.topic));
         self.spaces.insert(id, space);
-        self.members_changed = true;
+        self.peers.members_changed();
         for (peer, spoke) in
             self.repair.peers().iter().map(|(key, peer)| (*key, peer.spoke)).collect::<Vec<_>>()
         {
             if spoke {
-                self.presence_up(step, id, peer);
+                self.membership().presence_up(step, id, peer);
             }
             self.sessions().repair_now(step.now.monotonic, peer);
         }
@@ -70,10 +70,7 @@ impl Core {
     /// Takes a ticket: holds its space, dials its addresses, and asks members to witness.
     pub(crate) fn join(&mut self, step: &mut Step<'_>, ticket: Box<Ticket>) -> Result<Reply, Refusal> {
         let space = ticket.genesis.space_id();
-        for address in ticket.addresses.clone() {
-            // A full list of seeds only means that others are tried instead.
-            self.connect.add_seed(step.now.monotonic, address).ok();
-        }
+        self.peers.add_seeds(step.now.monotonic, ticket.addresses.clone());
         match self.spaces.get_mut(&space) {
             None => {
                 let (genesis, key) = (ticket.genesis.clone(), ticket.epoch_key.clone());
@@ -108,7 +105,7 @@ impl Core {
         let id = self.issue(step, space, body)?;
         let held = self.space(space)?;
         let (genesis, key) = (held.charter.genesis().clone(), held.ticket_key.clone());
-        let mut addresses = self.announced_addresses();
+        let mut addresses = self.peers.announced_addresses();
         // Relays serve members only, but the holder of a ticket can join at the relay itself.
         addresses.iter_mut().for_each(Address::strip_circuit);
         let members = || self.repair.peers().iter().filter(|(key, _)| held.charter.is_member(**key));
@@ -181,7 +178,7 @@ impl Core {
         }
         step.touched.retain(|(space, _), _| *space != id);
         if is_member {
-            self.speak(step, id, true);
+            self.membership().speak(step, id, true);
         }
         step.effects.push(Effect::Unsubscribe(topic));
         step.transaction.make_room();
@@ -193,7 +190,7 @@ impl Core {
         self.screener.forget_space(topic);
         self.repair.forget_space(id);
 
-        self.members_changed = true;
+        self.peers.members_changed();
         Ok(())
     }
 }

@@ -1,13 +1,10 @@
 //! Authority: statements that arrive, spaces made and joined, invites, witnessing.
 
-use crate::address::Address;
 use crate::budget::{Offence, Usage};
 use crate::charter::{InsertError, Inserted, IssueError, VerifiedStatement, VoidReason};
 use crate::exchange::Response;
 use crate::gossip::{Frame, ScreenedStatement, statement_offence};
 use crate::id::{AuthorKey, SpaceId};
-use crate::limits::ADDRESSES_MAX;
-use crate::presence::VerifiedBeacon;
 use crate::replica::core::Core;
 use crate::replica::effect::{Counted, Effect, Note, Refusal, Verdict};
 use crate::replica::step::Step;
@@ -15,10 +12,6 @@ use crate::replica::sync::requests::busy;
 use crate::store::{StoreError, Table};
 
 impl Core {
-    pub(crate) fn announced_addresses(&self) -> Vec<Address> {
-        self.listening.iter().take(ADDRESSES_MAX).cloned().collect()
-    }
-
     pub(crate) fn submit(
         &mut self,
         step: &mut Step<'_>,
@@ -57,7 +50,7 @@ impl Core {
         let has_effect = self.spaces.get(&space).is_some_and(|held| held.charter.statement(id).is_some());
         match inserted {
             Ok(Inserted::New { effective, .. }) if effective.is_empty() => {
-                self.offend(step, from, Offence::VoidStatement, "void_statement");
+                self.peers.offend(step, from, Offence::VoidStatement, "void_statement");
                 Verdict::Ignore
             }
             // Whoever heard of it from this node would hold it against it.
@@ -94,8 +87,8 @@ impl Core {
                         step.note(Note::StoreFault { error });
                     }
                 }
-                Ok(_) => self.refuse(step, from, Some(Offence::Garbage), "foreign_space"),
-                Err(error) => self.refuse(step, from, statement_offence(&error), error.code()),
+                Ok(_) => self.peers.refuse(step, from, Some(Offence::Garbage), "foreign_space"),
+                Err(error) => self.peers.refuse(step, from, statement_offence(&error), error.code()),
             }
         }
     }
@@ -110,7 +103,7 @@ impl Core {
     ) -> Response {
         let is_member = self.spaces.get(&space).is_some_and(|held| held.charter.is_member(peer));
         let usage = Usage::Statements(statements.len() as u64);
-        if !is_member && let Err(over) = self.budget.charge(step.now.monotonic, peer, usage) {
+        if !is_member && let Err(over) = self.peers.charge(step.now.monotonic, peer, usage) {
             return busy(over);
         }
         for statement in statements {
@@ -198,70 +191,8 @@ impl Core {
         for id in effective {
             self.wake_statement(step, space_id, id).map_err(StatementFault::Store)?;
         }
-        self.members_changed = true;
+        self.peers.members_changed();
         Ok(inserted)
-    }
-
-    /// Handles a beacon that came by gossip.
-    pub(crate) fn take_beacon(
-        &mut self,
-        step: &mut Step<'_>,
-        space_id: SpaceId,
-        from: AuthorKey,
-        beacon: VerifiedBeacon,
-    ) -> Verdict {
-        let Some(space) = self.spaces.get_mut(&space_id) else {
-            return Verdict::Ignore;
-        };
-        let author = beacon.author;
-        let now = step.now.monotonic;
-        if author == self.identity.key() {
-            space.presence.on_beacon(now, &mut self.rng, beacon);
-            return Verdict::Ignore;
-        }
-        match space.presence.member(author) {
-            // A beacon that is no news says nothing.
-            Some(seen) if !seen.is_news(beacon.counter) => {
-                if from == author {
-                    // Its clock may have been set back, and with it the number.
-                    space.presence.on_clock(author, beacon.time, step.now.wall);
-                }
-                if from == author
-                    && let Some(shown) = space.presence.correction(now, &beacon)
-                {
-                    let payload = Frame::Beacon(shown.to_bytes().into()).seal(&space.key);
-                    step.effects.push(Effect::Publish { topic: space.topic, payload });
-                }
-                return Verdict::Ignore;
-            }
-            Some(_) => {}
-            None => {
-                // Its join may not have reached this node yet.
-                self.sessions().repair_soon(now, from);
-                return Verdict::Ignore;
-            }
-        }
-        if !space.presence.may_speak(now, author) {
-            step.count(Counted::Refused("beacon_flood"), 1);
-            return Verdict::Ignore;
-        }
-        let theirs = u64::from_be_bytes(beacon.facts.documents);
-        // Who holds nothing asks by itself, and who can vouch for nothing says the same.
-        let documents_differ = theirs != 0 && theirs != space.items.fingerprint();
-        let statements_differ = beacon.facts.statements != space.charter.fingerprint();
-        let heard = beacon.clone();
-        let changes = space.presence.on_beacon(now, &mut self.rng, beacon);
-        space.presence.on_clock(author, heard.time, step.now.wall);
-        self.member_changes(step, space_id, changes);
-        let source = crate::connect::AddressSource::Beacon;
-        self.connect.on_addresses(now, &mut self.rng, author, &heard.facts.addresses, source);
-        let fetches = documents_differ
-            && self.fullness(space_id).is_none()
-            && !self.sessions().is_standoff(now, author, space_id, theirs);
-        if statements_differ || fetches {
-            self.sessions().repair_later(now, author);
-        }
-        Verdict::Accept
     }
 }
 
@@ -277,37 +208,5 @@ impl From<StatementFault> for Refusal {
             StatementFault::Full => Self::CharterFull,
             StatementFault::Store(error) => Self::Store(error),
         }
-    }
-}
-
-impl Core {
-    /// Makes and gossips this node's beacon in a space.
-    pub(crate) fn speak(&mut self, step: &mut Step<'_>, space_id: SpaceId, leaving: bool) {
-        let facts = self.facts(space_id, step.commit - 1);
-        let Some((space, facts)) = self.spaces.get_mut(&space_id).zip(facts) else { return };
-        // A beacon that can vouch for nothing is not to be followed by another one.
-        step.tries_store |= self.doubted;
-        let beacon = if leaving {
-            space.presence.farewell(step.now, &self.identity, facts)
-        } else {
-            space.presence.beacon(step.now, &mut self.rng, &self.identity, facts)
-        };
-        let payload = Frame::Beacon(beacon.to_bytes().into()).seal(&space.key);
-        step.effects.push(Effect::Publish { topic: space.topic, payload });
-    }
-
-    fn facts(&self, space: SpaceId, commit: u64) -> Option<crate::presence::Facts> {
-        let space = self.spaces.get(&space)?;
-        Some(crate::presence::Facts {
-            name: self.options.name.clone(),
-            version: self.options.version.clone(),
-            addresses: self.announced_addresses(),
-            statements: space.charter.fingerprint(),
-            // Others take it for a word that all of it is durable here.
-            documents: if self.doubted { [0; 8] } else { space.items.fingerprint().to_be_bytes() },
-            document_count: space.documents,
-            change_count: space.changes,
-            commit,
-        })
     }
 }

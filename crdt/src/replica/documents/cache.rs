@@ -7,6 +7,8 @@
 mod scan;
 mod unchecked;
 
+use std::time::Duration;
+
 use self::unchecked::Unchecked;
 use crate::admission::{Orphan, Orphans, Waiting};
 use crate::delta::VerifiedDelta;
@@ -19,6 +21,9 @@ use crate::store::tables::{MetaRecord, SpaceIndex};
 use crate::store::{StoreError, StoreRead};
 use crate::time::Moment;
 use crate::view::{Built, DocumentKey, LargeDocuments, ViewCache, WriterView};
+
+/// Between two passes that drop built documents and indexes not used since the one before.
+const DROP_IDLE_EVERY: Duration = Duration::from_secs(15);
 
 /// Memory a replica holds beside its store, in bytes, as far as it is measured.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -40,6 +45,7 @@ pub(crate) struct Documents {
     /// Stored deltas whose dependencies have arrived, until the end of the step that found them.
     ripe: Vec<VerifiedDelta>,
     unchecked: Unchecked,
+    drop_idle_at: Moment,
 }
 
 /// Which parts of a document were in memory.
@@ -49,7 +55,7 @@ pub(crate) struct Loaded {
 }
 
 impl Documents {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(now: Moment) -> Self {
         Self {
             histories: ViewCache::new(HISTORIES_BYTES_MAX),
             views: ViewCache::new(DOCUMENTS_BYTES_MAX / 2),
@@ -57,6 +63,7 @@ impl Documents {
             orphans: Orphans::default(),
             ripe: Vec::new(),
             unchecked: Unchecked::default(),
+            drop_idle_at: now + DROP_IDLE_EVERY,
         }
     }
 
@@ -69,7 +76,7 @@ impl Documents {
         now: Moment,
     ) -> Result<(), StoreError> {
         // Every field is named, so that a new one cannot be missed. `large` only feeds a warning.
-        let Self { histories, views, large: _, orphans, ripe, unchecked } = self;
+        let Self { histories, views, large: _, orphans, ripe, unchecked, drop_idle_at: _ } = self;
         unchecked.reload(store, spaces, meta, now)?;
         histories.clear();
         views.clear();
@@ -205,9 +212,9 @@ impl Documents {
         &mut self.unchecked
     }
 
-    /// When the next validation is due.
+    /// Time of the next validation or eviction.
     pub(crate) fn wakeup(&self) -> Option<Moment> {
-        self.unchecked.wakeup()
+        self.unchecked.wakeup().into_iter().chain(self.may_drop_idle().then_some(self.drop_idle_at)).min()
     }
 
     /// Sets the memory budget for views. Histories get half as much, or their default if that is more.
@@ -233,12 +240,16 @@ impl Documents {
     }
 
     /// Whether [`Self::drop_idle`] could free anything.
-    pub(crate) fn may_drop_idle(&self) -> bool {
+    fn may_drop_idle(&self) -> bool {
         self.histories.bytes() > HISTORIES_SPARED_BYTES || self.views.bytes() > DOCUMENTS_SPARED_BYTES
     }
 
-    /// Evicts what was not used since the last call.
-    pub(crate) fn drop_idle(&mut self) {
+    /// Evicts, when due, the documents that were not used since the last eviction.
+    pub(crate) fn drop_idle(&mut self, now: Moment) {
+        if now < self.drop_idle_at {
+            return;
+        }
+        self.drop_idle_at = now + DROP_IDLE_EVERY;
         self.histories.drop_idle(HISTORIES_SPARED_BYTES);
         self.views.drop_idle(DOCUMENTS_SPARED_BYTES);
     }
@@ -259,7 +270,7 @@ mod tests {
 
     #[test]
     fn a_history_that_is_loaded_again_is_told_like_a_document_that_is_built_again() {
-        let mut documents = Documents::new();
+        let mut documents = Documents::new(Moment(0));
         documents.histories.set_bytes_max(0);
         for name in ["a", "b", "a"] {
             let document = (SpaceIndex(0), DocumentName::new(name).expect("a sound name"));

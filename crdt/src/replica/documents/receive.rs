@@ -8,7 +8,7 @@ mod without_room;
 use std::collections::VecDeque;
 
 use crate::admission::{DeltaRefused, Waiting, screen_delta};
-use crate::budget::{Offence, Usage};
+use crate::budget::Offence;
 use crate::charter::MissingTips;
 use crate::delta::{Delta, VerifiedDelta};
 use crate::gossip::{Refused, ScreenedDelta, ScreenedFrame};
@@ -16,8 +16,10 @@ use crate::history::Misfit;
 use crate::id::{Actor, AuthorKey, ChangeHash, SpaceId};
 use crate::incarnation::VerifiedIncarnation;
 use crate::planted::is_planted;
+use crate::presence::VerifiedBeacon;
 use crate::replica::core::Core;
 use crate::replica::effect::{Counted, Note, Verdict};
+use crate::replica::members::heartbeats::Heartbeat;
 use crate::replica::space::Writer;
 use crate::replica::step::Step;
 use crate::store::StoreError;
@@ -61,13 +63,13 @@ impl Core {
             {
                 Verdict::Ignore
             }
-            (Some(_), ScreenedFrame::Refused(refused)) => self.refuse_frame(step, from, &refused),
+            (Some(_), ScreenedFrame::Refused(refused)) => self.peers.refuse_frame(step, from, &refused),
             (Some(space), ScreenedFrame::Delta(delta)) => match self.take_delta(step, space, from, delta) {
                 Ok(Taken::Whole) => Verdict::Accept,
                 Ok(Taken::Refused(_)) => Verdict::Reject,
                 Ok(Taken::AuthorsFault | Taken::NoRoom) => Verdict::Ignore,
                 Ok(Taken::Waiting | Taken::Unknown) if is_planted("blame-the-relay") => {
-                    self.offend(step, from, Offence::StructureViolation, "missing_dependency");
+                    self.peers.offend(step, from, Offence::StructureViolation, "missing_dependency");
                     Verdict::Reject
                 }
                 Ok(Taken::Waiting | Taken::Unknown) => {
@@ -85,37 +87,28 @@ impl Core {
             (Some(space), ScreenedFrame::Statement(statement)) => {
                 self.take_statement(step, space, from, statement)
             }
-            (Some(space), ScreenedFrame::Beacon(beacon)) => self.take_beacon(step, space, from, beacon),
+            (Some(space), ScreenedFrame::Beacon(beacon)) => self.take_heartbeat(step, space, from, beacon),
         };
         Ok(if replayed && verdict == Verdict::Accept { Verdict::Ignore } else { verdict })
     }
 
-    /// Counts what was refused whoever looks at it, and holds it against the sender if it is an offence.
-    pub(crate) fn refuse_frame(
+    fn take_heartbeat(
         &mut self,
         step: &mut Step<'_>,
+        space: SpaceId,
         from: AuthorKey,
-        refused: &Refused,
+        beacon: VerifiedBeacon,
     ) -> Verdict {
-        let does_not_open = matches!(refused, Refused::Sealed(error) if !error.is_of_newer_version());
-        let is_flood =
-            does_not_open && self.budget.charge(step.now.monotonic, from, Usage::Unopened).is_err();
-        let offence = if is_flood { Some(Offence::Flood) } else { refused.offence() };
-        self.refuse(step, from, offence, refused.code());
-        if offence.is_some() { Verdict::Reject } else { Verdict::Ignore }
-    }
-
-    /// Counts a refusal by its code, and holds it against `from` if it is an offence.
-    pub(crate) fn refuse(
-        &mut self,
-        step: &mut Step<'_>,
-        from: AuthorKey,
-        offence: Option<Offence>,
-        code: &'static str,
-    ) {
-        step.count(Counted::Refused(code), 1);
-        if let Some(offence) = offence {
-            self.offend(step, from, offence, code);
+        match self.membership().take_beacon(step, space, from, beacon) {
+            Heartbeat::Ignored => Verdict::Ignore,
+            Heartbeat::OfStranger => {
+                self.sessions().repair_soon(step.now.monotonic, from);
+                Verdict::Ignore
+            }
+            Heartbeat::Accepted { author, statements_differ, other_items } => {
+                self.sessions().on_heartbeat(space, author, statements_differ, other_items);
+                Verdict::Accept
+            }
         }
     }
 
@@ -144,7 +137,7 @@ impl Core {
         match screened {
             Ok((delta, brought)) => self.admit(step, from, delta, brought),
             Err(refused) => {
-                self.refuse_frame(step, from, &refused);
+                self.peers.refuse_frame(step, from, &refused);
                 Ok(Taken::Refused(refused.code()))
             }
         }
@@ -246,7 +239,7 @@ impl Core {
             Err(None) => return Ok(Taken::Unknown),
         };
         if !writer.may_write(&document) && !is_planted("accept-foreign-actor") {
-            self.refuse(step, from, Some(Offence::NotAllowed), NOT_ALLOWED);
+            self.peers.refuse(step, from, Some(Offence::NotAllowed), NOT_ALLOWED);
             return Ok(Taken::Refused(NOT_ALLOWED));
         }
         if !self.has_history(step, space, &document)? {
@@ -308,7 +301,7 @@ impl Core {
                 Ok(Taken::AuthorsFault)
             }
             misfit => {
-                self.refuse(step, from, Some(Offence::SequenceViolation), misfit.code());
+                self.peers.refuse(step, from, Some(Offence::SequenceViolation), misfit.code());
                 Ok(Taken::Refused(misfit.code()))
             }
         }
@@ -318,7 +311,7 @@ impl Core {
     fn blame_author(&mut self, step: &mut Step<'_>, author: AuthorKey, offence: Offence, code: &'static str) {
         step.count(Counted::Refused(code), 1);
         if author != self.identity.key() {
-            self.offend(step, author, offence, code);
+            self.peers.offend(step, author, offence, code);
         }
     }
 

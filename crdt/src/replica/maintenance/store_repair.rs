@@ -101,7 +101,7 @@ impl Core {
             (Table::Changed, Some(_)) => is_last_change(step, key)?,
             (Table::Peers, _) => match AuthorKey::from_slice(key) {
                 Some(peer) => {
-                    self.store_peer(step, peer);
+                    self.peers.store_peer(step, peer);
                     true
                 }
                 None => false,

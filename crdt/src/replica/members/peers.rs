@@ -1,19 +1,212 @@
-//! Peers that come, speak, misbehave and go.
+//! Connection policy and peer discipline: addresses, dials, blocks, rate limits and protocol violations.
+//!
+//! The sync state of connected peers is in [`Repair`], and the liveness of members in each space's `presence`.
 
+mod persist;
+mod seeds;
+
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::address::Address;
-use crate::budget::{Offence, OffenceAction};
-use crate::connect::{AddressSource, BlockError, DialTarget, Direction};
-use crate::id::{AuthorKey, SpaceId};
-use crate::presence::{Reason, StateChange};
-use crate::replica::core::Core;
-use crate::replica::effect::{Effect, Refusal, Reply};
-use crate::replica::step::Step;
-use crate::replica::sync::sessions::Asked;
-use crate::time::Moment;
+use rand_chacha::ChaCha8Rng;
 
-impl Core {
+use self::persist::WriteSchedule;
+use crate::address::Address;
+use crate::budget::{Budget, Offence, OffenceAction, OverBudget, Usage};
+use crate::connect::{AddressSource, BlockError, ConnectAction, ConnectPolicy, DialTarget, Direction};
+use crate::gossip::Refused;
+use crate::id::AuthorKey;
+use crate::limits::ADDRESSES_MAX;
+use crate::presence::{Reason, Sighting, State};
+use crate::replica::effect::{Counted, Effect, Refusal, Reply, Verdict};
+use crate::replica::event::Action;
+use crate::replica::spaces::Spaces;
+use crate::replica::step::Step;
+use crate::time::{Moment, Now};
+
+/// Everything the replica knows about peers, across spaces.
+pub(crate) struct Peers {
+    connect: ConnectPolicy,
+    budget: Budget,
+    /// This node's own addresses.
+    listening: Vec<Address>,
+    /// Membership changed; recompute peer roles and the connection policy.
+    members_changed: bool,
+    writes: WriteSchedule,
+}
+
+impl Peers {
+    pub(crate) fn new(own: AuthorKey, now: Moment) -> Self {
+        Self {
+            connect: ConnectPolicy::new(own),
+            budget: Budget::new(),
+            listening: Vec::new(),
+            members_changed: true,
+            writes: WriteSchedule::new(now),
+        }
+    }
+
+    pub(crate) fn policy(&self) -> &ConnectPolicy {
+        &self.connect
+    }
+
+    pub(crate) fn budget(&self) -> &Budget {
+        &self.budget
+    }
+
+    pub(crate) fn listening(&self) -> &[Address] {
+        &self.listening
+    }
+
+    /// The own addresses that fit into a heartbeat or a ticket.
+    pub(crate) fn announced_addresses(&self) -> Vec<Address> {
+        self.listening.iter().take(ADDRESSES_MAX).cloned().collect()
+    }
+
+    /// Sets this node's addresses. Returns true if they include a new relay.
+    pub(crate) fn set_listening(&mut self, addresses: Vec<Address>) -> bool {
+        let is_new_relay = |address: &Address| address.is_relayed() && !self.listening.contains(address);
+        let has_new_relay = addresses.iter().any(is_new_relay);
+        self.listening = addresses;
+        has_new_relay
+    }
+
+    /// Records the first connection to a peer.
+    pub(crate) fn on_peer_up(&mut self, now: Now, rng: &mut ChaCha8Rng, peer: AuthorKey, inbound: bool) {
+        let direction =
+            if inbound { Direction::Inbound } else { Direction::Outbound(DialTarget::Peer(peer)) };
+        self.connect.on_peer_up(now, rng, peer, &direction);
+    }
+
+    /// Records the remote address of that connection.
+    pub(crate) fn on_route(
+        &mut self,
+        now: Moment,
+        rng: &mut ChaCha8Rng,
+        peer: AuthorKey,
+        address: &Address,
+        inbound: bool,
+    ) {
+        if address.is_relayed() {
+            self.connect.on_relayed(peer);
+        } else if !inbound {
+            self.connect.on_addresses(now, rng, peer, std::slice::from_ref(address), AddressSource::Dialled);
+        }
+    }
+
+    pub(crate) fn on_peer_down(&mut self, now: Moment, rng: &mut ChaCha8Rng, peer: AuthorKey) {
+        self.connect.on_peer_down(now, rng, peer);
+    }
+
+    pub(crate) fn on_dialled(&mut self, now: Now, rng: &mut ChaCha8Rng, peer: AuthorKey, target: DialTarget) {
+        self.connect.on_peer_up(now, rng, peer, &Direction::Outbound(target));
+    }
+
+    pub(crate) fn on_dial_failed(&mut self, now: Moment, rng: &mut ChaCha8Rng, target: &DialTarget) {
+        self.connect.on_dial_failed(now, rng, target);
+    }
+
+    pub(crate) fn on_discovered(
+        &mut self,
+        now: Moment,
+        rng: &mut ChaCha8Rng,
+        peer: AuthorKey,
+        addresses: &[Address],
+        source: AddressSource,
+    ) {
+        match source {
+            AddressSource::Dialled => self.connect.on_found(now, rng, peer, addresses),
+            source => {
+                self.connect.on_addresses(now, rng, peer, addresses, source);
+            }
+        }
+    }
+
+    /// Records whether a peer reports enough other connections to spare this one.
+    pub(crate) fn on_connectivity(&mut self, now: Moment, peer: AuthorKey, is_well_connected: bool) {
+        self.connect.on_connectivity(now, peer, is_well_connected);
+    }
+
+    /// Schedules [`Self::update_members`] for the end of the step.
+    pub(crate) fn members_changed(&mut self) {
+        self.members_changed = true;
+    }
+
+    /// Passes changed memberships to the connection policy and the shell. Returns true if there were any.
+    pub(crate) fn update_members(&mut self, step: &mut Step<'_>, spaces: &Spaces) -> bool {
+        if !std::mem::take(&mut self.members_changed) {
+            return false;
+        }
+        let members = spaces.values().flat_map(|space| space.presence.members());
+        let known = members.map(|(member, _)| member).chain(self.connect.wanted());
+        for member in known.collect::<BTreeSet<AuthorKey>>() {
+            self.want(step.now.monotonic, spaces, member);
+        }
+        step.actions.push(Action::Members(self.connect.wanted().collect()));
+        true
+    }
+
+    /// Tells the connect policy about one member: whoever is away in every space it shares with this
+    /// node may be behind a partition. Whoever said farewell is not.
+    pub(crate) fn want(&mut self, now: Moment, spaces: &Spaces, member: AuthorKey) {
+        let mut seen = spaces.values().filter_map(|space| space.presence.member(member)).peekable();
+        if seen.peek().is_none() {
+            self.connect.unwant(now, member);
+        } else {
+            // Nobody knows yet what became of those that are only remembered.
+            let away = |seen: &Sighting| seen.state == State::Away || seen.reason == Reason::Remembered;
+            let away = seen.all(away);
+            self.connect.want(now, member, away);
+        }
+    }
+
+    /// Opens and closes the connections that the policy asks for.
+    pub(crate) fn tick(&mut self, step: &mut Step<'_>, rng: &mut ChaCha8Rng) {
+        let now = step.now.monotonic;
+
+        if self.connect.next_wakeup().is_none_or(|wakeup| wakeup > now) {
+            return;
+        }
+        let blocked: Vec<AuthorKey> = self.connect.blocked().map(|(peer, _)| peer).collect();
+        for action in self.connect.tick(now, rng) {
+            step.effects.push(match action {
+                ConnectAction::Dial { target, peer, addresses } => Effect::Dial { target, peer, addresses },
+                ConnectAction::Disconnect { peer, reason } => {
+                    Effect::Disconnect { peer, reason: reason.code() }
+                }
+            });
+        }
+        // Blocks that ran out are lifted in the network as well.
+        let over = blocked.into_iter().filter(|peer| !self.connect.is_blocked(now, *peer));
+        step.effects.extend(over.map(Effect::Unblock));
+    }
+
+    pub(crate) fn unblock(&mut self, step: &mut Step<'_>, peer: AuthorKey) {
+        if self.connect.unblock(step.now.monotonic, peer) {
+            step.effects.push(Effect::Unblock(peer));
+            self.store_peer(step, peer);
+        }
+    }
+
+    pub(crate) fn charge(&mut self, now: Moment, peer: AuthorKey, usage: Usage) -> Result<(), OverBudget> {
+        self.budget.charge(now, peer, usage)
+    }
+
+    /// Charges for a request. A peer that keeps sending while it is over its limit commits a violation.
+    pub(crate) fn charge_request(
+        &mut self,
+        step: &mut Step<'_>,
+        peer: AuthorKey,
+        usage: Usage,
+    ) -> Result<(), OverBudget> {
+        let now = step.now.monotonic;
+        self.budget.charge(now, peer, usage).inspect_err(|_| {
+            if self.budget.charge(now, peer, Usage::Refusal).is_err() {
+                self.offend(step, peer, Offence::Flood, "too_many_requests");
+            }
+        })
+    }
+
     pub(crate) fn block(
         &mut self,
         step: &mut Step<'_>,
@@ -27,108 +220,6 @@ impl Core {
         step.effects.push(Effect::Block(peer));
         self.store_peer(step, peer);
         Ok(Reply::Done)
-    }
-
-    pub(crate) fn peer_up(&mut self, step: &mut Step<'_>, peer: AuthorKey, address: Address, inbound: bool) {
-        let now = step.now;
-        let direction =
-            if inbound { Direction::Inbound } else { Direction::Outbound(DialTarget::Peer(peer)) };
-        self.connect.on_peer_up(now, &mut self.rng, peer, &direction);
-        if peer == self.identity.key() {
-            step.effects.push(Effect::Disconnect { peer, reason: "this_node" });
-            return;
-        }
-        self.notices.open(peer);
-        if address.is_relayed() {
-            self.connect.on_relayed(peer);
-        } else if !inbound {
-            let reached = std::slice::from_ref(&address);
-            self.connect.on_addresses(now.monotonic, &mut self.rng, peer, reached, AddressSource::Dialled);
-        }
-        self.repair.connect(now.monotonic, peer, address, inbound);
-        self.sessions().admit_peers();
-    }
-
-    /// Sets this node's addresses. A new relay is announced at once: it may be the only way to reach this node.
-    pub(crate) fn announce(&mut self, now: Moment, addresses: Vec<Address>) {
-        if addresses.iter().any(|address| address.is_relayed() && !self.listening.contains(address)) {
-            self.spaces.values_mut().for_each(|space| space.presence.speak_soon(now, &mut self.rng));
-        }
-        self.listening = addresses;
-    }
-
-    /// A connected peer spoke. A connection alone says little: one that the other side refuses stands
-    /// for a moment, too, and would make a member come and go.
-    pub(crate) fn heard(&mut self, step: &mut Step<'_>, peer: AuthorKey) {
-        if !self.repair.first_heard(peer) {
-            return;
-        }
-        for space in self.spaces.keys().copied().collect::<Vec<_>>() {
-            self.presence_up(step, space, peer);
-        }
-    }
-
-    /// A peer greeted in a space, which it does while it holds it.
-    pub(crate) fn greeted(&mut self, step: &mut Step<'_>, space: SpaceId, peer: AuthorKey) {
-        let now = step.now.monotonic;
-        let Some(connected) = self.repair.peers().get(&peer).map(|known| now.since(known.since)) else {
-            return;
-        };
-        if let Some(held) = self.spaces.get_mut(&space) {
-            let change = held.presence.on_greeting(now, peer, connected);
-            self.member_changes(step, space, change);
-        }
-    }
-
-    pub(crate) fn presence_up(&mut self, step: &mut Step<'_>, space: SpaceId, peer: AuthorKey) {
-        if let Some(held) = self.spaces.get_mut(&space) {
-            let change = held.presence.on_peer_up(step.now.monotonic, peer);
-            self.member_changes(step, space, change);
-        }
-    }
-
-    pub(crate) fn peer_down(&mut self, step: &mut Step<'_>, peer: AuthorKey) {
-        let now = step.now.monotonic;
-        self.connect.on_peer_down(now, &mut self.rng, peer);
-        self.fetches.forget(peer);
-        self.entries.values_mut().for_each(|entries| entries.on_peer_down(peer));
-        self.notices.close(peer);
-        for asked in self.repair.disconnect(peer) {
-            // Should it come back at once, it is asked again.
-            if let Asked::Compare(question) = asked {
-                self.compare_unasked(now, question);
-            }
-        }
-        for space in self.spaces.keys().copied().collect::<Vec<_>>() {
-            if let Some(held) = self.spaces.get_mut(&space) {
-                held.views.on_peer_down(peer);
-                // A connection that was never used says nothing. Often it only lost the race between TCP and QUIC.
-                if held.presence.is_connected(peer) {
-                    let change = held.presence.on_peer_down(now, &mut self.rng, peer);
-                    self.member_changes(step, space, change);
-                }
-            }
-        }
-    }
-
-    pub(crate) fn member_changes(
-        &mut self,
-        step: &mut Step<'_>,
-        space: SpaceId,
-        changes: impl IntoIterator<Item = StateChange>,
-    ) {
-        let now = step.now.monotonic;
-        for change in changes {
-            self.want(now, change.author);
-            // Unless a heartbeat caused the change, the neighbours may see it differently.
-            if !change.is_doubt()
-                && change.reason != Reason::Heard
-                && let Some(held) = self.spaces.get_mut(&space)
-            {
-                held.views.check_soon(now, &mut self.rng);
-            }
-            step.effects.push(Effect::MemberChanged { space, change });
-        }
     }
 
     /// Notes what a peer did wrong, and does about it what the budget says.
@@ -148,6 +239,35 @@ impl Core {
                 step.effects.push(Effect::Disconnect { peer, reason: code });
                 self.block(step, peer, Some(time)).ok();
             }
+        }
+    }
+
+    /// Counts what was refused whoever looks at it, and holds it against the sender if it is an offence.
+    pub(crate) fn refuse_frame(
+        &mut self,
+        step: &mut Step<'_>,
+        from: AuthorKey,
+        refused: &Refused,
+    ) -> Verdict {
+        let does_not_open = matches!(refused, Refused::Sealed(error) if !error.is_of_newer_version());
+        let is_flood =
+            does_not_open && self.budget.charge(step.now.monotonic, from, Usage::Unopened).is_err();
+        let offence = if is_flood { Some(Offence::Flood) } else { refused.offence() };
+        self.refuse(step, from, offence, refused.code());
+        if offence.is_some() { Verdict::Reject } else { Verdict::Ignore }
+    }
+
+    /// Counts a refusal by its code, and holds it against `from` if it is an offence.
+    pub(crate) fn refuse(
+        &mut self,
+        step: &mut Step<'_>,
+        from: AuthorKey,
+        offence: Option<Offence>,
+        code: &'static str,
+    ) {
+        step.count(Counted::Refused(code), 1);
+        if let Some(offence) = offence {
+            self.offend(step, from, offence, code);
         }
     }
 }

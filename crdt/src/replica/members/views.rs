@@ -2,18 +2,14 @@
 
 pub(crate) mod schedule;
 
+use super::heartbeats::Membership;
 use crate::connect::AddressSource;
 use crate::exchange::notice::{NOTICE_ITEMS_MAX, Notice};
 use crate::id::{AuthorKey, SpaceId};
-use crate::presence::{Hearsay, Progress, State, StateChange, View};
-use crate::replica::core::Core;
+use crate::presence::{Hearsay, State, StateChange, View};
 use crate::replica::step::Step;
-use crate::time::Moment;
 
-/// A neighbour that lacks more changes than this is still catching up, and not worth a sync yet.
-const CATCHING_UP: u64 = 64;
-
-impl Core {
+impl Membership<'_> {
     pub(crate) fn send_views(&mut self, step: &Step<'_>) {
         for space in self.spaces.values_mut() {
             for peer in space.views.take_fetched(step.now.monotonic) {
@@ -21,21 +17,10 @@ impl Core {
                     self.notices.push(peer, Notice::Fetched(space.id, space.progress()));
                 }
             }
-            let due = space.views.take_due(step.now.monotonic, &mut self.rng, &space.presence);
+            let due = space.views.take_due(step.now.monotonic, self.rng, &space.presence);
             if let Some(peer) = due.filter(|peer| space.charter.is_member(*peer)) {
                 self.notices.push(peer, Notice::View { space: space.id, view: space.presence.view() });
             }
-        }
-    }
-
-    pub(crate) fn take_fetched(&mut self, now: Moment, space: SpaceId, peer: AuthorKey, theirs: Progress) {
-        let Some(held) = self.spaces.get_mut(&space) else { return };
-        held.note_fingerprint(now, peer, theirs.fingerprint);
-        let own = held.progress();
-        let may_have_more = theirs.fingerprint != own.fingerprint
-            && own.changes.saturating_sub(theirs.changes) <= CATCHING_UP;
-        if may_have_more && self.fullness(space).is_none() {
-            self.sessions().repair_soon(now, peer);
         }
     }
 
@@ -68,9 +53,9 @@ impl Core {
             let author = hearsay.beacon.author;
             changes.extend(held.presence.on_hearsay(now, peer, hearsay));
             if let Some(latest) = held.presence.member(author).and_then(|seen| seen.beacon.as_ref()) {
-                self.connect.on_addresses(
+                self.peers.on_discovered(
                     now,
-                    &mut self.rng,
+                    self.rng,
                     author,
                     &latest.facts.addresses,
                     AddressSource::Beacon,

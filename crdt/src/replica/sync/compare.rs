@@ -149,13 +149,13 @@ impl Core {
         // A live member is suspect for a moment whenever another one closes its connection with it.
         let may_answer = seen.is_some_and(|seen| {
             matches!(seen.state, State::Alive | State::Suspect) && seen.reason != Reason::Remembered
-        }) && !self.connect.is_blocked(now, peer);
+        }) && !self.peers.policy().is_blocked(now, peer);
         if !may_answer || comparing.round_trips > 0 || now >= comparing.until {
             return false;
         }
         if comparing.ask_at.is_none_or(|at| at <= now) {
             comparing.ask_at = Some(now + REACH_AGAIN);
-            step.actions.push(Action::Reach { peer, addresses: self.connect.routes(peer) });
+            step.actions.push(Action::Reach { peer, addresses: self.peers.policy().routes(peer) });
         }
         true
     }
@@ -195,7 +195,7 @@ impl Core {
             }
             Ok(ScreenedAnswer::Malformed(error)) => {
                 if !error.is_newer() {
-                    self.offend(step, peer, Offence::Garbage, "malformed_answer");
+                    self.peers.offend(step, peer, Offence::Garbage, "malformed_answer");
                 }
                 let why = Unasked::Refused(error.to_string());
                 self.end_comparison(step, place, Ok(Compared::Unasked(why)));
@@ -257,7 +257,7 @@ impl Core {
                 return self.compared(step, comparing, &theirs, &after, found).map(Some);
             }
             _ => {
-                self.offend(step, comparing.wish.peer, Offence::Garbage, "unexpected_answer");
+                self.peers.offend(step, comparing.wish.peer, Offence::Garbage, "unexpected_answer");
                 let why = Unasked::Refused("its response does not match the request".to_owned());
                 return Ok(Some(Ok(Compared::Unasked(why))));
             }

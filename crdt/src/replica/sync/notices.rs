@@ -4,7 +4,7 @@ pub(crate) mod outbox;
 
 use super::requests::{busy, not_admitted};
 use super::sessions::Asked;
-use crate::budget::{Offence, Usage};
+use crate::budget::Usage;
 use crate::exchange::{RefusalCode, Response, encode_message};
 use crate::gossip::{ScreenedAnswer, ScreenedNotice};
 use crate::id::AuthorKey;
@@ -26,27 +26,31 @@ impl Core {
             ScreenedNotice::Heartbeats(_, heard) => Usage::Confirm(heard.len() as u64),
             _ => Usage::Request,
         };
-        let response = if let Err(over) = self.budget.charge(now, peer, usage) {
-            if self.budget.charge(now, peer, Usage::Refusal).is_err() {
-                self.offend(step, peer, Offence::Flood, "too_many_requests");
-            }
+        let response = if let Err(over) = self.peers.charge_request(step, peer, usage) {
             busy(over)
         } else if notice.space().is_some_and(|space| self.spaces.shared_with(peer, space).is_none()) {
             not_admitted()
         } else {
             match notice {
                 ScreenedNotice::Acks(space, acks) => self.take_acks(now, space, acks),
-                ScreenedNotice::Fetched(space, progress) => self.take_fetched(now, space, peer, progress),
+                ScreenedNotice::Fetched(space, progress) => {
+                    self.spaces
+                        .entry(space)
+                        .and_modify(|held| held.note_fingerprint(now, peer, progress.fingerprint));
+                    self.sessions().on_fetched(space, peer, progress);
+                }
                 ScreenedNotice::EntryDigest(space, digest, is_reply) => {
                     self.take_entry_digest(space, peer, &digest, is_reply)
                 }
                 ScreenedNotice::Entries(space, page) => self.take_entries(step.now, space, page),
-                ScreenedNotice::View(space, view) => self.take_view(step, space, peer, &view),
-                ScreenedNotice::Heartbeats(space, heard) => self.take_hearsay(step, space, peer, heard),
-                ScreenedNotice::WellConnected(is) => self.connect.on_connectivity(now, peer, is),
+                ScreenedNotice::View(space, view) => self.membership().take_view(step, space, peer, &view),
+                ScreenedNotice::Heartbeats(space, heard) => {
+                    self.membership().take_hearsay(step, space, peer, heard)
+                }
+                ScreenedNotice::WellConnected(is) => self.peers.on_connectivity(now, peer, is),
                 ScreenedNotice::GossipKey(space, covers, key) => self.take_key(space, peer, covers, key),
                 ScreenedNotice::Fork(verified) => step.attempt(|step| self.take_proof(step, *verified)),
-                ScreenedNotice::Refused(why) => self.refuse(step, peer, why.offence(), why.code()),
+                ScreenedNotice::Refused(why) => self.peers.refuse(step, peer, why.offence(), why.code()),
             }
             Response::Done
         };
@@ -54,7 +58,7 @@ impl Core {
     }
 
     pub(crate) fn send_notices(&mut self, step: &mut Step<'_>) {
-        for (peer, notice) in self.notices.take_ready(self.connect.is_well_connected()) {
+        for (peer, notice) in self.notices.take_ready(self.peers.policy().is_well_connected()) {
             self.sessions().ask(step, peer, Asked::Notice, &notice);
         }
     }

@@ -61,13 +61,8 @@ impl Core {
             }
             _ => Usage::Request,
         };
-        let response = match self.budget.charge(now, peer, usage) {
-            Err(over) => {
-                if self.budget.charge(now, peer, Usage::Refusal).is_err() {
-                    self.offend(step, peer, Offence::Flood, "too_many_requests");
-                }
-                busy(over)
-            }
+        let response = match self.peers.charge_request(step, peer, usage) {
+            Err(over) => busy(over),
             Ok(()) => match request {
                 Err(error) => self.unreadable(step, peer, error),
                 Ok(ScreenedRequest::Plain(Request::Fetch { space, wants, bytes_max }))
@@ -99,7 +94,7 @@ impl Core {
             step.count(Counted::Refused(UNSUPPORTED), 1);
             return refused(RefusalCode::Unsupported, error.to_string());
         }
-        self.offend(step, peer, Offence::Garbage, "malformed_request");
+        self.peers.offend(step, peer, Offence::Garbage, "malformed_request");
         refused(RefusalCode::Malformed, error.to_string())
     }
 
@@ -151,7 +146,7 @@ impl Core {
             }
             Request::Look(Look { space, items }) => {
                 let usage = Usage::BytesServed(items.len() as u64 * ITEM_COST);
-                if let Err(over) = self.budget.charge(step.now.monotonic, peer, usage) {
+                if let Err(over) = self.peers.charge(step.now.monotonic, peer, usage) {
                     return Ok(busy(over));
                 }
                 match self.spaces.shared_with(peer, space) {
@@ -182,7 +177,7 @@ impl Core {
         peer: AuthorKey,
         bytes: u64,
     ) -> Result<(), OverBudget> {
-        let charged = self.budget.charge(now, peer, Usage::BytesServed(bytes));
+        let charged = self.peers.charge(now, peer, Usage::BytesServed(bytes));
         if let Err(over) = charged {
             self.repair.delay_serving(peer, now + over.retry_after);
         }
@@ -206,13 +201,13 @@ impl Core {
     }
 
     fn answer_join(&mut self, step: &mut Step<'_>, peer: AuthorKey, request: &[u8]) -> Response {
-        if let Err(over) = self.budget.charge(step.now.monotonic, peer, Usage::Join) {
+        if let Err(over) = self.peers.charge(step.now.monotonic, peer, Usage::Join) {
             return busy(over);
         }
         let request: JoinRequest = match codec::decode(request, "join request") {
             Ok(request) => request,
             Err(error) => {
-                self.offend(step, peer, Offence::Garbage, "malformed_join");
+                self.peers.offend(step, peer, Offence::Garbage, "malformed_join");
                 return refused(RefusalCode::Malformed, error.to_string());
             }
         };
@@ -295,7 +290,7 @@ impl Core {
             let unread =
                 Source { store: &step.transaction, space: space.index, name: document }.unsummarised()?;
             let usage = Usage::HistoryRead(known.bytes.unwrap_or(0).div_ceil(known.changes.max(1)) * unread);
-            if let Err(over) = self.budget.charge(step.now.monotonic, peer, usage) {
+            if let Err(over) = self.peers.charge(step.now.monotonic, peer, usage) {
                 return Ok(Err(over));
             }
         }

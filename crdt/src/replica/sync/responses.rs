@@ -62,7 +62,7 @@ impl Core {
                 if error.is_newer() {
                     step.count(Counted::Refused(UNSUPPORTED), 1);
                 } else {
-                    self.offend(step, key, Offence::Garbage, "malformed_answer");
+                    self.peers.offend(step, key, Offence::Garbage, "malformed_answer");
                 }
                 step.note(Note::ExchangeRefused { peer: key, reason: error.to_string() });
                 self.sessions().dialogue_failed(step.now.monotonic, key, None);
@@ -82,7 +82,7 @@ impl Core {
                 let went_on = match self.take_answer(step, key, asked, answer) {
                     Ok(true) => self.sessions().next_task(step, key),
                     Ok(false) => {
-                        self.offend(step, key, Offence::Garbage, "unexpected_answer");
+                        self.peers.offend(step, key, Offence::Garbage, "unexpected_answer");
                         self.sessions().dialogue_failed(step.now.monotonic, key, None);
                         Ok(())
                     }
@@ -107,7 +107,7 @@ impl Core {
     ) {
         if let Asked::Task(Task::Join { space, .. }) = asked {
             // Whoever is connected is asked. Believed are founders, and whom the ticket or the operator leads to.
-            let is_led_to = self.connect.seeds().any(|(_, peer)| peer == Some(key));
+            let is_led_to = self.peers.policy().seeds().any(|(_, peer)| peer == Some(key));
             if code == RefusalCode::JoinRefused
                 && let Some(space) = self.spaces.get_mut(&space).filter(|space| space.ticket.is_some())
                 && (is_led_to || space.charter.is_member(key))

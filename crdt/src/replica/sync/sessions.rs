@@ -14,6 +14,7 @@ mod questions;
 mod rest;
 pub(crate) mod rounds;
 mod standoff;
+mod triggers;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

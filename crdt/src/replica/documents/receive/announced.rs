@@ -33,7 +33,9 @@ impl Core {
                 };
                 match VerifiedAnnouncement::verify(announced, space, &known) {
                     Ok(verified) => (verified, None),
-                    Err(fault) => return Ok(self.refuse_frame(step, from, &Refused::Announcement(fault))),
+                    Err(fault) => {
+                        return Ok(self.peers.refuse_frame(step, from, &Refused::Announcement(fault)));
+                    }
                 }
             }
         };
@@ -46,7 +48,7 @@ impl Core {
         let verdict = match self.writer(step, space, announced.actor, brought.as_ref())? {
             Ok(writer) if writer.may_write(&announced.document) => Verdict::Accept,
             Ok(_) => {
-                self.refuse(step, from, Some(Offence::NotAllowed), NOT_ALLOWED);
+                self.peers.refuse(step, from, Some(Offence::NotAllowed), NOT_ALLOWED);
                 return Ok(Verdict::Reject);
             }
             // Its author's right is not known here yet.

@@ -87,10 +87,7 @@ impl Core {
         self.polls.remember(id, request.digest(), question);
         let payload = ExtendedFrame::ConfirmRequest(request.into_envelope()).seal(&space.key);
         step.effects.push(Effect::Publish { topic: space.topic, payload });
-        for member in overdue {
-            let change = self.spaces.get_mut(&id).and_then(|space| space.presence.on_unanswered(now, member));
-            self.member_changes(step, id, change);
-        }
+        self.membership().on_unanswered(step, id, overdue);
     }
 
     /// The places of as many due waiters as fit into one request, the longest overdue first.

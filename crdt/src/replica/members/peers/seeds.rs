@@ -1,14 +1,16 @@
-//! Addresses that are dialled whoever answers: of the configuration, added to the running node, and of tickets.
+//! Seed addresses, which are dialled whichever node answers. They come from the configuration, the operator and tickets.
 
 use minicbor::{Decode, Encode};
 
+use super::Peers;
 use crate::address::Address;
 use crate::limits::SEEDS_MAX;
-use crate::replica::core::Core;
 use crate::replica::effect::{Refusal, Reply};
+use crate::replica::spaces::Spaces;
 use crate::replica::step::Step;
 use crate::store::tables::record;
 use crate::store::{StoreError, StoreRead, Table};
+use crate::time::Moment;
 
 /// Key in [`Table::Meta`] of the addresses the operator added.
 const ADDED_KEY: &[u8] = b"seeds";
@@ -24,18 +26,29 @@ struct AddedRecord {
     addresses: Vec<Address>,
 }
 
-impl Core {
+impl Peers {
     /// Takes the seeds up again after a start. A full list keeps the first ones: those of the configuration.
-    pub(crate) fn load_seeds(&mut self, store: &dyn StoreRead) -> Result<(), StoreError> {
-        let mut seeds = self.options.seeds.clone();
+    pub(super) fn load_seeds(
+        &mut self,
+        store: &dyn StoreRead,
+        now: Moment,
+        configured: &[Address],
+        spaces: &Spaces,
+    ) -> Result<(), StoreError> {
+        let mut seeds = configured.to_vec();
         // While nobody has witnessed a join, its ticket may be all that says where anybody is.
-        let tickets = self.spaces.values().filter_map(|space| space.ticket.as_deref());
+        let tickets = spaces.values().filter_map(|space| space.ticket.as_deref());
         seeds.extend(tickets.flat_map(|ticket| ticket.addresses.iter().cloned()));
         seeds.extend(added(store)?);
-        for seed in seeds {
-            self.connect.add_seed(self.now, seed).ok();
-        }
+        self.add_seeds(now, seeds);
         Ok(())
+    }
+
+    /// Adds seeds for this run. If the list is full, the earlier ones are dialled instead.
+    pub(crate) fn add_seeds(&mut self, now: Moment, seeds: Vec<Address>) {
+        for seed in seeds {
+            self.connect.add_seed(now, seed).ok();
+        }
     }
 
     /// Dials an address now and for ever.

@@ -1,0 +1,252 @@
+//! Sends and receives heartbeats, and passes changes of member state on to the connection policy and the shell.
+//!
+//! The failure detector itself is each space's [`crate::presence::Presence`].
+
+use std::collections::BTreeSet;
+use std::ops::Bound;
+
+use rand_chacha::ChaCha8Rng;
+
+use super::peers::Peers;
+use crate::address::Address;
+use crate::connect::AddressSource;
+use crate::gossip::Frame;
+use crate::id::{AuthorKey, SpaceId};
+use crate::identity::Identity;
+use crate::presence::{Facts, Reason, StateChange, VerifiedBeacon};
+use crate::replica::effect::{Counted, Effect};
+use crate::replica::options::Options;
+use crate::replica::spaces::Spaces;
+use crate::replica::step::Step;
+use crate::replica::sync::notices::outbox::Outbox;
+use crate::time::Moment;
+
+/// Drives the failure detectors of all spaces. It has no access to documents or sync sessions.
+pub(crate) struct Membership<'a> {
+    pub(crate) identity: &'a Identity,
+    pub(crate) options: &'a Options,
+    pub(crate) spaces: &'a mut Spaces,
+    pub(crate) peers: &'a mut Peers,
+    pub(crate) notices: &'a mut Outbox,
+    pub(crate) rng: &'a mut ChaCha8Rng,
+    /// True after a failed commit: heartbeats must not claim that anything is durable.
+    pub(crate) doubted: bool,
+}
+
+/// The result of handling a gossiped heartbeat.
+pub(crate) enum Heartbeat {
+    Ignored,
+    /// Its author is not a known member, so this node may lack a join.
+    OfStranger,
+    Accepted {
+        author: AuthorKey,
+        statements_differ: bool,
+        /// The author's item fingerprint, if it is worth comparing with.
+        other_items: Option<u64>,
+    },
+}
+
+impl Membership<'_> {
+    /// Advances failure detection and sends the heartbeats that are due.
+    pub(crate) fn tick(&mut self, step: &mut Step<'_>) {
+        let now = step.now.monotonic;
+        let mut from = Bound::Unbounded;
+        while let Some((space, held)) = self.spaces.range_mut((from, Bound::Unbounded)).next() {
+            let space = *space;
+            from = Bound::Excluded(space);
+            let changes = held.presence.tick(now);
+            // Before it is witnessed a node is nobody in the space; then it speaks at once.
+            let belongs = held.presence.belongs();
+            if belongs {
+                // As its beacons say it.
+                let documents = if self.doubted { [0; 8] } else { held.items.fingerprint().to_be_bytes() };
+                held.presence.notice(now, self.rng, (held.charter.fingerprint(), documents));
+            }
+            let speaks = belongs && held.presence.beacon_due(now);
+            self.member_changes(step, space, changes);
+            if speaks {
+                self.speak(step, space, false);
+            }
+        }
+    }
+
+    /// Announces this node's departure in every space of which it is a member.
+    pub(crate) fn leave_all(&mut self, step: &mut Step<'_>) {
+        let own = self.identity.key();
+        let joined = self.spaces.values().filter(|space| space.charter.is_member(own));
+        for space in joined.map(|space| space.id).collect::<Vec<_>>() {
+            self.speak(step, space, true);
+        }
+    }
+
+    /// Makes and gossips this node's beacon in a space.
+    pub(crate) fn speak(&mut self, step: &mut Step<'_>, space_id: SpaceId, leaving: bool) {
+        let facts = self.facts(space_id, step.commit - 1);
+        let Some((space, facts)) = self.spaces.get_mut(&space_id).zip(facts) else { return };
+        // A beacon that can vouch for nothing is not to be followed by another one.
+        step.tries_store |= self.doubted;
+        let beacon = if leaving {
+            space.presence.farewell(step.now, self.identity, facts)
+        } else {
+            space.presence.beacon(step.now, self.rng, self.identity, facts)
+        };
+        let payload = Frame::Beacon(beacon.to_bytes().into()).seal(&space.key);
+        step.effects.push(Effect::Publish { topic: space.topic, payload });
+    }
+
+    fn facts(&self, space: SpaceId, commit: u64) -> Option<Facts> {
+        let space = self.spaces.get(&space)?;
+        Some(Facts {
+            name: self.options.name.clone(),
+            version: self.options.version.clone(),
+            addresses: self.peers.announced_addresses(),
+            statements: space.charter.fingerprint(),
+            // Others take it for a word that all of it is durable here.
+            documents: if self.doubted { [0; 8] } else { space.items.fingerprint().to_be_bytes() },
+            document_count: space.documents,
+            change_count: space.changes,
+            commit,
+        })
+    }
+
+    /// Handles a beacon that came by gossip.
+    pub(crate) fn take_beacon(
+        &mut self,
+        step: &mut Step<'_>,
+        space_id: SpaceId,
+        from: AuthorKey,
+        beacon: VerifiedBeacon,
+    ) -> Heartbeat {
+        let Some(space) = self.spaces.get_mut(&space_id) else {
+            return Heartbeat::Ignored;
+        };
+        let author = beacon.author;
+        let now = step.now.monotonic;
+        if author == self.identity.key() {
+            space.presence.on_beacon(now, self.rng, beacon);
+            return Heartbeat::Ignored;
+        }
+        match space.presence.member(author) {
+            // A beacon that is no news says nothing.
+            Some(seen) if !seen.is_news(beacon.counter) => {
+                if from == author {
+                    // Its clock may have been set back, and with it the number.
+                    space.presence.on_clock(author, beacon.time, step.now.wall);
+                }
+                if from == author
+                    && let Some(shown) = space.presence.correction(now, &beacon)
+                {
+                    let payload = Frame::Beacon(shown.to_bytes().into()).seal(&space.key);
+                    step.effects.push(Effect::Publish { topic: space.topic, payload });
+                }
+                return Heartbeat::Ignored;
+            }
+            Some(_) => {}
+            None => {
+                // Its join may not have reached this node yet.
+                return Heartbeat::OfStranger;
+            }
+        }
+        if !space.presence.may_speak(now, author) {
+            step.count(Counted::Refused("beacon_flood"), 1);
+            return Heartbeat::Ignored;
+        }
+        let theirs = u64::from_be_bytes(beacon.facts.documents);
+        // Who holds nothing asks by itself, and who can vouch for nothing says the same.
+        let documents_differ = theirs != 0 && theirs != space.items.fingerprint();
+        let statements_differ = beacon.facts.statements != space.charter.fingerprint();
+        let heard = beacon.clone();
+        let changes = space.presence.on_beacon(now, self.rng, beacon);
+        space.presence.on_clock(author, heard.time, step.now.wall);
+        self.member_changes(step, space_id, changes);
+        let source = AddressSource::Beacon;
+        self.peers.on_discovered(now, self.rng, author, &heard.facts.addresses, source);
+        Heartbeat::Accepted { author, statements_differ, other_items: documents_differ.then_some(theirs) }
+    }
+
+    /// Sets this node's addresses. A new relay is announced at once: it may be the only way to reach this node.
+    pub(crate) fn set_addresses(&mut self, now: Moment, addresses: Vec<Address>) {
+        if self.peers.set_listening(addresses) {
+            self.spaces.values_mut().for_each(|space| space.presence.speak_soon(now, self.rng));
+        }
+    }
+
+    /// Handles the first message on a connection. The connection alone proves little: one that the other side refuses
+    /// is also open for a moment, and would make the member flap.
+    pub(crate) fn on_first_message(&mut self, step: &mut Step<'_>, peer: AuthorKey) {
+        for space in self.spaces.keys().copied().collect::<Vec<_>>() {
+            self.presence_up(step, space, peer);
+        }
+    }
+
+    /// Handles a greeting, which shows that the peer still holds the space.
+    pub(crate) fn on_greeting(
+        &mut self,
+        step: &mut Step<'_>,
+        space: SpaceId,
+        peer: AuthorKey,
+        connected_at: Moment,
+    ) {
+        let now = step.now.monotonic;
+        let change = self
+            .spaces
+            .get_mut(&space)
+            .and_then(|held| held.presence.on_greeting(now, peer, now.since(connected_at)));
+        self.member_changes(step, space, change);
+    }
+
+    pub(crate) fn on_peer_down(&mut self, step: &mut Step<'_>, peer: AuthorKey) {
+        for space in self.spaces.keys().copied().collect::<Vec<_>>() {
+            let Some(held) = self.spaces.get_mut(&space) else { continue };
+            held.views.on_peer_down(peer);
+            // An unused connection proves nothing. Often it only lost the race between TCP and QUIC.
+            if held.presence.is_connected(peer) {
+                let change = held.presence.on_peer_down(step.now.monotonic, self.rng, peer);
+                self.member_changes(step, space, change);
+            }
+        }
+    }
+
+    /// Handles members that have not answered a confirmation request.
+    pub(crate) fn on_unanswered(
+        &mut self,
+        step: &mut Step<'_>,
+        space: SpaceId,
+        members: BTreeSet<AuthorKey>,
+    ) {
+        for member in members {
+            let change = self
+                .spaces
+                .get_mut(&space)
+                .and_then(|held| held.presence.on_unanswered(step.now.monotonic, member));
+            self.member_changes(step, space, change);
+        }
+    }
+
+    pub(crate) fn presence_up(&mut self, step: &mut Step<'_>, space: SpaceId, peer: AuthorKey) {
+        if let Some(held) = self.spaces.get_mut(&space) {
+            let change = held.presence.on_peer_up(step.now.monotonic, peer);
+            self.member_changes(step, space, change);
+        }
+    }
+
+    pub(super) fn member_changes(
+        &mut self,
+        step: &mut Step<'_>,
+        space: SpaceId,
+        changes: impl IntoIterator<Item = StateChange>,
+    ) {
+        let now = step.now.monotonic;
+        for change in changes {
+            self.peers.want(now, self.spaces, change.author);
+            // Unless a heartbeat caused the change, the neighbours may see it differently.
+            if !change.is_doubt()
+                && change.reason != Reason::Heard
+                && let Some(held) = self.spaces.get_mut(&space)
+            {
+                held.views.check_soon(now, self.rng);
+            }
+            step.effects.push(Effect::MemberChanged { space, change });
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! Stores peer addresses and member states, at a limited rate, and restores them at startup.
+
+use std::time::Duration;
+
+use super::Peers;
+use crate::address::Address;
+use crate::id::AuthorKey;
+use crate::presence::Everybody;
+use crate::replica::spaces::Spaces;
+use crate::replica::step::Step;
+use crate::store::tables::{record, walk_prefix};
+use crate::store::{StoreError, StoreRead, Table};
+use crate::time::{Moment, Now};
+
+/// Sustained interval between writes of peers' addresses, so that flapping peers cause few commits.
+const PEERS_STORED_EVERY: Duration = Duration::from_secs(2);
+/// Writes allowed ahead of that rate, so that a new address is normally durable in the step that learns it.
+const PEERS_STORED_BURST: u32 = 8;
+/// Key in [`Table::Meta`] of this node's highest heartbeat counter. It is stored with the members' states.
+const HEARTBEAT_KEY: &[u8] = b"heartbeat";
+/// More heartbeats than a node sends within [`SIGHTINGS_STORED_EVERY`].
+const HEARTBEATS_UNSTORED_MAX: u64 = 1_000;
+/// After a commit failed, how long until what it said of peers and members is told again: no more often, for
+/// each further failure makes this node read its store anew.
+const TOLD_AGAIN_AFTER: Duration = Duration::from_secs(60);
+/// Time between two writings of everything known of members; whose state changed is written with the peers.
+/// After a crash a member's figures look that much older than they are.
+const SIGHTINGS_STORED_EVERY: Duration = Duration::from_secs(600);
+
+pub(super) struct WriteSchedule {
+    /// Earliest time for the next write of changed peers.
+    peers_at: Moment,
+    /// Time at which the writes so far would have been due at the sustained rate.
+    paid_at: Moment,
+    /// Time of the next write of all member states.
+    sightings_at: Moment,
+}
+
+impl WriteSchedule {
+    pub(super) fn new(now: Moment) -> Self {
+        Self { peers_at: now, paid_at: now, sightings_at: now + SIGHTINGS_STORED_EVERY }
+    }
+}
+
+impl Peers {
+    /// Restores the peers, the seeds and this node's heartbeat counter.
+    pub(crate) fn restore(
+        &mut self,
+        store: &dyn StoreRead,
+        now: Now,
+        seeds: &[Address],
+        spaces: &mut Spaces,
+    ) -> Result<(), StoreError> {
+        walk_prefix(store, Table::Peers, &[], |key, value| {
+            if let Some(peer) = AuthorKey::from_slice(key) {
+                self.connect.restore_stored(now, peer, record(value, "peer record")?);
+            }
+            Ok(())
+        })?;
+        self.load_seeds(store, now.monotonic, seeds, spaces)?;
+        load_heartbeat_counter(spaces, store)
+    }
+
+    /// Writes the peers and member states that are due.
+    pub(crate) fn persist(&mut self, step: &mut Step<'_>, spaces: &mut Spaces) {
+        let now = step.now.monotonic;
+        if now >= self.writes.sightings_at {
+            self.writes.sightings_at = now + SIGHTINGS_STORED_EVERY;
+            store_sightings(spaces, step, Everybody::Too);
+        }
+        if now >= self.writes.peers_at && self.has_unstored(spaces) {
+            let paid_at = self.writes.paid_at.max(now) + PEERS_STORED_EVERY;
+            self.writes.paid_at = paid_at;
+            self.writes.peers_at = now + paid_at.since(now + PEERS_STORED_EVERY * PEERS_STORED_BURST);
+            self.store_peers(step);
+            store_sightings(spaces, step, Everybody::Not);
+        }
+    }
+
+    /// Writes everything, before a shutdown.
+    pub(crate) fn persist_all(&mut self, step: &mut Step<'_>, spaces: &mut Spaces) {
+        self.store_peers(step);
+        store_sightings(spaces, step, Everybody::Too);
+    }
+
+    /// Schedules another write of the peers, which the failed commit may have lost.
+    pub(crate) fn commit_failed(&mut self, now: Moment) {
+        self.connect.forget_stored();
+        self.writes.peers_at = now + TOLD_AGAIN_AFTER;
+    }
+
+    pub(crate) fn wakeup(&self, spaces: &Spaces) -> Option<Moment> {
+        let write = self.has_unstored(spaces).then_some(self.writes.peers_at);
+        self.connect.next_wakeup().into_iter().chain(write).min()
+    }
+
+    fn has_unstored(&self, spaces: &Spaces) -> bool {
+        self.connect.has_changed() || spaces.values().any(|space| space.presence.has_news())
+    }
+
+    /// Stores what changed about peers since the last time.
+    fn store_peers(&mut self, step: &mut Step<'_>) {
+        for peer in self.connect.take_changed() {
+            self.store_peer(step, peer);
+        }
+    }
+
+    pub(crate) fn store_peer(&mut self, step: &mut Step<'_>, peer: AuthorKey) {
+        match self.connect.stored(step.now, peer) {
+            Some(known) => step.transaction.put(Table::Peers, peer.0.to_vec(), &known),
+            None => step.transaction.remove(Table::Peers, peer.0.to_vec()),
+        }
+    }
+}
+
+/// Stores how members stand.
+fn store_sightings(spaces: &mut Spaces, step: &mut Step<'_>, everybody: Everybody) {
+    for space in spaces.values_mut() {
+        for (member, seen) in space.presence.take_news(step.now, everybody) {
+            let key = space.index.sighting(member);
+            match seen {
+                Some(seen) => step.transaction.put(Table::Sightings, key, &seen),
+                None => step.transaction.remove(Table::Sightings, key),
+            }
+        }
+    }
+    let counter = spaces.values().map(|space| space.presence.own_counter()).max();
+    if let Some(counter) = counter.filter(|_| !step.transaction.is_empty()) {
+        step.transaction.put(Table::Meta, HEARTBEAT_KEY.to_vec(), &counter);
+    }
+}
+
+/// Continues above the last run's heartbeats, which peers would otherwise prefer if the clock was set back.
+/// Without a readable counter, the node relies on its peers to correct it.
+fn load_heartbeat_counter(spaces: &mut Spaces, store: &dyn StoreRead) -> Result<(), StoreError> {
+    let row = store.value(Table::Meta, HEARTBEAT_KEY)?;
+    if let Some(counter) = row.and_then(|row| record::<u64>(&row, "heartbeat counter").ok()) {
+        let floor = counter.saturating_add(HEARTBEATS_UNSTORED_MAX);
+        spaces.values_mut().for_each(|space| space.presence.raise_own_counter(floor));
+    }
+    Ok(())
+}

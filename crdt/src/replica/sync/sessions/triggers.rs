@@ -1,0 +1,37 @@
+//! Starts anti-entropy early when a heartbeat or a notice shows that a peer holds something else.
+
+use super::Sessions;
+use crate::id::{AuthorKey, SpaceId};
+use crate::presence::Progress;
+use crate::replica::space::Space;
+
+/// A neighbour that lacks more changes than this is still catching up, and not worth a sync yet.
+const CATCHING_UP: u64 = 64;
+
+impl Sessions<'_> {
+    /// Handles the fingerprints in a member's heartbeat.
+    pub(crate) fn on_heartbeat(
+        &mut self,
+        space: SpaceId,
+        author: AuthorKey,
+        statements_differ: bool,
+        other_items: Option<u64>,
+    ) {
+        let now = self.context.now;
+        let fetches = other_items
+            .is_some_and(|theirs| !self.is_full(space) && !self.is_standoff(now, author, space, theirs));
+        if statements_differ || fetches {
+            self.repair_later(now, author);
+        }
+    }
+
+    /// Handles a neighbour's report that it has fetched changes.
+    pub(crate) fn on_fetched(&mut self, space: SpaceId, peer: AuthorKey, theirs: Progress) {
+        let Some(own) = self.context.spaces.get(&space).map(Space::progress) else { return };
+        let may_have_more = theirs.fingerprint != own.fingerprint
+            && own.changes.saturating_sub(theirs.changes) <= CATCHING_UP;
+        if may_have_more && !self.is_full(space) {
+            self.repair_soon(self.context.now, peer);
+        }
+    }
+}
