@@ -130,7 +130,7 @@ impl<S: Store> Replica<S> {
     /// such error: its effects are the refusals of what could not be made durable.
     pub fn advance(&mut self, now: Now, events: Vec<Event>) -> Result<Vec<Action>, StoreError> {
         let effects = self.handle_all(now, events)?;
-        self.core.report_entries(&mut self.actions);
+        self.core.entries.report(&self.core.spaces, &mut self.actions);
         Ok(self.actions.drain(..).chain(effects.into_iter().map(Action::Effect)).collect())
     }
 
@@ -147,12 +147,12 @@ impl<S: Store> Replica<S> {
         let (asked, others): (Vec<Event>, Vec<Event>) =
             inputs.into_iter().partition(|input| matches!(input, Event::Input(Input::Asked { .. })));
         // So are those to fetches that wait for their turn. Nobody can ask for more meanwhile.
-        let fetches = std::mem::take(&mut self.core.fetches);
+        let fetches = self.core.server.replace_fetches(Default::default());
         let handled = self.handle(now, others);
-        self.core.fetches = fetches;
+        self.core.server.replace_fetches(fetches);
         self.stale |= is_behind;
         effects.extend(handled?);
-        if !asked.is_empty() || !self.core.fetches.is_empty() {
+        if !asked.is_empty() || self.core.server.has_fetches() {
             let unanswered: Vec<Effect> = asked.iter().filter_map(put_off).collect();
             effects.extend(self.handle(now, asked).unwrap_or(unanswered));
         }
@@ -360,7 +360,7 @@ impl<S: Store> Replica<S> {
 fn put_off(asked: &Event) -> Option<Effect> {
     match asked {
         Event::Input(Input::Asked { peer, id, .. }) => {
-            Some(Effect::Answer { peer: *peer, id: *id, body: sync::requests::not_now() })
+            Some(Effect::Answer { peer: *peer, id: *id, body: sync::server::not_now() })
         }
         _ => None,
     }
@@ -378,7 +378,7 @@ fn unless_durable(effect: Effect, error: &StoreError) -> Option<Effect> {
         }
         Effect::Verdict { token, .. } => Some(Effect::Verdict { token, verdict: Verdict::Ignore }),
         // An answer may tell of what this step made; the peer may ask again.
-        Effect::Answer { peer, id, .. } => Some(Effect::Answer { peer, id, body: sync::requests::not_now() }),
+        Effect::Answer { peer, id, .. } => Some(Effect::Answer { peer, id, body: sync::server::not_now() }),
         // A question may carry it, too.
         Effect::Publish { .. }
         | Effect::Ask { .. }

@@ -6,7 +6,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 
 use super::documents::cache::Documents;
-use super::documents::entries::state::Entries;
+use super::documents::entries::Entries;
 use super::documents::loads::state::Loads;
 use super::documents::request_ids::RequestIds;
 use super::effect::{Effect, Note, Refusal};
@@ -18,14 +18,13 @@ use super::options::Options;
 use super::space::{Room, Space};
 use super::spaces::Spaces;
 use super::step::Step;
-use super::sync::compare::state::Comparing;
-use super::sync::fetches::state::Fetches;
-use super::sync::notices::outbox::Outbox;
+use super::sync::compare::{CompareContext, Comparisons};
+use super::sync::notices::Outbox;
+use super::sync::server::Server;
 use super::sync::sessions::{Context, Repair, Sessions};
-use super::sync::waits::polls::Polls;
-use super::sync::waits::state::Waiter;
+use super::sync::waits::Waits;
 use crate::gossip::Screener;
-use crate::id::{DocumentName, SpaceId};
+use crate::id::{DocumentName, Position, SpaceId};
 use crate::identity::Identity;
 use crate::store::tables::{META_KEY, MetaRecord, SpaceRecord, record, walk_prefix};
 use crate::store::{StoreError, StoreRead, Table, Timeline};
@@ -53,23 +52,30 @@ pub(super) struct Core {
     pub(super) documents: Documents,
     pub(super) loads: Loads,
     pub(super) request_ids: RequestIds,
-    pub(super) entries: BTreeMap<SpaceId, Entries>,
+    pub(super) entries: Entries,
     pub(super) repair: Repair,
-    /// Peers' questions for deltas that wait for their turn.
-    pub(super) fetches: Fetches,
+    pub(super) server: Server,
     /// Set from a failed commit to the next one that succeeds: what the store shows may not be durable.
     pub(super) doubted: bool,
     pub(super) peers: Peers,
-    pub(super) waiters: Vec<Waiter>,
-    pub(super) polls: Polls,
+    pub(super) waits: Waits,
     pub(super) notices: Outbox,
-    pub(super) comparisons: Vec<Comparing>,
+    pub(super) comparisons: Comparisons,
 
     pub(super) arrival: u64,
     pub(super) now: Moment,
     pub(super) compaction: Compaction,
     pub(super) purge: Purge,
     commit: u64,
+}
+
+/// The sync sessions, borrowed together with the components that send requests through them.
+pub(super) struct SyncParts<'a> {
+    pub(super) sessions: Sessions<'a>,
+    pub(super) notices: &'a mut Outbox,
+    pub(super) waits: &'a mut Waits,
+    pub(super) comparisons: &'a mut Comparisons,
+    pub(super) peers: &'a mut Peers,
 }
 
 impl Core {
@@ -93,15 +99,14 @@ impl Core {
             documents: Documents::new(now.monotonic),
             loads: Loads::default(),
             request_ids: RequestIds::new(now.monotonic),
-            entries: BTreeMap::new(),
+            entries: Entries::default(),
             repair: Repair::default(),
-            fetches: Fetches::default(),
+            server: Server::default(),
             doubted: false,
             peers,
-            waiters: Vec::new(),
-            polls: Polls::default(),
+            waits: Waits::default(),
             notices: Outbox::default(),
-            comparisons: Vec::new(),
+            comparisons: Comparisons::default(),
 
             arrival: 0,
             now: now.monotonic,
@@ -159,10 +164,21 @@ impl Core {
         Ok(())
     }
 
-    /// The repair component, with read access to the spaces.
     pub(super) fn sessions(&mut self) -> Sessions<'_> {
-        let Self { identity, options, spaces, rng, now, .. } = self;
-        self.repair.sessions(Context { identity, options, spaces, rng, now: *now })
+        self.sync_parts().sessions
+    }
+
+    pub(super) fn sync_parts(&mut self) -> SyncParts<'_> {
+        let Self { identity, options, spaces, rng, now, repair, notices, waits, comparisons, peers, .. } =
+            self;
+        let sessions = repair.sessions(Context { identity, options, spaces, rng, now: *now });
+        SyncParts { sessions, notices, waits, comparisons, peers }
+    }
+
+    pub(super) fn comparing(&mut self, step: &Step<'_>) -> (&mut Comparisons, CompareContext<'_>) {
+        let position = self.position_of(step);
+        let SyncParts { sessions, comparisons, peers, .. } = self.sync_parts();
+        (comparisons, CompareContext { sessions, peers, position })
     }
 
     pub(super) fn membership(&mut self) -> Membership<'_> {
@@ -200,6 +216,16 @@ impl Core {
     /// Number of the last commit.
     pub(super) fn last_commit(&self) -> u64 {
         self.commit
+    }
+
+    /// Where this node stands with what the step has taken in so far.
+    pub(super) fn position_of(&self, step: &Step<'_>) -> Position {
+        let commit = if step.transaction.is_empty() { self.last_commit() } else { step.commit };
+        self.position(commit)
+    }
+
+    pub(super) fn position(&self, commit: u64) -> Position {
+        self.timeline.position(commit)
     }
 
     /// The commit of a step has happened.

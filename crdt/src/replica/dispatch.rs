@@ -6,8 +6,9 @@ use super::effect::{Effect, Refusal, Reply, Verdict};
 use super::event::Event;
 use super::input::{Input, LocalRequest, RequestTicket};
 use super::step::Step;
-use super::sync::compare::state::Wish;
+use super::sync::compare::Wish;
 use super::sync::sessions::Asked;
+use super::sync::waits::WaitRequest;
 use crate::address::Address;
 use crate::charter::IssueError;
 use crate::gossip::ScreenedMessage;
@@ -25,7 +26,10 @@ impl Core {
                     ScreenedMessage::Frame(frame) => {
                         return self.handle_input(step, Input::Gossip { from, token, space, frame });
                     }
-                    ScreenedMessage::Entry(version) => self.take_entry(step.now, space, version),
+                    ScreenedMessage::Entry(version) => match space.and_then(|id| self.spaces.get(&id)) {
+                        Some(space) => self.entries.on_gossip(step.now, space, version),
+                        None => Verdict::Ignore,
+                    },
                     ScreenedMessage::ConfirmRequest(request) => {
                         self.take_confirm_request(step.now.monotonic, from, space, request)
                     }
@@ -59,8 +63,8 @@ impl Core {
                 Ok(())
             }
             Input::GivenUp { ticket, .. } => {
-                self.stop_waiting(ticket);
-                self.stop_comparing(ticket);
+                self.waits.cancel(ticket);
+                self.comparisons.cancel(ticket);
                 Ok(())
             }
             Input::Gossip { from, token, space, frame } => {
@@ -114,14 +118,20 @@ impl Core {
         let reply = match request {
             LocalRequest::Write(write) => return self.write(step, ticket, &write),
             LocalRequest::Wait { space, document, nodes, timeout } => {
-                match self.wait(step, ticket, space, document, nodes, timeout) {
+                let request = WaitRequest { ticket, document, nodes, timeout };
+                match self
+                    .spaces
+                    .require(space)
+                    .and_then(|space| self.waits.start(step, space, &mut self.documents, request))
+                {
                     Ok(()) => return,
                     Err(refusal) => Err(refusal),
                 }
             }
             LocalRequest::Compare { space, document, peer, timeout } => {
                 let wish = Wish { space, document, peer, timeout };
-                match self.compare(step, ticket, wish) {
+                let (comparisons, context) = self.comparing(step);
+                match comparisons.start(step, &context, ticket, wish) {
                     Ok(()) => return,
                     Err(refusal) => Err(refusal),
                 }
@@ -139,7 +149,11 @@ impl Core {
                 self.leave_space(step, space).map(|()| Reply::Left(Vec::new()))
             }
             LocalRequest::LeaveSpace { space, confirm: Some(timeout) } => {
-                match self.wait_to_leave(step.now.monotonic, ticket, space, timeout) {
+                match self
+                    .spaces
+                    .require(space)
+                    .and_then(|space| self.waits.start_leaving(now, ticket, space, timeout))
+                {
                     Ok(()) => return,
                     Err(refusal) => Err(refusal),
                 }
@@ -171,7 +185,10 @@ impl Core {
                 self.submit(step, space, signed.map_err(IssueError::from)?)?;
             }
             Command::Readmit { document, change } => self.readmit(step, space, document, change)?,
-            Command::PutEntry(put) => self.put_entry(step, space, put)?,
+            Command::PutEntry(put) => {
+                self.check_writer(space, &put.name)?;
+                self.entries.put(step, &self.identity, self.spaces.require(space)?, put)?;
+            }
             Command::FormerMembers => return self.former_members(space).map(Reply::Members),
         }
         Ok(Reply::Done)
@@ -184,6 +201,7 @@ impl Core {
         }
         let now = step.now.monotonic;
         self.notices.open(peer);
+        self.server.on_peer_up(now, peer);
         self.peers.on_route(now, &mut self.rng, peer, &address, inbound);
         self.repair.connect(now, peer, address, inbound);
         self.sessions().admit_peers();
@@ -192,13 +210,13 @@ impl Core {
     fn peer_down(&mut self, step: &mut Step<'_>, peer: AuthorKey) {
         let now = step.now.monotonic;
         self.peers.on_peer_down(now, &mut self.rng, peer);
-        self.fetches.forget(peer);
-        self.entries.values_mut().for_each(|entries| entries.on_peer_down(peer));
+        self.server.on_peer_down(peer);
+        self.entries.on_peer_down(peer);
         self.notices.close(peer);
         for asked in self.repair.disconnect(peer) {
             // The request is repeated if the peer returns at once.
             if let Asked::Compare(question) = asked {
-                self.compare_unasked(now, question);
+                self.comparisons.retry(now, question);
             }
         }
         self.membership().on_peer_down(step, peer);

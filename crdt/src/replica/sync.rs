@@ -4,9 +4,10 @@
 
 pub(super) mod compare;
 pub(super) mod confirm;
-pub(super) mod fetches;
+
 pub(super) mod notices;
 pub(super) mod requests;
 pub(super) mod responses;
+pub(super) mod server;
 pub(super) mod sessions;
 pub(super) mod waits;

@@ -3,7 +3,7 @@
 //! A node with nothing to do sleeps: whatever is due only while there is something to look after asks for
 //! no wake-up when there is nothing.
 
-use super::core::Core;
+use super::core::{Core, SyncParts};
 use super::step::Step;
 use crate::time::Moment;
 
@@ -20,14 +20,17 @@ impl Core {
             self.sessions().admit_peers();
         }
         self.peers.tick(step, &mut self.rng);
-        self.serve_fetch(step);
+        self.server.tick(step, &self.spaces, &mut self.peers);
         self.sessions().repair_news(now);
         step.attempt(|step| self.sessions().repair_tick(step));
         self.wait_tick(step);
-        self.compare_tick(step);
-        self.entries_tick(step.now);
+        let (comparisons, mut context) = self.comparing(step);
+        comparisons.tick(step, &mut context);
+        self.entries.tick(step.now, &self.spaces, &mut self.notices);
         self.membership().send_views(step);
-        self.send_notices(step);
+        let is_well_connected = self.peers.policy().is_well_connected();
+        let SyncParts { notices, mut sessions, .. } = self.sync_parts();
+        notices.send(step, &mut sessions, is_well_connected);
         step.attempt(|step| self.purge.tick(step, &self.repair));
         step.attempt(|step| self.compaction.tick(step, &self.spaces, self.arrival, &self.repair));
         self.check_tick(step);
@@ -43,17 +46,17 @@ impl Core {
         presence
             .chain(self.peers.wakeup(&self.spaces))
             .chain(self.repair.wakeup(&self.spaces).filter(|_| !self.spaces.is_empty()))
-            .chain(self.wait_wakeup())
+            .chain(self.waits.wakeup(self.repair.peers()))
             .chain(self.spaces.values().filter_map(|space| space.views.next_wakeup()))
             .chain(self.spaces.values().any(|space| space.routes.has_unanswered()).then_some(self.now))
-            .chain(self.compare_wakeup())
-            .chain(self.entries.values().filter_map(|entries| entries.next_wakeup()))
+            .chain(self.comparisons.wakeup())
+            .chain(self.entries.wakeup())
             .chain(self.compaction.wakeup(self.now, self.arrival, &self.repair))
             .chain(self.documents.wakeup())
             .chain(self.purge.wakeup(&self.repair))
             .chain(self.sweep_wakeup())
             .chain(self.forks_wakeup())
-            .chain((!self.fetches.is_empty()).then_some(self.now))
+            .chain(self.server.has_fetches().then_some(self.now))
             .chain(self.request_ids.wakeup())
             .fold(Moment(u64::MAX), Moment::min)
     }

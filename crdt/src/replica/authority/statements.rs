@@ -8,7 +8,7 @@ use crate::id::{AuthorKey, SpaceId};
 use crate::replica::core::Core;
 use crate::replica::effect::{Counted, Effect, Note, Refusal, Verdict};
 use crate::replica::step::Step;
-use crate::replica::sync::requests::busy;
+use crate::replica::sync::server::busy;
 use crate::store::{StoreError, Table};
 
 impl Core {

@@ -1,24 +1,39 @@
 //! Puts, receives and reports expiring entries. None of this touches the store.
 
-pub(crate) mod state;
+mod space;
 
+use std::collections::BTreeMap;
+
+use self::space::SpaceEntries;
 use crate::entry::{Digest, Put, Rejection, Source, TOO_MANY_NAMES, TOO_MANY_PUTS, Version};
 use crate::exchange::confirm::Signed;
 use crate::gossip::ExtendedFrame;
 use crate::id::{AuthorKey, SpaceId};
-use crate::replica::core::Core;
+use crate::identity::Identity;
 use crate::replica::effect::{Effect, Refusal, Verdict};
 use crate::replica::event::Action;
+use crate::replica::space::Space;
+use crate::replica::spaces::Spaces;
 use crate::replica::step::Step;
-use crate::time::Now;
+use crate::replica::sync::notices::Outbox;
+use crate::time::{Moment, Now};
 
-impl Core {
-    pub(crate) fn put_entry(&mut self, step: &mut Step<'_>, id: SpaceId, put: Put) -> Result<(), Refusal> {
-        self.check_writer(id, &put.name)?;
-        let space = self.spaces.get(&id).ok_or(Refusal::UnknownSpace(id))?;
-        let own = self.identity.key();
-        let table = &mut self.entries.entry(id).or_default().table;
-        let version = Signed::sign(&self.identity, id, table.next_version(step.now.wall, own, put));
+/// The expiring entries of all spaces.
+#[derive(Default)]
+pub(crate) struct Entries(BTreeMap<SpaceId, SpaceEntries>);
+
+impl Entries {
+    /// Signs and gossips a local entry. The caller has checked the right to write.
+    pub(crate) fn put(
+        &mut self,
+        step: &mut Step<'_>,
+        identity: &Identity,
+        space: &Space,
+        put: Put,
+    ) -> Result<(), Refusal> {
+        let (id, own) = (space.id, identity.key());
+        let table = &mut self.0.entry(id).or_default().table;
+        let version = Signed::sign(identity, id, table.next_version(step.now.wall, own, put));
         let payload = ExtendedFrame::Entry(version.envelope().clone()).seal(&space.key);
         table.insert(step.now, version, Source::Local).map_err(|rejection| match rejection {
             Rejection::TooManyNames => Refusal::TooMany { what: TOO_MANY_NAMES },
@@ -30,26 +45,37 @@ impl Core {
     }
 
     /// A rejection depends on this node's clock, charter and limits, so it never counts against the sender.
-    pub(crate) fn take_entry(&mut self, now: Now, id: Option<SpaceId>, version: Signed<Version>) -> Verdict {
-        let Some(space) = id.and_then(|id| self.spaces.get(&id)) else { return Verdict::Ignore };
+    pub(crate) fn on_gossip(&mut self, now: Now, space: &Space, version: Signed<Version>) -> Verdict {
         let taken = space.charter.may_write(version.author(), &version.name)
-            && self.entries.entry(space.id).or_default().table.insert(now, version, Source::Gossip).is_ok();
+            && self.0.entry(space.id).or_default().table.insert(now, version, Source::Gossip).is_ok();
         if taken { Verdict::Accept } else { Verdict::Ignore }
     }
 
-    pub(crate) fn take_entry_digest(
-        &mut self,
-        id: SpaceId,
-        peer: AuthorKey,
-        digest: &Digest,
-        is_reply: bool,
-    ) {
-        self.entries.entry(id).or_default().on_digest(peer, digest, is_reply);
+    pub(crate) fn on_greeting(&mut self, now: Moment, space: SpaceId, peer: AuthorKey) {
+        self.0.entry(space).or_default().on_greeting(now, peer);
     }
 
-    pub(crate) fn take_entries(&mut self, now: Now, id: SpaceId, page: Vec<(Signed<Version>, u32)>) {
-        let Some(space) = self.spaces.get(&id) else { return };
-        let entries = self.entries.entry(id).or_default();
+    pub(crate) fn on_peer_down(&mut self, peer: AuthorKey) {
+        self.0.values_mut().for_each(|entries| entries.on_peer_down(peer));
+    }
+
+    pub(crate) fn on_digest(&mut self, space: SpaceId, peer: AuthorKey, digest: &Digest, is_reply: bool) {
+        self.0.entry(space).or_default().on_digest(peer, digest, is_reply);
+    }
+
+    pub(crate) fn wakeup(&self) -> Option<Moment> {
+        self.0.values().filter_map(SpaceEntries::next_wakeup).min()
+    }
+
+    pub(crate) fn on_page(
+        &mut self,
+        now: Now,
+        spaces: &Spaces,
+        id: SpaceId,
+        page: Vec<(Signed<Version>, u32)>,
+    ) {
+        let Some(space) = spaces.get(&id) else { return };
+        let entries = self.0.entry(id).or_default();
         for (version, remaining_ms) in page {
             let name = version.name.clone();
             let before = entries.table.shown(&name).map(|entry| entry.value);
@@ -63,18 +89,18 @@ impl Core {
         }
     }
 
-    pub(crate) fn entries_tick(&mut self, now: Now) {
-        for (id, entries) in &mut self.entries {
-            if let Some(space) = self.spaces.get(id) {
-                entries.tick(now, &space.charter, &mut self.notices);
+    pub(crate) fn tick(&mut self, now: Now, spaces: &Spaces, outbox: &mut Outbox) {
+        for (id, entries) in &mut self.0 {
+            if let Some(space) = spaces.get(id) {
+                entries.tick(now, &space.charter, outbox);
             }
         }
     }
 
     /// What has changed since the last call. It holds whether or not the step's commit succeeded.
-    pub(crate) fn report_entries(&mut self, actions: &mut Vec<Action>) {
-        self.entries.retain(|space, entries| {
-            let is_held = self.spaces.contains_key(space);
+    pub(crate) fn report(&mut self, spaces: &Spaces, actions: &mut Vec<Action>) {
+        self.0.retain(|space, entries| {
+            let is_held = spaces.contains_key(space);
             if !is_held {
                 entries.table.retain(|_| false);
             }
@@ -92,7 +118,7 @@ mod tests {
     use crate::document::Json;
     use crate::entry::{TTL_MAX, Table};
     use crate::id::StoreId;
-    use crate::identity::Identity;
+    use crate::replica::core::Core;
     use crate::store::MemoryStore;
 
     #[test]
@@ -104,10 +130,10 @@ mod tests {
             let put = Put::new("a".parse().unwrap(), &Json::parse("{}").unwrap(), TTL_MAX).unwrap();
             let version =
                 Signed::sign(&author, space, Table::default().next_version(step.now.wall, author.key(), put));
-            core.take_entries(step.now, space, vec![(version.clone(), 1_000)]);
-            assert_eq!(core.take_entry(step.now, Some(space), version), verdict);
+            core.entries.on_page(step.now, &core.spaces, space, vec![(version.clone(), 1_000)]);
+            assert_eq!(core.entries.on_gossip(step.now, &core.spaces[&space], version), verdict);
             let mut actions = Vec::new();
-            core.report_entries(&mut actions);
+            core.entries.report(&core.spaces, &mut actions);
             assert_eq!(actions.len(), shown);
         }
     }

@@ -5,7 +5,7 @@ use super::request_ids::RequestId;
 use crate::document::{Commit, Deletion, Edit, EditError, Edited, LocalChange, fits, has_room, percent_used};
 use crate::feature::Feature;
 use crate::history::Source;
-use crate::id::{Actor, DocumentName, Position, SpaceId};
+use crate::id::{Actor, DocumentName, SpaceId};
 use crate::incarnation::VerifiedIncarnation;
 use crate::limits::DOCUMENT_OBJECTS_ADVISED;
 use crate::planted::is_planted;
@@ -256,16 +256,6 @@ impl Core {
         step.transaction.put(Table::Incarnations, space.index.incarnation(actor), incarnation.certificate());
         space.own = Some(OwnIncarnation { incarnation, born: step.now.monotonic, rights });
         Ok(actor)
-    }
-
-    /// Where this node stands with what the step has taken in so far.
-    pub(crate) fn position_of(&self, step: &Step<'_>) -> Position {
-        let commit = if step.transaction.is_empty() { self.last_commit() } else { step.commit };
-        self.position(commit)
-    }
-
-    pub(crate) fn position(&self, commit: u64) -> Position {
-        self.timeline.position(commit)
     }
 }
 

@@ -18,7 +18,7 @@ use crate::replica::effect::{Counted, Effect};
 use crate::replica::options::Options;
 use crate::replica::spaces::Spaces;
 use crate::replica::step::Step;
-use crate::replica::sync::notices::outbox::Outbox;
+use crate::replica::sync::notices::Outbox;
 use crate::time::Moment;
 
 /// Drives the failure detectors of all spaces. It has no access to documents or sync sessions.

@@ -5,14 +5,24 @@
 
 pub(crate) mod routes;
 
-use crate::exchange::Response;
+use super::server::{busy, not_admitted};
+use super::waits::Departure;
+use crate::budget::{OverBudget, Usage};
 use crate::exchange::confirm::{Ack, ConfirmRequest, Signed};
-use crate::id::{AuthorKey, SpaceId};
-use crate::replica::core::Core;
-use crate::replica::effect::{Note, Verdict};
+use crate::exchange::{DocumentHeads, Response};
+use crate::history::Source;
+use crate::id::{AuthorKey, ChangeHash, DocumentName, SpaceId};
+use crate::replica::core::{Core, SyncParts};
+use crate::replica::effect::{Note, Reply, Verdict};
 use crate::replica::step::Step;
-use crate::store::StoreError;
+use crate::store::tables::document_record;
+use crate::store::{StoreError, StoreRead, Table};
 use crate::time::Moment;
+
+/// When to ask again what is held here while the last commit is in doubt: the questions have the store tried.
+const DOUBT_RETRY_MS: u32 = 100;
+/// Documents of one question about which it is told whether they are held; the asker asks about the others again.
+pub(crate) const CONFIRMED_DOCUMENTS_MAX: usize = 64;
 
 impl Core {
     pub(crate) fn take_confirm_request(
@@ -69,12 +79,102 @@ impl Core {
 
     pub(crate) fn take_acks(&mut self, now: Moment, id: SpaceId, acks: Vec<(Signed<Ack>, u8)>) {
         for (ack, hops) in acks {
-            let Some(space) = self.spaces.shared_with(ack.author(), id) else { continue };
+            let Some(space) = self.spaces.get_mut(&id).filter(|space| space.charter.is_member(ack.author()))
+            else {
+                continue;
+            };
             if ack.to == self.identity.key() {
-                self.acknowledged(now, id, &ack);
+                if ack.author() != ack.to {
+                    self.waits.on_ack(now, space, &ack);
+                }
             } else if let Some((via, hops)) = space.routes.next_hop(ack.to).zip(hops.checked_add(1)) {
                 self.notices.push_ack(via, id, ack.into_envelope(), hops);
             }
         }
+    }
+
+    /// Gossips the confirmation request that is due, if any.
+    pub(crate) fn poll_members(&mut self, step: &mut Step<'_>) {
+        if let Some((space, overdue)) =
+            self.waits.poll_members(step, &self.identity, &self.spaces, self.repair.peers())
+        {
+            self.membership().on_unanswered(step, space, overdue);
+        }
+    }
+
+    /// Ends the waits that are over, and asks neighbours about the others.
+    pub(crate) fn wait_tick(&mut self, step: &mut Step<'_>) {
+        let mut from = 0;
+        while let Some(Departure { ticket, space, holders, resume_at }) =
+            self.waits.finish(step, &self.spaces, from)
+        {
+            let left = self.leave_space(step, space);
+            step.reply(ticket, left.map(|()| Reply::Left(holders)));
+            from = resume_at;
+        }
+        let SyncParts { waits, mut sessions, .. } = self.sync_parts();
+        waits.ask_neighbours(step, &mut sessions);
+    }
+
+    /// Tells what is durable here. What this very step takes in is durable when the answer leaves; what the store shows
+    /// after a commit that failed may not be.
+    pub(crate) fn confirm(
+        &mut self,
+        step: &mut Step<'_>,
+        peer: AuthorKey,
+        id: SpaceId,
+        documents: &[DocumentHeads],
+        items: Option<u64>,
+    ) -> Result<Response, StoreError> {
+        if self.doubted {
+            step.tries_store = true;
+            return Ok(Response::Busy { retry_after_ms: DOUBT_RETRY_MS });
+        }
+        let Some(space) = self.spaces.get(&id) else { return Ok(not_admitted()) };
+        // Who asks about everything may remove its own copy then, so a node that is to remove its own says no.
+        let keeps = !self.waits.is_to_leave(id);
+        let mut held = vec![items.is_none_or(|items| keeps && items == space.items.fingerprint())];
+        for DocumentHeads { document, heads } in documents.iter().take(CONFIRMED_DOCUMENTS_MAX) {
+            match self.holds(step, peer, id, document, heads)? {
+                Ok(holds) => held.push(holds),
+                Err(over) => return Ok(busy(over)),
+            }
+        }
+        Ok(Response::Confirmed(held))
+    }
+
+    /// Whether a document has these changes. Its history is read only where nothing at hand tells, at the asker's cost.
+    fn holds(
+        &mut self,
+        step: &Step<'_>,
+        peer: AuthorKey,
+        id: SpaceId,
+        document: &DocumentName,
+        heads: &[ChangeHash],
+    ) -> Result<Result<bool, OverBudget>, StoreError> {
+        let Some(space) = self.spaces.get(&id) else { return Ok(Ok(false)) };
+        if self.documents.history(&(space.index, document.clone())).is_none() {
+            let known = step.transaction.value(Table::Documents, &space.index.document(document.as_str()))?;
+            let Some(known) = known else { return Ok(Ok(heads.is_empty())) };
+            let known = document_record(document, &known)?;
+            if heads.iter().all(|head| known.heads.binary_search(head).is_ok()) {
+                return Ok(Ok(true));
+            }
+            let unread =
+                Source { store: &step.transaction, space: space.index, name: document }.unsummarised()?;
+            let usage = Usage::HistoryRead(known.bytes.unwrap_or(0).div_ceil(known.changes.max(1)) * unread);
+            if let Err(over) = self.peers.charge(step.now.monotonic, peer, usage) {
+                return Ok(Err(over));
+            }
+        }
+        if !self.has_history(step, id, document)? {
+            return Ok(Ok(false));
+        }
+        self.load_history(step, id, document)?;
+        if self.loaded_history(id, document).is_ok_and(|history| history.missed_before(heads)) {
+            self.load_history_for(step, (id, document), &[], heads)?;
+        }
+        let history = self.loaded_history(id, document);
+        Ok(Ok(history.is_ok_and(|history| heads.iter().all(|head| history.contains(head)))))
     }
 }

@@ -1,74 +1,120 @@
-//! Sends and receives notices, the one-way requests that carry acknowledgements and membership.
+//! Notices that wait to be sent. Each peer has one in flight, and acknowledgements that wait meanwhile are merged.
+//!
+//! Delivery is best effort: confirmation requests and views are repeated by their senders.
 
-pub(crate) mod outbox;
+use std::collections::{BTreeMap, VecDeque};
 
-use super::requests::{busy, not_admitted};
-use super::sessions::Asked;
-use crate::budget::Usage;
-use crate::exchange::{RefusalCode, Response, encode_message};
-use crate::gossip::{ScreenedAnswer, ScreenedNotice};
-use crate::id::AuthorKey;
-use crate::replica::core::Core;
-use crate::replica::effect::Effect;
+use super::sessions::{Asked, Sessions};
+use crate::exchange::confirm::Envelope;
+use crate::exchange::notice::{NOTICE_ITEMS_MAX, Notice};
+use crate::exchange::{RefusalCode, Response};
+use crate::gossip::ScreenedAnswer;
+use crate::id::{AuthorKey, SpaceId};
+use crate::limits::SPACES_MAX;
 use crate::replica::step::Step;
 
-impl Core {
-    pub(crate) fn take_notice(
-        &mut self,
-        step: &mut Step<'_>,
-        peer: AuthorKey,
-        id: u64,
-        notice: ScreenedNotice,
-    ) {
-        let now = step.now.monotonic;
-        let usage = match &notice {
-            ScreenedNotice::Acks(_, acks) => Usage::Confirm(acks.len() as u64),
-            ScreenedNotice::Heartbeats(_, heard) => Usage::Confirm(heard.len() as u64),
-            _ => Usage::Request,
-        };
-        let response = if let Err(over) = self.peers.charge_request(step, peer, usage) {
-            busy(over)
-        } else if notice.space().is_some_and(|space| self.spaces.shared_with(peer, space).is_none()) {
-            not_admitted()
-        } else {
-            match notice {
-                ScreenedNotice::Acks(space, acks) => self.take_acks(now, space, acks),
-                ScreenedNotice::Fetched(space, progress) => {
-                    self.spaces
-                        .entry(space)
-                        .and_modify(|held| held.note_fingerprint(now, peer, progress.fingerprint));
-                    self.sessions().on_fetched(space, peer, progress);
-                }
-                ScreenedNotice::EntryDigest(space, digest, is_reply) => {
-                    self.take_entry_digest(space, peer, &digest, is_reply)
-                }
-                ScreenedNotice::Entries(space, page) => self.take_entries(step.now, space, page),
-                ScreenedNotice::View(space, view) => self.membership().take_view(step, space, peer, &view),
-                ScreenedNotice::Heartbeats(space, heard) => {
-                    self.membership().take_hearsay(step, space, peer, heard)
-                }
-                ScreenedNotice::WellConnected(is) => self.peers.on_connectivity(now, peer, is),
-                ScreenedNotice::GossipKey(space, covers, key) => self.take_key(space, peer, covers, key),
-                ScreenedNotice::Fork(verified) => step.attempt(|step| self.take_proof(step, *verified)),
-                ScreenedNotice::Refused(why) => self.peers.refuse(step, peer, why.offence(), why.code()),
-            }
-            Response::Done
-        };
-        step.effects.push(Effect::Answer { peer, id, body: encode_message(&response) });
+/// Notices that wait for one peer: a view and some heartbeats for every space. Further ones are dropped.
+const QUEUED_MAX: usize = 2 * SPACES_MAX;
+
+/// Attempts to tell a peer that this node depends on its connection, or no longer does.
+const SENDS_MAX: u8 = 4;
+
+/// One queue for each connected peer that has not refused a notice as unsupported.
+#[derive(Default)]
+pub(crate) struct Outbox(BTreeMap<AuthorKey, Queue>);
+
+#[derive(Default)]
+struct Queue {
+    notices: VecDeque<Notice>,
+    in_flight: bool,
+    /// What the peer was last told about this node's connections.
+    well_connected: bool,
+    /// How often it is still told so again if that is lost.
+    repeats: u8,
+}
+
+impl Outbox {
+    pub(crate) fn open(&mut self, peer: AuthorKey) {
+        self.0.insert(peer, Queue::default());
     }
 
-    pub(crate) fn send_notices(&mut self, step: &mut Step<'_>) {
-        for (peer, notice) in self.notices.take_ready(self.peers.policy().is_well_connected()) {
-            self.sessions().ask(step, peer, Asked::Notice, &notice);
+    pub(crate) fn close(&mut self, peer: AuthorKey) {
+        self.0.remove(&peer);
+    }
+
+    pub(crate) fn push(&mut self, peer: AuthorKey, notice: Notice) {
+        if let Some(queue) = self.0.get_mut(&peer).filter(|queue| queue.notices.len() < QUEUED_MAX) {
+            queue.notices.push_back(notice);
         }
     }
 
-    pub(crate) fn notice_answered(&mut self, peer: AuthorKey, answer: Option<ScreenedAnswer>) {
+    /// How many notices wait for a peer; `None` if it takes none.
+    pub(crate) fn queued(&self, peer: AuthorKey) -> Option<usize> {
+        self.0.get(&peer).map(|queue| queue.notices.len())
+    }
+
+    pub(crate) fn push_ack(&mut self, peer: AuthorKey, space: SpaceId, ack: Envelope, hops: u8) {
+        match self.0.get_mut(&peer).and_then(|queue| queue.notices.back_mut()) {
+            Some(Notice::Acks { space: of, acks }) if *of == space && acks.len() < NOTICE_ITEMS_MAX => {
+                acks.push((ack, hops))
+            }
+            _ => self.push(peer, Notice::Acks { space, acks: vec![(ack, hops)] }),
+        }
+    }
+
+    /// Drops the heartbeats that were queued for an earlier view of the peer.
+    pub(crate) fn drop_heartbeats(&mut self, peer: AuthorKey, of: SpaceId) {
+        if let Some(queue) = self.0.get_mut(&peer) {
+            queue
+                .notices
+                .retain(|notice| !matches!(notice, Notice::Heartbeats { space, .. } if *space == of));
+        }
+    }
+
+    /// Whether a notice pushed now would be the next to be sent.
+    pub(crate) fn is_idle(&self, peer: AuthorKey) -> bool {
+        self.0.get(&peer).is_some_and(|queue| queue.notices.is_empty())
+    }
+
+    /// The notice in flight was answered or lost.
+    pub(crate) fn settle(&mut self, peer: AuthorKey, is_answered: bool) {
+        if let Some(queue) = self.0.get_mut(&peer) {
+            queue.in_flight = false;
+            queue.repeats = if is_answered { 0 } else { queue.repeats.saturating_sub(1) };
+        }
+    }
+
+    pub(crate) fn send(&mut self, step: &mut Step<'_>, sessions: &mut Sessions<'_>, is_well_connected: bool) {
+        for (peer, notice) in self.take_ready(is_well_connected) {
+            sessions.ask(step, peer, Asked::Notice, &notice);
+        }
+    }
+
+    pub(crate) fn on_response(&mut self, peer: AuthorKey, answer: Option<ScreenedAnswer>) {
         match answer {
             Some(ScreenedAnswer::Plain(Response::Refused { code: RefusalCode::Unsupported, .. })) => {
-                self.notices.close(peer)
+                self.close(peer)
             }
-            answer => self.notices.settle(peer, answer.is_some()),
+            answer => self.settle(peer, answer.is_some()),
         }
+    }
+
+    /// The notices to send now. A change in whether this node is well connected goes first.
+    fn take_ready(&mut self, well_connected: bool) -> Vec<(AuthorKey, Notice)> {
+        let idle = self.0.iter_mut().filter(|(_, queue)| !queue.in_flight);
+        idle.filter_map(|(peer, queue)| {
+            let is_news = std::mem::replace(&mut queue.well_connected, well_connected) != well_connected;
+            if is_news {
+                queue.repeats = SENDS_MAX;
+            }
+            let notice = if queue.repeats > 0 {
+                Notice::WellConnected(well_connected)
+            } else {
+                queue.notices.pop_front()?
+            };
+            queue.in_flight = true;
+            Some((*peer, notice))
+        })
+        .collect()
     }
 }

@@ -36,12 +36,26 @@ impl Core {
         };
         let asked = match asked {
             Asked::Confirm(question) => {
-                self.confirmed(step, key, &question, answer.ok());
+                let now = step.now.monotonic;
+                if self.waits.on_response(
+                    now,
+                    &mut self.spaces,
+                    &mut self.repair,
+                    key,
+                    &question,
+                    answer.ok(),
+                ) {
+                    self.sessions().repair_soon(now, key);
+                }
                 return Ok(());
             }
-            Asked::Compare(question) => return self.compare_answered(step, key, question, answer),
+            Asked::Compare(question) => {
+                let (comparisons, mut context) = self.comparing(step);
+                comparisons.on_response(step, &mut context, key, question, answer);
+                return Ok(());
+            }
             Asked::Notice => {
-                self.notice_answered(key, answer.ok());
+                self.notices.on_response(key, answer.ok());
                 return Ok(());
             }
             asked => asked,
@@ -129,9 +143,9 @@ impl Core {
     pub(crate) fn question_lost(&mut self, now: Moment, key: AuthorKey, id: u64) {
         match self.repair.take_question(key, id) {
             None => return,
-            Some(Asked::Confirm(question)) => return self.ask_again(now, key, &question),
+            Some(Asked::Confirm(question)) => return self.waits.ask_again(now, key, &question),
             Some(Asked::Notice) => return self.notices.settle(key, false),
-            Some(Asked::Compare(question)) => return self.compare_unasked(now, question),
+            Some(Asked::Compare(question)) => return self.comparisons.retry(now, question),
             Some(Asked::Fetch { space, goals, .. }) => self.sessions().release(key, space, &goals),
             Some(Asked::Task(_)) => {}
         }
@@ -219,7 +233,7 @@ impl Core {
             self.greeted(step, *space, key);
             if let Some(held) = self.spaces.get_mut(space) {
                 held.views.on_greeting(step.now.monotonic, key);
-                self.entries.entry(*space).or_default().on_greeting(step.now.monotonic, key);
+                self.entries.on_greeting(step.now.monotonic, *space, key);
                 if greeting.statements == held.charter.fingerprint() {
                     held.note_fingerprint(step.now.monotonic, key, greeting.items);
                 }

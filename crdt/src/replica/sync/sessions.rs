@@ -20,6 +20,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::Rng;
 
 use self::peer::Peer;
 use self::rest::Rest;
@@ -96,6 +97,9 @@ impl Pull {
 /// What is wanted of each item.
 pub(crate) type Goals = BTreeMap<ItemKey, Goal>;
 
+/// The connected peers.
+pub(crate) type Connected = BTreeMap<AuthorKey, Peer>;
+
 /// How far an item is wanted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Goal {
@@ -110,14 +114,14 @@ pub(crate) enum Asked {
     Notice,
     Task(Task),
     Fetch { space: SpaceId, goals: Goals, rest: Goals, round: Option<Box<Round>>, at: Moment },
-    Confirm(crate::replica::sync::waits::state::Question),
-    Compare(crate::replica::sync::compare::state::Question),
+    Confirm(super::waits::waiter::Question),
+    Compare(super::compare::Question),
 }
 
 /// Connected peers and the state of the sync session with each.
 #[derive(Default)]
 pub(crate) struct Repair {
-    peers: BTreeMap<AuthorKey, Peer>,
+    peers: Connected,
     /// Items asked of a peer and not answered yet, so that no two peers send the same.
     fetching: BTreeMap<(SpaceId, ItemKey), AuthorKey>,
     questions: u64,
@@ -165,7 +169,7 @@ impl Repair {
         self.rest.after(due)
     }
 
-    pub(crate) fn peers(&self) -> &BTreeMap<AuthorKey, Peer> {
+    pub(crate) fn peers(&self) -> &Connected {
         &self.peers
     }
 
@@ -198,13 +202,6 @@ impl Repair {
     pub(crate) fn note_round_trip(&mut self, key: AuthorKey, time: Duration) {
         if let Some(peer) = self.peers.get_mut(&key) {
             peer.round_trip = Some(time);
-        }
-    }
-
-    /// The peer has used up its budget.
-    pub(crate) fn delay_serving(&mut self, key: AuthorKey, until: Moment) {
-        if let Some(peer) = self.peers.get_mut(&key) {
-            peer.served_from = until;
         }
     }
 
@@ -267,11 +264,28 @@ fn is_joining(spaces: &Spaces) -> bool {
     spaces.values().any(|space| space.ticket.is_some())
 }
 
-impl Sessions<'_> {
+impl<'a> Sessions<'a> {
+    pub(crate) fn spaces(&self) -> &'a Spaces {
+        self.context.spaces
+    }
+
     /// Whether the space has used up its quota on this node.
     fn is_full(&self, space: SpaceId) -> bool {
         let Context { spaces, options, .. } = self.context;
         spaces.get(&space).is_some_and(|space| space.room(options.space_bytes_max) == Room::UsedUp)
+    }
+
+    pub(crate) fn peers(&self) -> &Connected {
+        &self.state.peers
+    }
+
+    /// Draws the salt of a reconciliation.
+    pub(crate) fn draw_salt(&mut self) -> u64 {
+        self.context.rng.next_u64()
+    }
+
+    pub(crate) fn own_key(&self) -> AuthorKey {
+        self.context.identity.key()
     }
 
     pub(crate) fn repair_now(&mut self, now: Moment, peer: AuthorKey) {

@@ -7,24 +7,27 @@
 //! Whoever leaves a space relies on answers alone, since a beacon tells what was, and a node that is about to leave
 //! gives no such answer: of nodes that leave at once none takes the word of another that is gone a moment later.
 
-pub(crate) mod polls;
+mod polls;
 mod remote;
-pub(crate) mod state;
+pub(crate) mod waiter;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use self::state::{Question, Then, Waiter};
-use super::requests::CONFIRMED_DOCUMENTS_MAX;
-use super::sessions::Asked;
+use self::polls::Polls;
+use self::waiter::{Question, Then, Waiter};
+use super::confirm::CONFIRMED_DOCUMENTS_MAX;
+use super::sessions::{Asked, Connected, Repair, Sessions};
 use crate::exchange::{DocumentHeads, Request, Response};
 use crate::gossip::ScreenedAnswer;
 use crate::history::Source;
 use crate::id::{AuthorKey, DocumentName, SpaceId};
 use crate::limits::WAITERS_MAX;
-use crate::replica::core::Core;
+use crate::replica::documents::cache::Documents;
 use crate::replica::effect::{Refusal, Reply, Waited};
 use crate::replica::input::{Nodes, RequestTicket};
+use crate::replica::space::Space;
+use crate::replica::spaces::Spaces;
 use crate::replica::step::Step;
 use crate::time::Moment;
 
@@ -44,22 +47,52 @@ const GOSSIP_LOST: std::ops::Range<Duration> = Duration::from_millis(250)..Durat
 /// Longest time for which a peer that says it is busy is believed.
 const BUSY_MAX: Duration = Duration::from_secs(5);
 
-impl Core {
+/// The local requests that wait for confirmation.
+#[derive(Default)]
+pub(crate) struct Waits {
+    waiters: Vec<Waiter>,
+    polls: Polls,
+}
+
+/// A request to wait for confirmation.
+pub(crate) struct WaitRequest {
+    pub(crate) ticket: RequestTicket,
+    /// `None` for the whole space.
+    pub(crate) document: Option<DocumentName>,
+    pub(crate) nodes: Nodes,
+    pub(crate) timeout: Duration,
+}
+
+/// A space that another node has confirmed in full. The caller leaves it and replies.
+pub(crate) struct Departure {
+    pub(crate) ticket: RequestTicket,
+    pub(crate) space: SpaceId,
+    pub(crate) holders: Vec<AuthorKey>,
+    /// The position from which [`Waits::finish`] continues.
+    pub(crate) resume_at: usize,
+}
+
+/// The result of checking one waiter.
+enum Status {
+    Waiting,
+    Replied,
+    MayLeave,
+}
+
+impl Waits {
     /// Starts to wait.
-    pub(crate) fn wait(
+    pub(crate) fn start(
         &mut self,
-        step: &mut Step<'_>,
-        ticket: RequestTicket,
-        space: SpaceId,
-        document: Option<DocumentName>,
-        nodes: Nodes,
-        timeout: Duration,
+        step: &Step<'_>,
+        space: &Space,
+        documents: &mut Documents,
+        WaitRequest { ticket, document, nodes, timeout }: WaitRequest,
     ) -> Result<(), Refusal> {
-        self.may_wait(space)?;
-        let mut waiter = Waiter::new(step.now.monotonic, ticket, space, nodes, timeout);
+        self.check_capacity()?;
+        let mut waiter = Waiter::new(step.now.monotonic, ticket, space.id, nodes, timeout);
         if let Some(document) = document {
-            let key = self.document_key(space, &document)?;
-            let heads = match self.documents.history(&key) {
+            let key = (space.index, document.clone());
+            let heads = match documents.history(&key) {
                 Some(history) => history.view_heads(),
                 None => Source { store: &step.transaction, space: key.0, name: &document }
                     .record()?
@@ -76,15 +109,15 @@ impl Core {
     }
 
     /// Starts to wait until another node holds all of a space, which is then left.
-    pub(crate) fn wait_to_leave(
+    pub(crate) fn start_leaving(
         &mut self,
         now: Moment,
         ticket: RequestTicket,
-        space: SpaceId,
+        space: &Space,
         timeout: Duration,
     ) -> Result<(), Refusal> {
-        self.may_wait(space)?;
-        let waiter = Waiter::new(now, ticket, space, Nodes::Count(1), timeout);
+        self.check_capacity()?;
+        let waiter = Waiter::new(now, ticket, space.id, Nodes::Count(1), timeout);
         self.waiters.push(Waiter { then: Then::Leave, ..waiter });
         Ok(())
     }
@@ -94,8 +127,7 @@ impl Core {
         self.waiters.iter().any(|waiter| waiter.space == space && waiter.then == Then::Leave)
     }
 
-    fn may_wait(&self, space: SpaceId) -> Result<(), Refusal> {
-        self.space(space)?;
+    fn check_capacity(&self) -> Result<(), Refusal> {
         if self.waiters.len() < WAITERS_MAX {
             return Ok(());
         }
@@ -103,40 +135,68 @@ impl Core {
     }
 
     /// Ends the wait of a request that nobody waits for any more.
-    pub(crate) fn stop_waiting(&mut self, ticket: RequestTicket) {
+    pub(crate) fn cancel(&mut self, ticket: RequestTicket) {
         self.waiters.retain(|waiter| waiter.ticket != ticket);
     }
 
     /// When a waiter has something to do next.
-    pub(crate) fn wait_wakeup(&self) -> Option<Moment> {
+    pub(crate) fn wakeup(&self, peers: &Connected) -> Option<Moment> {
         let over = self.waiters.iter().map(|waiter| waiter.until).min()?;
-        let due = self.next_questions().map(|(_, due)| due);
-        Some(due.chain(self.next_poll().map(|(at, _)| at)).fold(over, Moment::min))
+        let due = self.next_questions(peers).map(|(_, due)| due);
+        Some(due.chain(self.next_poll(peers).map(|(at, _)| at)).fold(over, Moment::min))
     }
 
-    /// Ends the waits that are over, and asks for the others.
-    pub(crate) fn wait_tick(&mut self, step: &mut Step<'_>) {
-        let mut waiters = std::mem::take(&mut self.waiters);
-        waiters.retain_mut(|waiter| !self.wait_step(step, waiter));
-        self.waiters = waiters;
+    /// Replies to the waits that have ended, from position `from` on. Stops at the first space that may be left,
+    /// because leaving it changes the outcome of later waits.
+    pub(crate) fn finish(&mut self, step: &mut Step<'_>, spaces: &Spaces, from: usize) -> Option<Departure> {
+        let (mut kept, mut departure) = (0, None);
+        self.waiters.retain_mut(|waiter| {
+            let status = if kept < from || departure.is_some() {
+                Status::Waiting
+            } else {
+                Self::check(step, spaces, waiter)
+            };
+            match status {
+                Status::Waiting => kept += 1,
+                Status::Replied => {}
+                Status::MayLeave => {
+                    let holders = waiter.holders.iter().copied().collect();
+                    departure = Some(Departure {
+                        ticket: waiter.ticket,
+                        space: waiter.space,
+                        holders,
+                        resume_at: kept,
+                    });
+                }
+            }
+            matches!(status, Status::Waiting)
+        });
+        departure
+    }
+
+    /// Sends the confirmation requests that are due to connected peers.
+    pub(crate) fn ask_neighbours(&mut self, step: &mut Step<'_>, sessions: &mut Sessions<'_>) {
         if self.waiters.is_empty() {
             return;
         }
         let now = step.now.monotonic;
-        let free: Vec<AuthorKey> =
-            self.next_questions().filter(|(_, from)| *from <= now).map(|(peer, _)| peer).collect();
-        for peer in free {
-            if let Some((question, request)) = self.confirm_question(now, peer) {
-                self.sessions().ask(step, peer, Asked::Confirm(question), &request);
+        let due: Vec<AuthorKey> = self
+            .next_questions(sessions.peers())
+            .filter(|(_, from)| *from <= now)
+            .map(|(peer, _)| peer)
+            .collect();
+        for peer in due {
+            if let Some((question, request)) = self.confirm_question(now, sessions.spaces(), peer) {
+                sessions.ask(step, peer, Asked::Confirm(question), &request);
             }
         }
     }
 
-    /// Lets one waiter go on; `true` when it is over.
-    fn wait_step(&mut self, step: &mut Step<'_>, waiter: &mut Waiter) -> bool {
-        let Some(space) = self.spaces.get(&waiter.space) else {
+    /// Checks one waiter, and replies if its wait has ended.
+    fn check(step: &mut Step<'_>, spaces: &Spaces, waiter: &mut Waiter) -> Status {
+        let Some(space) = spaces.get(&waiter.space) else {
             step.reply(waiter.ticket, Err(Refusal::UnknownSpace(waiter.space)));
-            return true;
+            return Status::Replied;
         };
         // What this step writes joins the items at its end.
         let writes = step.runs.keys().any(|(space, _)| *space == waiter.space);
@@ -146,7 +206,7 @@ impl Core {
         let is_empty = waiter.then == Then::Leave && space.items.is_empty() && !writes;
         let satisfied = waiter.is_satisfied(&not_waited_for) || is_empty;
         if !satisfied && step.now.monotonic < waiter.until {
-            return false;
+            return Status::Waiting;
         }
         let holders = waiter.holders.iter().copied().collect();
         let reply = match waiter.then {
@@ -154,16 +214,16 @@ impl Core {
                 let missing = waiter.missing.iter().copied().collect();
                 Ok(Reply::Waited(Waited { satisfied, holders, missing, not_waited_for }))
             }
-            Then::Leave if satisfied => self.leave_space(step, waiter.space).map(|()| Reply::Left(holders)),
+            Then::Leave if satisfied => return Status::MayLeave,
             Then::Leave => Err(Refusal::HeldNowhereElse),
         };
         step.reply(waiter.ticket, reply);
-        true
+        Status::Replied
     }
 
     /// When each peer that may be asked is to get its next question.
-    fn next_questions(&self) -> impl Iterator<Item = (AuthorKey, Moment)> {
-        self.repair.peers().iter().filter_map(|(key, peer)| {
+    fn next_questions(&self, peers: &Connected) -> impl Iterator<Item = (AuthorKey, Moment)> {
+        peers.iter().filter_map(|(key, peer)| {
             let open = peer.asked.values().filter(|asked| matches!(asked, Asked::Confirm(_))).count();
             let due = self
                 .waiters
@@ -176,12 +236,17 @@ impl Core {
     }
 
     /// What to ask a peer now: about one space, what has been due longest first.
-    fn confirm_question(&mut self, now: Moment, peer: AuthorKey) -> Option<(Question, Request)> {
+    fn confirm_question(
+        &mut self,
+        now: Moment,
+        spaces: &Spaces,
+        peer: AuthorKey,
+    ) -> Option<(Question, Request)> {
         let due = self.waiters.iter_mut().filter_map(|waiter| Some((waiter.due(peer)?, waiter)));
         let mut due: Vec<(Moment, &mut Waiter)> = due.filter(|(due, _)| *due <= now).collect();
         due.sort_by_key(|(due, _)| *due);
         let space = due.first()?.1.space;
-        let items = self.spaces.get(&space)?.items.fingerprint();
+        let items = spaces.get(&space)?.items.fingerprint();
         let mut question = Question { space, everything: Vec::new(), items, documents: Vec::new() };
         let mut documents = Vec::new();
         for (_, waiter) in due.into_iter().filter(|(_, waiter)| waiter.space == space) {
@@ -207,38 +272,38 @@ impl Core {
         }
     }
 
-    /// Takes a peer's word. Without one it is asked again when that is due.
-    pub(crate) fn confirmed(
+    /// Takes a peer's word. Without one it is asked again when that is due. Returns true if the peer needs a sync.
+    pub(crate) fn on_response(
         &mut self,
-        step: &Step<'_>,
+        now: Moment,
+        spaces: &mut Spaces,
+        repair: &mut Repair,
         peer: AuthorKey,
         question: &Question,
         answer: Option<ScreenedAnswer>,
-    ) {
-        self.ask_again(step.now.monotonic, peer, question);
+    ) -> bool {
+        self.ask_again(now, peer, question);
         let held = match answer {
             Some(ScreenedAnswer::Plain(Response::Confirmed(held))) => held,
             Some(ScreenedAnswer::Plain(Response::Busy { retry_after_ms })) => {
                 let pause = Duration::from_millis(retry_after_ms.into()).clamp(ASK_AGAIN.0, BUSY_MAX);
-                self.repair.delay_confirming(peer, step.now.monotonic + pause);
-                return;
+                repair.delay_confirming(peer, now + pause);
+                return false;
             }
-            _ => return,
+            _ => return false,
         };
         if held.first() == Some(&true)
-            && let Some(space) = self.spaces.get_mut(&question.space)
+            && let Some(space) = spaces.get_mut(&question.space)
         {
-            space.note_fingerprint(step.now.monotonic, peer, question.items);
+            space.note_fingerprint(now, peer, question.items);
         }
         question.credit(&mut self.waiters, peer, &held);
-        let now = step.now.monotonic;
+
         let is_late = |waiter: &Waiter| {
             waiter.space == question.space
                 && !waiter.holders.contains(&peer)
                 && GOSSIP_LOST.contains(&now.since(waiter.began))
         };
-        if self.waiters.iter().any(is_late) {
-            self.sessions().repair_soon(now, peer);
-        }
+        self.waiters.iter().any(is_late)
     }
 }

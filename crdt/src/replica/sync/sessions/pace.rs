@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use crate::id::SpaceId;
-use crate::replica::sync::fetches::state::CHUNK_BYTES;
+use crate::replica::sync::server::chunk::CHUNK_BYTES;
 
 /// Bytes of the first answers: over a line of 64 kbit/s one takes 16 s, and the shell waits 20.
 const FIRST_BYTES: usize = CHUNK_BYTES / 4;

@@ -39,8 +39,6 @@ pub(crate) struct Peer {
     pub(crate) asked: BTreeMap<u64, Asked>,
     /// From when on it may be asked what it holds: it may have said that it is busy.
     pub(crate) confirms_from: Moment,
-    /// From when on it is served again: it may have used up its share.
-    pub(crate) served_from: Moment,
     pub(super) tasks: VecDeque<Task>,
     /// When the next dialogue starts.
     pub(super) due: Moment,
@@ -80,7 +78,6 @@ impl Peer {
             member: false,
             asked: BTreeMap::new(),
             confirms_from: now,
-            served_from: now,
             tasks: VecDeque::new(),
             due: now,
             running: false,

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::state::Question;
+use super::waiter::Question;
 use crate::id::SpaceId;
 use crate::time::Moment;
 
@@ -13,7 +13,7 @@ const SPACING: Duration = Duration::from_millis(50);
 const OPEN_MAX: usize = 256;
 
 #[derive(Default)]
-pub(crate) struct Polls {
+pub(super) struct Polls {
     open: VecDeque<((SpaceId, [u8; 32]), Question)>,
     serial: u64,
     next_at: Moment,

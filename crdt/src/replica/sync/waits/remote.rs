@@ -3,15 +3,19 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::state::{Question, Then, Waiter};
+use super::Waits;
+use super::waiter::{Question, Then, Waiter};
 use crate::codec;
 use crate::exchange::confirm::{Ack, ConfirmRequest, REQUEST_DOCUMENTS_MAX, Signed};
 use crate::gossip::ExtendedFrame;
 use crate::id::{AuthorKey, SpaceId};
-use crate::replica::core::Core;
+use crate::identity::Identity;
 use crate::replica::effect::Effect;
 use crate::replica::input::Nodes;
+use crate::replica::space::Space;
+use crate::replica::spaces::Spaces;
 use crate::replica::step::Step;
+use crate::replica::sync::sessions::Connected;
 use crate::time::Moment;
 
 /// A request is repeated after half the time waited so far, within these bounds.
@@ -23,35 +27,37 @@ const TARGETS_MAX: usize = 1_024;
 /// Bytes of documents and heads in one request. With the targets they fit into a gossip message.
 const DOCUMENTS_BYTES_MAX: usize = 36 * 1024;
 
-impl Core {
+impl Waits {
     /// When a request is to be gossiped next, and in which space.
-    pub(super) fn next_poll(&self) -> Option<(Moment, SpaceId)> {
-        let due = self.waiters.iter().filter_map(|waiter| Some((self.poll_due(waiter)?, waiter.space)));
+    pub(super) fn next_poll(&self, peers: &Connected) -> Option<(Moment, SpaceId)> {
+        let due =
+            self.waiters.iter().filter_map(|waiter| Some((Self::poll_due(waiter, peers)?, waiter.space)));
         due.min().map(|(at, space)| (at.max(self.polls.next_at()), space))
     }
 
-    fn poll_due(&self, waiter: &Waiter) -> Option<Moment> {
-        if waiter.then == Then::Leave || self.repair.peers().is_empty() {
+    fn poll_due(waiter: &Waiter, peers: &Connected) -> Option<Moment> {
+        if waiter.then == Then::Leave || peers.is_empty() {
             return None;
         }
-        self.remote(waiter).next()?;
+        remote(waiter, peers).next()?;
         // Neighbours get a head start if there are enough of them.
-        let needs_all = !matches!(waiter.nodes, Nodes::Count(count) if count <= self.repair.peers().len());
+        let needs_all = !matches!(waiter.nodes, Nodes::Count(count) if count <= peers.len());
         Some(waiter.poll_at.unwrap_or(if needs_all { waiter.began } else { waiter.began + REPEAT.0 }))
     }
 
-    /// The missing members that are not neighbours.
-    fn remote(&self, waiter: &Waiter) -> impl Iterator<Item = AuthorKey> {
-        waiter.missing.iter().copied().filter(|member| !self.repair.peers().contains_key(member))
-    }
-
     /// Gossips one request for the waits that are due. Called before any input is handled, so that it follows the
-    /// changes it asks about.
-    pub(crate) fn poll_members(&mut self, step: &mut Step<'_>) {
+    /// changes it asks about. Returns the space and the members whose acknowledgement is overdue.
+    pub(crate) fn poll_members(
+        &mut self,
+        step: &mut Step<'_>,
+        identity: &Identity,
+        spaces: &Spaces,
+        peers: &Connected,
+    ) -> Option<(SpaceId, BTreeSet<AuthorKey>)> {
         let now = step.now.monotonic;
-        let Some((_, id)) = self.next_poll().filter(|(at, _)| *at <= now) else { return };
+        let (_, id) = self.next_poll(peers).filter(|(at, _)| *at <= now)?;
         let serial = self.polls.begin(now);
-        let Some(space) = self.spaces.get(&id) else { return };
+        let space = spaces.get(&id)?;
         let mut question = Question {
             space: id,
             everything: Vec::new(),
@@ -59,13 +65,13 @@ impl Core {
             documents: Vec::new(),
         };
         let (mut documents, mut targets, mut overdue) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
-        for place in self.due_waiters(now, id) {
+        for place in self.due_waiters(now, id, peers) {
             let waiter = &self.waiters[place];
             let waited = now.since(waiter.began);
-            targets.extend(self.remote(waiter));
+            targets.extend(remote(waiter, peers));
             // Without any answer the fault is more likely with this node's own link.
             if waited >= PROMPT_AFTER && !waiter.holders.is_empty() {
-                overdue.extend(self.remote(waiter).filter(|member| !waiter.acknowledged.contains(member)));
+                overdue.extend(remote(waiter, peers).filter(|member| !waiter.acknowledged.contains(member)));
             }
             // A document with too many heads to name is confirmed with the whole space.
             match waiter.document.as_ref().filter(|_| bytes(waiter) <= DOCUMENTS_BYTES_MAX) {
@@ -83,18 +89,20 @@ impl Core {
             documents,
             items: (!question.everything.is_empty()).then_some(question.items),
         };
-        let request = Signed::sign(&self.identity, id, request);
+        let request = Signed::sign(identity, id, request);
         self.polls.remember(id, request.digest(), question);
         let payload = ExtendedFrame::ConfirmRequest(request.into_envelope()).seal(&space.key);
         step.effects.push(Effect::Publish { topic: space.topic, payload });
-        self.membership().on_unanswered(step, id, overdue);
+        Some((id, overdue))
     }
 
     /// The places of as many due waiters as fit into one request, the longest overdue first.
-    fn due_waiters(&self, now: Moment, space: SpaceId) -> Vec<usize> {
+    fn due_waiters(&self, now: Moment, space: SpaceId, peers: &Connected) -> Vec<usize> {
         let of_space = self.waiters.iter().enumerate().filter(|(_, waiter)| waiter.space == space);
         let due: BTreeSet<(Moment, usize)> = of_space
-            .filter_map(|(place, waiter)| Some((self.poll_due(waiter).filter(|at| *at <= now)?, place)))
+            .filter_map(|(place, waiter)| {
+                Some((Self::poll_due(waiter, peers).filter(|at| *at <= now)?, place))
+            })
             .collect();
         let mut total = 0;
         let fitting = due.into_iter().map(|(_, place)| place).take_while(|place| {
@@ -104,12 +112,9 @@ impl Core {
         fitting.take(REQUEST_DOCUMENTS_MAX).collect()
     }
 
-    /// Takes a member's answer to a request of this node.
-    pub(crate) fn acknowledged(&mut self, now: Moment, id: SpaceId, ack: &Signed<Ack>) {
-        let Some((question, space)) = self.polls.find(id, ack.request).zip(self.spaces.get_mut(&id)) else {
-            return;
-        };
-        if ack.author() != self.identity.key() {
+    /// Applies another member's acknowledgement of a request of this node.
+    pub(crate) fn on_ack(&mut self, now: Moment, space: &mut Space, ack: &Signed<Ack>) {
+        if let Some(question) = self.polls.find(space.id, ack.request) {
             space.presence.on_progress(now, ack.author(), ack.progress);
             question.credit(&mut self.waiters, ack.author(), &ack.held);
         }
@@ -118,4 +123,9 @@ impl Core {
 
 fn bytes(waiter: &Waiter) -> usize {
     waiter.document.as_ref().map_or(0, |document| codec::encode(document).len())
+}
+
+/// The missing members that are not neighbours.
+fn remote(waiter: &Waiter, peers: &Connected) -> impl Iterator<Item = AuthorKey> {
+    waiter.missing.iter().copied().filter(|member| !peers.contains_key(member))
 }

@@ -11,7 +11,7 @@ use crate::replica::space::Space;
 use crate::time::Moment;
 
 /// A local request that waits for others.
-pub(crate) struct Waiter {
+pub(super) struct Waiter {
     pub(super) ticket: RequestTicket,
     pub(super) space: SpaceId,
     /// What is waited for: one document at these heads, or everything.

@@ -1,79 +1,45 @@
-//! Fetches: what a peer wants of the runs held here, a chunk at a time.
-//!
-//! Promises: one chunk is read in a step, whoever asks: reading one takes as long as many writes, and after a heal every
-//! peer wants some. The others wait, the spaces take turns, and in each the first come first; those that find no place are
-//! told to come again.
-
-pub(crate) mod state;
+//! Reads the deltas that one fetch response carries.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use minicbor::bytes::ByteVec;
 
-use self::state::{CHUNK_BYTES, Fetch};
-use super::requests::{busy, not_admitted};
 use crate::codec;
-use crate::exchange::{Response, Want, encode_message};
+use crate::exchange::Want;
 use crate::history::{Item, stored_delta};
-use crate::id::{Actor, AuthorKey, DocumentName};
+use crate::id::{Actor, DocumentName};
 use crate::incarnation::Incarnation;
 use crate::limits::EXCHANGE_CHUNK_BYTES;
-use crate::replica::core::Core;
-use crate::replica::effect::{Counted, Effect, Note};
 use crate::replica::space::Space;
 use crate::replica::step::Step;
 use crate::store::StoreError;
 use crate::store::tables::DeltaRecord;
 
+/// Bytes of deltas in one answer, but for a single larger one. Two answers are under way at a time, and lost where the
+/// line breaks.
+pub(crate) const CHUNK_BYTES: usize = EXCHANGE_CHUNK_BYTES / 2;
 /// Bytes of deltas that one answer looks at and leaves for later, because the asker's line is slow for them. Past it they
 /// come before the rest: each is read again for every answer.
 const LONG_BYTES_MAX: usize = 4 * EXCHANGE_CHUNK_BYTES;
 /// Runs of one document read side by side for an answer, each with one delta in memory.
 const CURSORS_MAX: usize = 64;
 
-impl Core {
-    /// Answers the fetch whose turn it is.
-    pub(crate) fn serve_fetch(&mut self, step: &mut Step<'_>) {
-        let Some(Fetch { peer, id, space, wants, bytes_max }) = self.fetches.take() else { return };
-        let response = match (self.serves(step.now.monotonic, peer), self.spaces.shared_with(peer, space)) {
-            (Err(over), _) => busy(over),
-            (Ok(()), None) => not_admitted(),
-            (Ok(()), Some(space)) => {
-                let (chunk, faults) = deltas(step, space, &wants, bytes_max);
-                faults.into_iter().for_each(|error| step.note(Note::StoreFault { error }));
-                self.charge_chunk(step, peer, chunk)
-            }
-        };
-        step.effects.push(Effect::Answer { peer, id, body: encode_message(&response) });
-    }
-
-    fn charge_chunk(&mut self, step: &mut Step<'_>, peer: AuthorKey, chunk: Chunk) -> Response {
-        match self.charge_served(step.now.monotonic, peer, (chunk.bytes + chunk.long_bytes) as u64) {
-            Err(over) => busy(over),
-            Ok(()) => {
-                step.count(Counted::ServedBytes, chunk.bytes as u64);
-                Response::Deltas { incarnations: chunk.incarnations, deltas: chunk.deltas, more: chunk.more }
-            }
-        }
-    }
-}
-
 /// What one answer to a fetch carries.
 #[derive(Default)]
-struct Chunk {
+pub(super) struct Chunk {
     /// Bytes of deltas that the asker's line carries in time, if that is less than others get.
     bytes_max: Option<usize>,
-    incarnations: Vec<Incarnation>,
+    pub(super) incarnations: Vec<Incarnation>,
     /// Actors whose incarnations it carries.
     told: BTreeSet<Actor>,
-    deltas: Vec<ByteVec>,
-    bytes: usize,
+    pub(super) deltas: Vec<ByteVec>,
+    pub(super) bytes: usize,
     /// The shortest of the deltas that are longer than the asker's line carries, with its actor and what is held before it:
     /// the one that most likely arrives all the same.
     long: Option<((Actor, u64), Vec<u8>)>,
     /// Bytes of all of these.
-    long_bytes: usize,
-    more: bool,
+    pub(super) long_bytes: usize,
+    pub(super) more: bool,
 }
 
 impl Chunk {
@@ -103,7 +69,7 @@ impl Chunk {
 /// Deltas of the wanted runs, document by document, each document's in the order in which their first changes
 /// arrived here, which is nearly a causal order. Documents that cannot be read are left out, each
 /// with its fault.
-fn deltas(
+pub(super) fn deltas(
     step: &Step<'_>,
     space: &Space,
     wants: &[Want],

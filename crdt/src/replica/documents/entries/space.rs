@@ -10,7 +10,7 @@ use crate::charter::Charter;
 use crate::entry::{Digest, SlotKey, Table};
 use crate::exchange::notice::{NOTICE_ITEMS_MAX, Notice};
 use crate::id::{AuthorKey, SpaceId};
-use crate::replica::sync::notices::outbox::Outbox;
+use crate::replica::sync::notices::Outbox;
 use crate::time::{Moment, Now};
 
 /// The time between digests starts here and doubles: a new neighbour may not know every author's rights yet.
@@ -21,7 +21,7 @@ const PERIOD_MAX: Duration = Duration::from_secs(30);
 const PAGE_BYTES: usize = 64 * 1024;
 
 #[derive(Default)]
-pub(crate) struct Entries {
+pub(super) struct SpaceEntries {
     pub(super) table: Table,
     neighbours: BTreeMap<AuthorKey, Neighbour>,
     /// The fingerprint of the charter that the table was last checked against.
@@ -41,13 +41,13 @@ struct Transfer {
     after: Option<SlotKey>,
 }
 
-impl Entries {
-    pub(crate) fn on_greeting(&mut self, now: Moment, peer: AuthorKey) {
+impl SpaceEntries {
+    pub(super) fn on_greeting(&mut self, now: Moment, peer: AuthorKey) {
         let new = Neighbour { digest_at: now, period: PERIOD_MIN, wants_reply: false, transfer: None };
         self.neighbours.entry(peer).or_insert(new);
     }
 
-    pub(crate) fn on_peer_down(&mut self, peer: AuthorKey) {
+    pub(super) fn on_peer_down(&mut self, peer: AuthorKey) {
         self.neighbours.remove(&peer);
     }
 
@@ -83,7 +83,7 @@ impl Entries {
         }
     }
 
-    pub(crate) fn next_wakeup(&self) -> Option<Moment> {
+    pub(super) fn next_wakeup(&self) -> Option<Moment> {
         let timer = self.table.next_wakeup()?;
         Some(self.neighbours.values().map(|neighbour| neighbour.digest_at).fold(timer, Moment::min))
     }

@@ -4,17 +4,14 @@ use std::collections::VecDeque;
 
 use crate::exchange::{Response, Want};
 use crate::id::{AuthorKey, SpaceId};
-use crate::limits::{EXCHANGE_CHUNK_BYTES, FETCH_WANTS_MAX};
+use crate::limits::FETCH_WANTS_MAX;
 
 /// Fetches that wait: two of each peer there may be, and some more.
-pub(super) const WAITING_MAX: usize = 256;
+const WAITING_MAX: usize = 256;
 /// Those of one space: all its members may lack much at once, and others keep a place.
-pub(super) const WAITING_OF_SPACE_MAX: usize = WAITING_MAX / 4 * 3;
+const WAITING_OF_SPACE_MAX: usize = WAITING_MAX / 4 * 3;
 /// When to come again.
-pub(super) const FULL_RETRY_MS: u32 = 1_000;
-/// Bytes of deltas in one answer, but for a single larger one. Two answers are under way at a time, and lost where the
-/// line breaks.
-pub(crate) const CHUNK_BYTES: usize = EXCHANGE_CHUNK_BYTES / 2;
+const FULL_RETRY_MS: u32 = 1_000;
 /// A peer's question for deltas.
 pub(crate) struct Fetch {
     pub(crate) peer: AuthorKey,
@@ -27,9 +24,9 @@ pub(crate) struct Fetch {
 /// Fetches that wait for their turn.
 #[derive(Default)]
 pub(crate) struct Fetches {
-    pub(super) waiting: VecDeque<Fetch>,
+    waiting: VecDeque<Fetch>,
     /// Whose turn was last.
-    pub(super) served: Option<SpaceId>,
+    served: Option<SpaceId>,
 }
 
 impl Fetches {

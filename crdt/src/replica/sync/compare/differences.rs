@@ -1,0 +1,93 @@
+//! Turns the result of a reconciliation into named differences.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Wish;
+use super::outcome::Difference;
+use crate::exchange::{ItemName, Reconciliation, Standing};
+use crate::history::{ItemKey, Items};
+use crate::id::{Actor, AuthorKey};
+use crate::limits::COMPARED_ITEMS_MAX;
+use crate::replica::space::Space;
+use crate::replica::step::Step;
+use crate::store::StoreError;
+
+/// Items that differ, with the sequence numbers of the other side.
+pub(super) struct Found {
+    items: BTreeMap<ItemKey, u64>,
+    forked: BTreeSet<ItemKey>,
+    /// How many there are at least.
+    pub(super) count: u64,
+    pub(super) complete: bool,
+    /// Those of which this node knows no name, in the order in which they are asked about.
+    pub(super) unknown: Vec<ItemKey>,
+}
+
+impl Found {
+    pub(super) fn nothing() -> Self {
+        Self {
+            items: BTreeMap::new(),
+            forked: BTreeSet::new(),
+            count: 0,
+            complete: true,
+            unknown: Vec::new(),
+        }
+    }
+
+    pub(super) fn of(items: &Items, run: Reconciliation) -> Self {
+        let complete = run.is_complete();
+        let Reconciliation { wants, offers, forked, .. } = run;
+        let seq = |key: &ItemKey| items.item(*key).map_or(0, |item| item.tip.seq);
+        let count = (wants.len() + offers.len() + forked.len()) as u64;
+        let forks = forked.iter().map(|key| (*key, seq(key)));
+        let less = offers.iter().map(|offer| (offer.mine.key, offer.theirs));
+        let all: BTreeMap<ItemKey, u64> = wants.into_iter().chain(less).chain(forks).collect();
+        let told: BTreeMap<ItemKey, u64> = all.into_iter().take(COMPARED_ITEMS_MAX).collect();
+        let unknown = told.keys().filter(|key| items.item(**key).is_none()).copied().collect();
+        let forked = forked.into_iter().collect();
+        Self { complete: complete && count <= told.len() as u64, items: told, forked, count, unknown }
+    }
+}
+
+/// What still differs of what was found, by document and actor, and how much does no longer.
+pub(super) fn differences(
+    step: &Step<'_>,
+    space: &Space,
+    wish: &Wish,
+    found: &Found,
+    after: &Standing,
+) -> Result<(Vec<Difference>, u64), StoreError> {
+    let told = names(&found.unknown, after);
+    let mut authors: BTreeMap<Actor, Option<AuthorKey>> = BTreeMap::new();
+    let (mut differences, mut arrived) = (Vec::new(), 0);
+    for (key, theirs) in &found.items {
+        let item = space.items.item(*key);
+        let (ours, forked) = (item.map_or(0, |item| item.tip.seq), found.forked.contains(key));
+        if ours == *theirs && !forked {
+            arrived += 1;
+            continue;
+        }
+        let held = item.map(|item| ItemName { document: (*item.document).clone(), actor: item.actor });
+        let name = held.or_else(|| told.get(key).cloned());
+        let is_other =
+            |name: &ItemName| wish.document.as_ref().is_some_and(|wanted| *wanted != name.document);
+        if name.as_ref().is_some_and(is_other) {
+            continue;
+        }
+        let (document, actor) = name.map(|name| (name.document, name.actor)).unzip();
+        if let Some(actor) = actor.filter(|actor| !authors.contains_key(actor)) {
+            let incarnation = space.incarnation(&step.transaction, actor)?;
+            authors.insert(actor, incarnation.map(|incarnation| incarnation.author()));
+        }
+        let author = actor.and_then(|actor| authors.get(&actor).copied().flatten());
+        differences.push(Difference { document, actor, author, ours, theirs: *theirs, forked });
+    }
+    differences.sort_by(|a, b| (&a.document, a.actor).cmp(&(&b.document, b.actor)));
+    Ok((differences, arrived))
+}
+
+/// The names told of items, as far as each fits its key.
+fn names(asked: &[ItemKey], told: &Standing) -> BTreeMap<ItemKey, ItemName> {
+    let pairs = asked.iter().zip(&told.named).filter_map(|(key, name)| Some((*key, name.clone()?)));
+    pairs.filter(|(key, name)| ItemKey::of(&name.document, name.actor) == *key).collect()
+}

@@ -1,0 +1,203 @@
+//! Serves the read-only requests of anti-entropy, within each peer's byte budget.
+//!
+//! Fetches are queued, and one is served per step: reading a chunk takes as long as many writes, and after a heal every
+//! peer wants some. Spaces take turns, and each is served in order of arrival. A full queue answers "busy".
+
+pub(crate) mod chunk;
+pub(crate) mod queue;
+
+use std::collections::BTreeMap;
+
+use minicbor::bytes::ByteVec;
+
+use self::chunk::deltas;
+use self::queue::{Fetch, Fetches};
+use crate::budget::{OverBudget, Usage};
+use crate::exchange::{
+    ItemName, RefusalCode, Response, Standing, Tiles, answer_ranges, encode_message, items_asked,
+};
+use crate::history::ItemKey;
+use crate::id::{AuthorKey, Position, StatementId};
+use crate::limits::{COMPARED_ITEMS_MAX, EXCHANGE_CHUNK_BYTES, STATEMENT_TIPS_TOLD_MAX};
+use crate::replica::effect::{Counted, Effect, Note};
+use crate::replica::members::peers::Peers;
+use crate::replica::space::Space;
+use crate::replica::spaces::Spaces;
+use crate::replica::step::Step;
+use crate::time::Moment;
+
+/// When to ask again after this node could not read its own rows.
+pub(crate) const FAULT_RETRY_MS: u32 = 5_000;
+/// What one item costs in a reconciliation, as bytes served: its key, number and hash are read.
+const ITEM_COST: u64 = 72;
+
+/// The serving side of anti-entropy. Callers pass only spaces of which the peer is a member.
+#[derive(Default)]
+pub(crate) struct Server {
+    fetches: Fetches,
+    /// Time from which each connected peer is served again after it has used up its budget.
+    served_from: BTreeMap<AuthorKey, Moment>,
+}
+
+impl Server {
+    pub(crate) fn on_peer_up(&mut self, now: Moment, peer: AuthorKey) {
+        self.served_from.insert(peer, now);
+    }
+
+    pub(crate) fn on_peer_down(&mut self, peer: AuthorKey) {
+        self.served_from.remove(&peer);
+        self.fetches.forget(peer);
+    }
+
+    /// Answers with a page of the statements that a holder of `tips` lacks.
+    pub(crate) fn statements(
+        &mut self,
+        now: Moment,
+        peers: &mut Peers,
+        peer: AuthorKey,
+        space: &Space,
+        tips: &[StatementId],
+        after: u64,
+    ) -> Result<Response, OverBudget> {
+        self.check_budget(now, peer)?;
+        let (response, bytes) = statements(space, tips, after);
+        self.charge(now, peers, peer, bytes as u64)?;
+        Ok(response)
+    }
+
+    /// Answers one round of set reconciliation.
+    pub(crate) fn reconcile(
+        &mut self,
+        now: Moment,
+        peers: &mut Peers,
+        peer: AuthorKey,
+        space: &Space,
+        salt: u64,
+        ranges: &Tiles,
+    ) -> Result<Response, OverBudget> {
+        self.check_budget(now, peer)?;
+        self.charge(now, peers, peer, items_asked(&space.items, ranges) as u64 * ITEM_COST)?;
+        Ok(Response::Ranges(answer_ranges(&space.items, salt, ranges)))
+    }
+
+    /// Answers a comparison with this node's state and the names of `items`.
+    pub(crate) fn look(
+        now: Moment,
+        peers: &mut Peers,
+        peer: AuthorKey,
+        space: Option<&Space>,
+        position: Position,
+        items: &[ItemKey],
+    ) -> Result<Response, OverBudget> {
+        peers.charge(now, peer, Usage::BytesServed(items.len() as u64 * ITEM_COST))?;
+        Ok(space.map_or_else(not_admitted, |space| Response::Looked(standing(space, position, items))))
+    }
+
+    /// Queues a fetch. Returns a response only if it is rejected.
+    pub(crate) fn enqueue_fetch(&mut self, now: Moment, fetch: Fetch) -> Option<Response> {
+        match self.check_budget(now, fetch.peer) {
+            Ok(()) => self.fetches.put_off(fetch),
+            Err(over) => Some(busy(over)),
+        }
+    }
+
+    pub(crate) fn has_fetches(&self) -> bool {
+        !self.fetches.is_empty()
+    }
+
+    /// Exchanges the queue of fetches, to keep it out of a step that is likely to fail.
+    pub(crate) fn replace_fetches(&mut self, fetches: Fetches) -> Fetches {
+        std::mem::replace(&mut self.fetches, fetches)
+    }
+
+    /// Serves the next queued fetch.
+    pub(crate) fn tick(&mut self, step: &mut Step<'_>, spaces: &Spaces, peers: &mut Peers) {
+        let Some(fetch) = self.fetches.take() else { return };
+        let response = self.fetch(step, spaces, peers, &fetch).unwrap_or_else(busy);
+        step.effects.push(Effect::Answer { peer: fetch.peer, id: fetch.id, body: encode_message(&response) });
+    }
+
+    fn fetch(
+        &mut self,
+        step: &mut Step<'_>,
+        spaces: &Spaces,
+        peers: &mut Peers,
+        fetch: &Fetch,
+    ) -> Result<Response, OverBudget> {
+        let now = step.now.monotonic;
+        self.check_budget(now, fetch.peer)?;
+        // The peer may have been removed while the fetch was queued.
+        let Some(space) = spaces.shared_with(fetch.peer, fetch.space) else { return Ok(not_admitted()) };
+        let (chunk, faults) = deltas(step, space, &fetch.wants, fetch.bytes_max);
+        faults.into_iter().for_each(|error| step.note(Note::StoreFault { error }));
+        self.charge(now, peers, fetch.peer, (chunk.bytes + chunk.long_bytes) as u64)?;
+        step.count(Counted::ServedBytes, chunk.bytes as u64);
+        Ok(Response::Deltas { incarnations: chunk.incarnations, deltas: chunk.deltas, more: chunk.more })
+    }
+
+    /// The cost of a request is known only after most of the work, so a peer over its budget is rejected up front.
+    fn check_budget(&self, now: Moment, peer: AuthorKey) -> Result<(), OverBudget> {
+        let from = self.served_from.get(&peer).copied().unwrap_or(now);
+        if now < from { Err(OverBudget { retry_after: from.since(now) }) } else { Ok(()) }
+    }
+
+    fn charge(
+        &mut self,
+        now: Moment,
+        peers: &mut Peers,
+        peer: AuthorKey,
+        bytes: u64,
+    ) -> Result<(), OverBudget> {
+        peers.charge(now, peer, Usage::BytesServed(bytes)).inspect_err(|over| {
+            self.served_from.entry(peer).and_modify(|from| *from = now + over.retry_after);
+        })
+    }
+}
+
+/// How this node stands in a space, and what these items are of.
+fn standing(space: &Space, position: Position, items: &[ItemKey]) -> Standing {
+    let named = items.iter().take(COMPARED_ITEMS_MAX).map(|key| {
+        let item = space.items.item(*key)?;
+        Some(ItemName { document: (*item.document).clone(), actor: item.actor })
+    });
+    Standing {
+        position,
+        statements: space.charter.fingerprint(),
+        items: space.items.fingerprint(),
+        named: named.collect(),
+    }
+}
+
+pub(crate) fn refused(code: RefusalCode, reason: impl Into<String>) -> Response {
+    Response::Refused { code, reason: reason.into() }
+}
+
+pub(crate) fn not_admitted() -> Response {
+    refused(RefusalCode::NotAdmitted, "this node shares no such space with you")
+}
+
+/// The answer of a node whose store fails.
+pub(crate) fn not_now() -> Vec<u8> {
+    encode_message(&Response::Busy { retry_after_ms: FAULT_RETRY_MS })
+}
+
+pub(crate) fn busy(over: OverBudget) -> Response {
+    Response::Busy { retry_after_ms: u32::try_from(over.retry_after.as_millis()).unwrap_or(u32::MAX) }
+}
+
+/// A page of what a holder of `tips` lacks, and its bytes.
+fn statements(space: &Space, tips: &[StatementId], after: u64) -> (Response, usize) {
+    let tips = tips.get(..STATEMENT_TIPS_TOLD_MAX).unwrap_or(tips);
+    let lacking = tips.iter().filter(|tip| space.charter.statement(**tip).is_none()).copied().collect();
+    let (mut statements, mut bytes, mut more) = (Vec::new(), 0, false);
+    for statement in space.charter.beyond(tips).skip(usize::try_from(after).unwrap_or(usize::MAX)) {
+        let encoded = statement.to_bytes();
+        if bytes + encoded.len() > EXCHANGE_CHUNK_BYTES {
+            more = true;
+            break;
+        }
+        bytes += encoded.len();
+        statements.push(ByteVec::from(encoded));
+    }
+    (Response::Statements { statements, lacking, more, tips: space.charter.told_tips() }, bytes)
+}
