@@ -280,7 +280,7 @@ impl<S: Store> Replica<S> {
                 Effect::Ask { peer, id, .. } => self.core.question_lost(now.monotonic, *peer, *id),
                 // Without what the step wrote.
                 Effect::Reply { reply: Ok(Reply::Status(status)), .. } => {
-                    **status = self.core.status(now.monotonic, self.core.last_commit());
+                    **status = self.core.status(now.monotonic);
                 }
                 _ => {}
             }

@@ -7,7 +7,7 @@ use rand_chacha::rand_core::SeedableRng;
 
 use super::documents::cache::Documents;
 use super::documents::entries::Entries;
-use super::documents::loads::state::Loads;
+use super::documents::loads::queue::Loads;
 use super::documents::request_ids::RequestIds;
 use super::effect::{Effect, Note, Refusal};
 use super::maintenance::compaction::Compaction;
@@ -15,8 +15,10 @@ use super::maintenance::purge::Purge;
 use super::members::heartbeats::Membership;
 use super::members::peers::Peers;
 use super::options::Options;
+use super::report::Reporter;
 use super::space::{Room, Space};
 use super::spaces::Spaces;
+use super::status::Status;
 use super::step::Step;
 use super::sync::compare::{CompareContext, Comparisons};
 use super::sync::notices::Outbox;
@@ -38,6 +40,14 @@ pub type NonceSource = Box<dyn FnMut() -> [u8; 16] + Send>;
 pub(super) fn stored_meta(store: &dyn StoreRead) -> Result<MetaRecord, StoreError> {
     let meta = store.value(Table::Meta, META_KEY)?;
     Ok(meta.map(|value| record(&value, "meta record")).transpose()?.unwrap_or_default())
+}
+
+/// Converts the failure of background work, which has no client to refuse.
+pub(super) fn store_error(refusal: Refusal) -> StoreError {
+    match refusal {
+        Refusal::Store(error) => error,
+        refusal => StoreError::Corrupt(refusal.to_string()),
+    }
 }
 
 /// The state machine without its store.
@@ -184,6 +194,23 @@ impl Core {
     pub(super) fn membership(&mut self) -> Membership<'_> {
         let Self { identity, options, spaces, peers, notices, rng, doubted, .. } = self;
         Membership { identity, options, spaces, peers, notices, rng, doubted: *doubted }
+    }
+
+    pub(super) fn reporter(&self) -> Reporter<'_> {
+        let Self { options, spaces, documents, peers, .. } = self;
+        Reporter {
+            own: self.identity.key(),
+            options,
+            spaces,
+            documents,
+            peers,
+            connected: self.repair.peers(),
+        }
+    }
+
+    /// Describes this node as of its last commit.
+    pub(super) fn status(&self, now: Moment) -> Status {
+        self.reporter().status(now, self.position(self.commit))
     }
 
     /// Why nothing more of a space is kept, if so: its quota on this node is used up.

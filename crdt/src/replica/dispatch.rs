@@ -2,7 +2,8 @@
 
 use super::command::Command;
 use super::core::Core;
-use super::effect::{Effect, Refusal, Reply, Verdict};
+use super::documents::increments::Work;
+use super::effect::{Effect, Note, Refusal, Reply, Verdict};
 use super::event::Event;
 use super::input::{Input, LocalRequest, RequestTicket};
 use super::step::Step;
@@ -16,8 +17,20 @@ use crate::id::{AuthorKey, SpaceId};
 use crate::store::StoreError;
 
 impl Core {
+    /// Does one thing of a step.
+    pub(super) fn work(&mut self, step: &mut Step<'_>, work: Work) {
+        match work {
+            Work::One(input) => {
+                if let Err(error) = self.handle(step, input) {
+                    step.note(Note::StoreFault { error });
+                }
+            }
+            Work::Increments { each, write } => self.increments(step, &each, *write),
+        }
+    }
+
     /// Handles one event.
-    pub(super) fn handle(&mut self, step: &mut Step<'_>, event: Event) -> Result<(), StoreError> {
+    fn handle(&mut self, step: &mut Step<'_>, event: Event) -> Result<(), StoreError> {
         match event {
             Event::Input(input) => return self.handle_input(step, input),
             Event::Gossip { from, token, space, message } => {
@@ -169,9 +182,9 @@ impl Core {
                 self.peers.unblock(step, peer);
                 Ok(Reply::Done)
             }
-            LocalRequest::Status => Ok(Reply::Status(Box::new(self.status(now, step.commit - 1)))),
-            LocalRequest::Members { space } => self.member_reports(now, space).map(Reply::Members),
-            LocalRequest::Peers => Ok(Reply::Peers(self.peer_reports(now))),
+            LocalRequest::Status => Ok(Reply::Status(Box::new(self.status(now)))),
+            LocalRequest::Members { space } => self.reporter().member_reports(now, space).map(Reply::Members),
+            LocalRequest::Peers => Ok(Reply::Peers(self.reporter().peer_reports(now))),
         };
         step.reply(ticket, reply);
     }
@@ -189,7 +202,9 @@ impl Core {
                 self.check_writer(space, &put.name)?;
                 self.entries.put(step, &self.identity, self.spaces.require(space)?, put)?;
             }
-            Command::FormerMembers => return self.former_members(space).map(Reply::Members),
+            Command::FormerMembers => {
+                return self.reporter().former_members(self.now, space).map(Reply::Members);
+            }
         }
         Ok(Reply::Done)
     }

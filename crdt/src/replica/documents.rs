@@ -13,4 +13,5 @@ pub(super) mod receive;
 pub(super) mod request_ids;
 pub(super) mod sign;
 pub(super) mod validation;
+pub(super) mod views;
 pub(super) mod write;

@@ -2,25 +2,39 @@
 
 use std::collections::BTreeSet;
 
-use super::core::Core;
+use super::documents::cache::Documents;
 use super::effect::Refusal;
+use super::members::peers::Peers;
+use super::options::Options;
 use super::space::Space;
+use super::spaces::Spaces;
 use super::status::{ConnectionReport, LastWord, MemberReport, PeerReport, SpaceReport, Status};
+use super::sync::sessions::Connected;
 use crate::charter::{Amendment, Label, Member};
-use crate::id::{AuthorKey, SpaceId};
+use crate::id::{AuthorKey, Position, SpaceId};
 use crate::presence::{Progress, Reason, Sighting, State};
 use crate::time::Moment;
 
-impl Core {
-    /// How this node is. `commit` is its last one.
-    pub(super) fn status(&self, now: Moment, commit: u64) -> Status {
+/// A read-only view of the components that status requests describe.
+pub(super) struct Reporter<'a> {
+    pub(super) own: AuthorKey,
+    pub(super) options: &'a Options,
+    pub(super) spaces: &'a Spaces,
+    pub(super) documents: &'a Documents,
+    pub(super) peers: &'a Peers,
+    pub(super) connected: &'a Connected,
+}
+
+impl Reporter<'_> {
+    /// Describes this node. `position` is that of its last commit.
+    pub(super) fn status(&self, now: Moment, position: Position) -> Status {
         Status {
-            key: self.identity.key(),
+            key: self.own,
             name: self.options.name.as_str().to_owned(),
             addresses: self.peers.listening().to_vec(),
             spaces: self.spaces.values().map(|space| self.space_report(space)).collect(),
-            peers: self.repair.peers().len(),
-            position: self.position(commit),
+            peers: self.connected.len(),
+            position,
             orphans: self.documents.orphans().len(),
             built: self.documents.built(),
             has_twin: self.spaces.values().any(|space| space.presence.has_twin(now)),
@@ -34,7 +48,7 @@ impl Core {
             name: genesis.name().as_str().to_owned(),
             created: genesis.time(),
             founders: genesis.founders().to_vec(),
-            membership: space.charter.member(self.identity.key()),
+            membership: space.charter.member(self.own),
             has_ticket: space.ticket.is_some(),
             join_refused: space.join_refused.clone().or_else(|| self.own_removal(space)),
             members: space.charter.nodes().count(),
@@ -49,7 +63,7 @@ impl Core {
 
     /// What ended this node's membership, unless it is trying to join again.
     fn own_removal(&self, space: &Space) -> Option<String> {
-        let own = self.identity.key();
+        let own = self.own;
         let removal = space.charter.removal_of(own).filter(|_| space.ticket.is_none())?;
         let by = self.name_of(removal.issuer).unwrap_or_else(|| format!("{:.8}", removal.issuer));
         let how = match removal.amendment() {
@@ -63,16 +77,16 @@ impl Core {
 
     /// Members of a space, by key.
     pub(super) fn member_reports(&self, now: Moment, id: SpaceId) -> Result<Vec<MemberReport>, Refusal> {
-        let space = self.space(id)?;
+        let space = self.spaces.require(id)?;
         Ok(space.charter.nodes().map(|member| self.member_report(now, space, member)).collect())
     }
 
-    pub(super) fn former_members(&self, id: SpaceId) -> Result<Vec<MemberReport>, Refusal> {
-        let space = self.space(id)?;
-        Ok(space.charter.former_members().map(|member| self.member_report(self.now, space, member)).collect())
+    pub(super) fn former_members(&self, now: Moment, id: SpaceId) -> Result<Vec<MemberReport>, Refusal> {
+        let space = self.spaces.require(id)?;
+        Ok(space.charter.former_members().map(|member| self.member_report(now, space, member)).collect())
     }
 
-    pub(super) fn member_report(&self, now: Moment, space: &Space, member: Member) -> MemberReport {
+    fn member_report(&self, now: Moment, space: &Space, member: Member) -> MemberReport {
         let seen = space.presence.member(member.key);
         let standing = seen.map(|seen| match space.presence.isolated_since() {
             // An isolated node would not hear of a failure, so it cannot say that anybody is alive.
@@ -83,13 +97,13 @@ impl Core {
         });
         MemberReport {
             name: self.name_of(member.key).or_else(|| Some(member.name.as_ref()?.as_str().to_owned())),
-            this_node: member.key == self.identity.key(),
+            this_node: member.key == self.own,
             state: standing.map(|(state, ..)| state),
             since: standing.map(|(.., since)| since),
             reason: standing.map(|(_, reason, _)| reason),
             last_word: seen.and_then(|seen| last_word(space, now, seen)),
-            connected: self.repair.peers().contains_key(&member.key),
-            round_trip: self.repair.peers().get(&member.key).and_then(|peer| peer.round_trip),
+            connected: self.connected.contains_key(&member.key),
+            round_trip: self.connected.get(&member.key).and_then(|peer| peer.round_trip),
             clock_offset_ms: seen.and_then(|seen| seen.clock_offset_ms),
             member,
         }
@@ -101,8 +115,7 @@ impl Core {
         let charged = self.peers.budget().offenders(now).filter(|(_, standing)| standing.score > 0);
         let charged = charged.map(|(key, _)| key);
         let keys: BTreeSet<AuthorKey> = self
-            .repair
-            .peers()
+            .connected
             .keys()
             .copied()
             .chain(blocked.iter().map(|(key, _)| *key))
@@ -112,7 +125,7 @@ impl Core {
             .map(|key| PeerReport {
                 key,
                 name: self.name_of(key),
-                connection: self.repair.peers().get(&key).map(|peer| ConnectionReport {
+                connection: self.connected.get(&key).map(|peer| ConnectionReport {
                     address: peer.address.clone(),
                     inbound: peer.inbound,
                     age: now.since(peer.since),
@@ -128,7 +141,7 @@ impl Core {
     }
 
     fn name_of(&self, key: AuthorKey) -> Option<String> {
-        if key == self.identity.key() {
+        if key == self.own {
             return Some(self.options.name.as_str().to_owned());
         }
         self.spaces.values().find_map(|space| {

@@ -3,13 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use rand_chacha::ChaCha8Rng;
+
 use super::authority::forks::state::{Forks, cuts};
-use super::authority::gossip_key::state::Rotation;
+use super::authority::gossip_key::GossipKey;
 use super::authority::review::state::Review;
 use super::members::views::schedule::ViewSchedule;
 use super::sync::confirm::routes::Routes;
 use crate::charter::{Charter, Genesis, Right, Role, Ticket};
 use crate::codec;
+use crate::gossip::Screener;
 use crate::history::{Items, Source, Summary};
 use crate::id::{Actor, AuthorKey, DocumentName, SpaceId, Topic};
 use crate::incarnation::{Incarnation, VerifiedIncarnation};
@@ -32,11 +35,7 @@ const FAULTS_TOLD_MAX: usize = 16;
 pub(super) struct Space {
     pub(super) id: SpaceId,
     pub(super) index: SpaceIndex,
-    /// The current gossip key.
-    pub(super) key: EpochKey,
-    /// The first gossip key, which tickets carry and the topic derives from.
-    pub(super) ticket_key: EpochKey,
-    pub(super) rotation: Rotation,
+    pub(super) key: GossipKey,
     pub(super) review: Review,
     pub(super) forks: Forks,
     pub(super) topic: Topic,
@@ -128,11 +127,10 @@ impl Space {
             id,
             index,
             topic: seal::topic(id, &key),
-            ticket_key: key.clone(),
-            rotation: Rotation::default(),
+
             review: Review::default(),
             forks: Forks::default(),
-            key,
+            key: GossipKey::new(key),
             charter: Charter::new(genesis),
             items: Items::new(id),
             presence: Presence::new(id, own, counter, now.monotonic),
@@ -165,7 +163,7 @@ impl Space {
         let key = EpochKey::from_bytes(stored.epoch_key);
         let mut space = Self::new(genesis, stored.index, key, ticket.map(Box::new), own, now);
         space.charter = Charter::load(store, stored)?;
-        space.load_key(store)?;
+        space.key.load(store, space.index, &space.charter)?;
         space.load_items(store)?;
 
         walk_prefix(store, Table::Documents, &space.index.all(), |key, value| {
@@ -265,9 +263,15 @@ impl Space {
         SpaceRecord {
             index: self.index,
             genesis: codec::encode(self.charter.genesis()),
-            epoch_key: *self.ticket_key.expose(),
+            epoch_key: *self.key.initial().expose(),
             ticket: self.ticket.as_deref().map(codec::encode),
         }
+    }
+
+    /// Rotates the gossip key if the removals have changed, and passes the current key to the screener.
+    pub(super) fn refresh_key(&mut self, rng: &mut ChaCha8Rng, screener: &Screener) {
+        self.key.refresh(&self.charter, rng);
+        screener.learn_key(self.topic, self.id, self.key.current().clone());
     }
 
     /// How much of it this node holds.

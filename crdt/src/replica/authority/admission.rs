@@ -52,7 +52,7 @@ impl Core {
         let own = self.identity.key();
         let space = Space::new(genesis, index, key, ticket, own, step.now);
         step.transaction.put(Table::Spaces, id.0.to_vec(), &space.record());
-        self.screener.learn_space(id, space.key.clone());
+        self.screener.learn_space(id, space.key.current().clone());
         step.effects.push(Effect::Subscribe(space.topic));
         self.spaces.insert(id, space);
         self.peers.members_changed();
@@ -104,7 +104,7 @@ impl Core {
         let body = StatementBody::Invite(Invite { invite_key: secret.key(), role, prefix, uses, expires });
         let id = self.issue(step, space, body)?;
         let held = self.space(space)?;
-        let (genesis, key) = (held.charter.genesis().clone(), held.ticket_key.clone());
+        let (genesis, key) = (held.charter.genesis().clone(), held.key.initial().clone());
         let mut addresses = self.peers.announced_addresses();
         // Relays serve members only, but the holder of a ticket can join at the relay itself.
         addresses.iter_mut().for_each(Address::strip_circuit);

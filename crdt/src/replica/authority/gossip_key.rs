@@ -5,113 +5,175 @@
 //! those who are members under that set, so nobody whom it removes holds or chooses its key. The topic never changes.
 //! Gossip lost while keys differ is repaired by anti-entropy.
 
-pub(crate) mod state;
-
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use minicbor::{Decode, Encode};
 use rand_chacha::ChaCha8Rng;
 
-use self::state::{KeyRecord, Rotation};
+use crate::charter::Charter;
 use crate::codec::Signable;
 use crate::exchange::notice::Notice;
-use crate::gossip::Screener;
 use crate::id::{AuthorKey, SpaceId};
 use crate::planted::is_planted;
-use crate::replica::core::Core;
-use crate::replica::space::Space;
 use crate::replica::step::Step;
+use crate::replica::sync::notices::Outbox;
+use crate::replica::sync::sessions::Connected;
 use crate::seal::{self, EpochKey};
-use crate::store::tables::{gossip_key_key, record};
+use crate::store::tables::{SpaceIndex, gossip_key_key, record};
 use crate::store::{StoreError, StoreRead, Table};
+use crate::time::Moment;
 
 /// Least time between two attempts to agree with a member whose gossip does not decrypt.
 const RESEND_INTERVAL: Duration = Duration::from_secs(2);
 
-impl Space {
-    /// Restores a rotated key. A damaged row is replaced by a new key.
-    pub(crate) fn load_key(&mut self, store: &dyn StoreRead) -> Result<(), StoreError> {
-        if self.charter.revision() > 0
-            && let Some(row) = store.value(Table::Meta, &gossip_key_key(self.index))?
+/// A rotated key as it is stored.
+#[derive(Encode, Decode)]
+#[cbor(map)]
+struct KeyRecord {
+    #[cbor(n(0), with = "minicbor::bytes")]
+    covers: [u8; 32],
+    #[n(1)]
+    key: EpochKey,
+}
+
+/// The gossip key of one space.
+pub(crate) struct GossipKey {
+    current: EpochKey,
+    /// The first key, which tickets carry and from which the topic derives.
+    initial: EpochKey,
+    /// Hash of the removals that the current key covers. `None` while the initial key is in use.
+    covers: Option<[u8; 32]>,
+    is_stored: bool,
+    /// Time at which the current key was last sent to each connected member.
+    sent: BTreeMap<AuthorKey, Moment>,
+}
+
+/// The result of comparing a member's key with this node's.
+pub(crate) enum KeyOffer {
+    /// The member knows other removals, so the charters need a sync.
+    OtherRemovals,
+    Adopted,
+    Declined,
+}
+
+/// The explanation for gossip that does not decrypt.
+pub(crate) enum KeyMismatch {
+    /// No rotation explains it.
+    Unexplained,
+    /// The sender has yet to receive the current key.
+    KeyNotSent,
+    /// The sender was sent the key, so it probably knows other removals.
+    KeySent,
+}
+
+impl GossipKey {
+    pub(crate) fn new(initial: EpochKey) -> Self {
+        Self { current: initial.clone(), initial, covers: None, is_stored: false, sent: BTreeMap::new() }
+    }
+
+    pub(crate) fn current(&self) -> &EpochKey {
+        &self.current
+    }
+
+    pub(crate) fn initial(&self) -> &EpochKey {
+        &self.initial
+    }
+
+    /// Restores a rotated key. A damaged row is ignored, and [`Self::refresh`] then draws a new key.
+    pub(crate) fn load(
+        &mut self,
+        store: &dyn StoreRead,
+        index: SpaceIndex,
+        charter: &Charter,
+    ) -> Result<(), StoreError> {
+        if charter.revision() > 0
+            && let Some(row) = store.value(Table::Meta, &gossip_key_key(index))?
             && let Ok(KeyRecord { covers, key }) = record(&row, "gossip key")
         {
-            self.key = key.into_rotated();
-            self.rotation = Rotation { covers: Some(covers), is_stored: true, ..Rotation::default() };
+            self.replace(covers, key);
+            self.is_stored = true;
         }
         Ok(())
     }
 
     /// Draws a new key unless the current one covers the standing removals.
-    pub(crate) fn refresh_key(&mut self, rng: &mut ChaCha8Rng, screener: &Screener) {
-        let removals = self.charter.removals();
+    pub(crate) fn refresh(&mut self, charter: &Charter, rng: &mut ChaCha8Rng) {
+        let removals = charter.removals();
         let covers =
             removals.iter().fold(Signable::new("starling/removals"), |all, id| all.bytes(&id.0)).hash();
-        if !removals.is_empty() && self.rotation.covers != Some(covers) && !is_planted("keep-gossip-key") {
-            self.use_key(covers, EpochKey::random(rng));
-        }
-        screener.learn_key(self.topic, self.id, self.key.clone());
-    }
-
-    fn use_key(&mut self, covers: [u8; 32], key: EpochKey) {
-        self.key = key.into_rotated();
-        self.rotation = Rotation { covers: Some(covers), ..Rotation::default() };
-    }
-}
-
-impl Core {
-    /// Stores new keys and sends them to the connected members that lack them.
-    pub(crate) fn rekey_tick(&mut self, step: &mut Step<'_>) {
-        let peers = self.repair.peers();
-        for space in self.spaces.values_mut() {
-            let Some(covers) = space.rotation.covers else { continue };
-            if !self.doubted && !std::mem::replace(&mut space.rotation.is_stored, true) {
-                let row = KeyRecord { covers, key: space.key.clone() };
-                step.transaction.put(Table::Meta, gossip_key_key(space.index), &row);
-            }
-            if !space.charter.is_member(self.identity.key()) {
-                continue;
-            }
-            space.rotation.sent.retain(|key, sent| peers.get(key).is_some_and(|peer| peer.since <= *sent));
-            for peer in peers.keys().filter(|peer| space.charter.is_member(**peer)) {
-                space.rotation.sent.entry(*peer).or_insert_with(|| {
-                    self.notices
-                        .push(*peer, Notice::GossipKey { space: space.id, covers, key: space.key.clone() });
-                    step.now.monotonic
-                });
-            }
+        if !removals.is_empty() && self.covers != Some(covers) && !is_planted("keep-gossip-key") {
+            self.replace(covers, EpochKey::random(rng));
         }
     }
 
-    /// Handles the key that a member uses.
-    pub(crate) fn take_key(&mut self, id: SpaceId, member: AuthorKey, covers: [u8; 32], key: EpochKey) {
-        let now = self.now;
-        let Some(space) = self.spaces.get_mut(&id) else { return };
-        if space.rotation.covers != Some(covers) {
-            return self.sessions().repair_soon(now, member);
+    /// Writes a rotated key that is not stored yet.
+    pub(crate) fn store(&mut self, step: &mut Step<'_>, index: SpaceIndex) {
+        if let Some(covers) = self.covers
+            && !std::mem::replace(&mut self.is_stored, true)
+        {
+            let row = KeyRecord { covers, key: self.current.clone() };
+            step.transaction.put(Table::Meta, gossip_key_key(index), &row);
         }
-        let (theirs, ours) = (seal::topic(id, &key), seal::topic(id, &space.key));
+    }
+
+    /// Sends a rotated key to the connected members that lack it.
+    pub(crate) fn distribute(
+        &mut self,
+        now: Moment,
+        charter: &Charter,
+        peers: &Connected,
+        outbox: &mut Outbox,
+    ) {
+        let Some(covers) = self.covers else { return };
+        self.sent.retain(|key, sent| peers.get(key).is_some_and(|peer| peer.since <= *sent));
+        for peer in peers.keys().filter(|peer| charter.is_member(**peer)) {
+            self.sent.entry(*peer).or_insert_with(|| {
+                outbox.push(
+                    *peer,
+                    Notice::GossipKey { space: charter.space(), covers, key: self.current.clone() },
+                );
+                now
+            });
+        }
+    }
+
+    /// Handles the key that a member uses. If this node's key wins, the member is sent it again.
+    pub(crate) fn on_offer(
+        &mut self,
+        space: SpaceId,
+        member: AuthorKey,
+        covers: [u8; 32],
+        key: EpochKey,
+    ) -> KeyOffer {
+        if self.covers != Some(covers) {
+            return KeyOffer::OtherRemovals;
+        }
+        let (theirs, ours) = (seal::topic(space, &key), seal::topic(space, &self.current));
         if theirs < ours {
-            space.use_key(covers, key);
-            self.screener.learn_key(space.topic, id, space.key.clone());
-            // The last heartbeat may have been unreadable to others.
-            space.presence.speak_soon(now, &mut self.rng);
-        } else if theirs > ours {
-            space.rotation.sent.remove(&member);
+            self.replace(covers, key);
+            return KeyOffer::Adopted;
         }
+        if theirs > ours {
+            self.sent.remove(&member);
+        }
+        KeyOffer::Declined
     }
 
-    /// Handles gossip that does not decrypt. Returns whether a key rotation explains it.
-    pub(crate) fn excuse_other_key(&mut self, id: SpaceId, from: AuthorKey) -> bool {
-        let now = self.now;
-        let Some(space) = self.spaces.get_mut(&id) else { return false };
-        if space.rotation.covers.is_none() || !space.charter.is_member(from) {
-            return false;
+    /// Handles gossip that does not decrypt.
+    pub(crate) fn on_mismatch(&mut self, now: Moment, charter: &Charter, from: AuthorKey) -> KeyMismatch {
+        if self.covers.is_none() || !charter.is_member(from) {
+            return KeyMismatch::Unexplained;
         }
-        if let Some(sent) = space.rotation.sent.get(&from) {
-            if now.since(*sent) >= RESEND_INTERVAL {
-                space.rotation.sent.remove(&from);
-            }
-            self.sessions().repair_later(now, from);
+        let Some(sent) = self.sent.get(&from) else { return KeyMismatch::KeyNotSent };
+        if now.since(*sent) >= RESEND_INTERVAL {
+            self.sent.remove(&from);
         }
-        true
+        KeyMismatch::KeySent
+    }
+
+    fn replace(&mut self, covers: [u8; 32], key: EpochKey) {
+        (self.current, self.covers, self.is_stored) = (key.into_rotated(), Some(covers), false);
+        self.sent.clear();
     }
 }

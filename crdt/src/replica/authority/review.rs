@@ -14,14 +14,21 @@ use std::sync::Arc;
 use self::judge::Judgement;
 use crate::document::RULES;
 use crate::id::{ChangeHash, DocumentName, SpaceId, StatementId};
-use crate::replica::core::Core;
+use crate::replica::core::{Core, store_error};
 use crate::replica::effect::{Counted, Note, Refusal};
+use crate::replica::space::Space;
 use crate::replica::step::{Step, Touch};
 use crate::store::tables::{FORKED, QuarantineRecord, REVOKED, SpaceIndex, record, walk_prefix};
 use crate::store::{StoreError, StoreRead, Table};
+use crate::time::Moment;
 
 /// Changes of one document that one review logs. `starling quarantine` lists the others.
 const LOGGED_MAX: usize = 8;
+
+/// Documents reviewed in one step. Each may have its history loaded and verified.
+const PAGE_DOCUMENTS: usize = 64;
+/// Changes after which a step reviews no further document.
+const PAGE_CHANGES: u64 = 2_000;
 
 /// Why a valid change does not count.
 #[derive(Clone, Copy)]
@@ -79,6 +86,45 @@ impl Core {
             if self.spaces.contains_key(&id) {
                 self.review(step, id, &document)?;
             }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn sweep_wakeup(&self) -> Option<Moment> {
+        let due = self.spaces.values().filter_map(|space| space.review.wakeup(self.now)).min();
+        due.map(|due| self.repair.after_backoff(due))
+    }
+
+    pub(crate) fn sweep_tick(&mut self, step: &mut Step<'_>) {
+        let now = step.now.monotonic;
+        if self.sweep_wakeup().is_none_or(|due| due > now) {
+            return;
+        }
+        let is_due = |space: &&mut Space| space.review.wakeup(now).is_some_and(|due| due <= now);
+        let Some(space) = self.spaces.values_mut().find(is_due) else { return };
+        let scanned = if space.review.queue.is_empty() { space.scan(&step.transaction) } else { Ok(()) };
+        let id = space.id;
+        if let Err(error) = scanned.and(self.review_queued(step, id)) {
+            step.note(Note::StoreFault { error });
+            self.spaces.entry(id).and_modify(|space| space.review.retry_later(now));
+        }
+    }
+
+    fn review_queued(&mut self, step: &mut Step<'_>, id: SpaceId) -> Result<(), StoreError> {
+        let mut changes = 0;
+        for _ in 0..PAGE_DOCUMENTS {
+            let space = self.spaces.get_mut(&id).filter(|_| changes < PAGE_CHANGES);
+            let Some(document) = space.and_then(|space| space.review.queue.pop_first()) else { break };
+            if !self.has_history(step, id, &document)? {
+                // It is queued again when it is loaded.
+                continue;
+            }
+            self.review(step, id, &document).map_err(store_error)?;
+            if let Some(space) = self.spaces.get_mut(&id).filter(|space| space.forks.affects(&document)) {
+                // A restart may have interrupted its recovery, or a new pin may need the other branch.
+                space.forks.recover(self.now, &document, []);
+            }
+            changes += self.loaded_history(id, &document).map_or(0, |history| history.changes());
         }
         Ok(())
     }

@@ -1,5 +1,6 @@
 //! Authority: statements that arrive, spaces made and joined, invites, witnessing.
 
+use super::gossip_key::{KeyMismatch, KeyOffer};
 use crate::budget::{Offence, Usage};
 use crate::charter::{InsertError, Inserted, IssueError, VerifiedStatement, VoidReason};
 use crate::exchange::Response;
@@ -9,6 +10,7 @@ use crate::replica::core::Core;
 use crate::replica::effect::{Counted, Effect, Note, Refusal, Verdict};
 use crate::replica::step::Step;
 use crate::replica::sync::server::busy;
+use crate::seal::EpochKey;
 use crate::store::{StoreError, Table};
 
 impl Core {
@@ -19,7 +21,7 @@ impl Core {
         statements: Vec<VerifiedStatement>,
     ) -> Result<(), Refusal> {
         // A removal rotates the key, and its receivers still have the one from before.
-        let (topic, key) = self.space(id).map(|space| (space.topic, space.key.clone()))?;
+        let (topic, key) = self.space(id).map(|space| (space.topic, space.key.current().clone()))?;
         for statement in statements {
             let charter = &self.space(id)?.charter;
             if statement.space != id {
@@ -193,6 +195,52 @@ impl Core {
         }
         self.peers.members_changed();
         Ok(inserted)
+    }
+
+    /// Stores rotated gossip keys and sends them to members.
+    pub(crate) fn rekey_tick(&mut self, step: &mut Step<'_>) {
+        for space in self.spaces.values_mut() {
+            if !self.doubted {
+                space.key.store(step, space.index);
+            }
+            if space.charter.is_member(self.identity.key()) {
+                space.key.distribute(
+                    step.now.monotonic,
+                    &space.charter,
+                    self.repair.peers(),
+                    &mut self.notices,
+                );
+            }
+        }
+    }
+
+    /// Handles the gossip key that a member uses.
+    pub(crate) fn take_key(&mut self, id: SpaceId, member: AuthorKey, covers: [u8; 32], key: EpochKey) {
+        let now = self.now;
+        let Some(space) = self.spaces.get_mut(&id) else { return };
+        match space.key.on_offer(id, member, covers, key) {
+            KeyOffer::OtherRemovals => self.sessions().repair_soon(now, member),
+            KeyOffer::Adopted => {
+                self.screener.learn_key(space.topic, id, space.key.current().clone());
+                // The last heartbeat may have been unreadable to others.
+                space.presence.speak_soon(now, &mut self.rng);
+            }
+            KeyOffer::Declined => {}
+        }
+    }
+
+    /// Handles gossip that does not decrypt. Returns true if a key rotation explains it.
+    pub(crate) fn excuse_other_key(&mut self, id: SpaceId, from: AuthorKey) -> bool {
+        let now = self.now;
+        let Some(space) = self.spaces.get_mut(&id) else { return false };
+        match space.key.on_mismatch(now, &space.charter, from) {
+            KeyMismatch::Unexplained => false,
+            KeyMismatch::KeyNotSent => true,
+            KeyMismatch::KeySent => {
+                self.sessions().repair_later(now, from);
+                true
+            }
+        }
     }
 }
 

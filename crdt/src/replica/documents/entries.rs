@@ -34,7 +34,7 @@ impl Entries {
         let (id, own) = (space.id, identity.key());
         let table = &mut self.0.entry(id).or_default().table;
         let version = Signed::sign(identity, id, table.next_version(step.now.wall, own, put));
-        let payload = ExtendedFrame::Entry(version.envelope().clone()).seal(&space.key);
+        let payload = ExtendedFrame::Entry(version.envelope().clone()).seal(space.key.current());
         table.insert(step.now, version, Source::Local).map_err(|rejection| match rejection {
             Rejection::TooManyNames => Refusal::TooMany { what: TOO_MANY_NAMES },
             Rejection::TooManyPuts => Refusal::TooMany { what: TOO_MANY_PUTS },

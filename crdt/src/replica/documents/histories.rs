@@ -2,17 +2,66 @@
 
 use std::collections::BTreeMap;
 
-use super::validation::store_error;
 use crate::chunk::ChangeChunk;
-use crate::history::{Floor, Source, Start};
+use crate::history::{DocumentHistory, Floor, Source, Start};
 use crate::id::{ChangeHash, DocumentName, SpaceId};
-use crate::replica::core::Core;
+use crate::replica::core::{Core, store_error};
 use crate::replica::effect::{Note, Refusal};
 use crate::replica::step::Step;
 use crate::store::{StoreError, Table};
 use crate::view::{DocumentKey, Effort, Size, SnapshotOffer, WriterView};
 
 impl Core {
+    /// Brings the history of a document into memory. Stored deltas are verified again the first time.
+    pub(crate) fn load_history(
+        &mut self,
+        step: &Step<'_>,
+        space_id: SpaceId,
+        document: &DocumentName,
+    ) -> Result<(), StoreError> {
+        let Some(space) = self.spaces.get(&space_id) else { return Ok(()) };
+        let key = (space.index, document.clone());
+        if self.documents.history(&key).is_some() {
+            return Ok(());
+        }
+        self.read_history(step, space_id, document, Start::Summary)
+    }
+
+    fn read_history(
+        &mut self,
+        step: &Step<'_>,
+        space_id: SpaceId,
+        document: &DocumentName,
+        start: Start,
+    ) -> Result<(), StoreError> {
+        let Some(space) = self.spaces.get(&space_id) else { return Ok(()) };
+        let (key, store) = ((space.index, document.clone()), &step.transaction);
+        let incarnation = |actor| match self.screener.incarnation(actor) {
+            Some(known) => Ok(Some(known)),
+            None => self.stored_incarnation(step, space_id, actor),
+        };
+        let loaded = Source { store, space: space.index, name: document }.load(space_id, start, &incarnation);
+        // Whoever reads of the damage wants to know where it is.
+        let (history, pending) = loaded.map_err(|error| match error {
+            StoreError::Corrupt(what) if !what.contains(document.as_str()) => {
+                StoreError::Corrupt(format!("document {document:?}: {what}"))
+            }
+            error => error,
+        })?;
+        self.documents.insert_history(key, history, pending);
+        Ok(())
+    }
+
+    /// The history loaded before in this step.
+    pub(crate) fn loaded_history(
+        &mut self,
+        space: SpaceId,
+        document: &DocumentName,
+    ) -> Result<&mut DocumentHistory, Refusal> {
+        let key = self.document_key(space, document)?;
+        self.documents.history(&key).ok_or(Refusal::Internal)
+    }
+
     /// Saves what is due of a loaded document, all of whose changes must be in the transaction. A failure only costs speed.
     pub(crate) fn save_caches(&mut self, step: &mut Step<'_>, key: &DocumentKey) {
         if let Err(error) = self.try_save_caches(step, key) {

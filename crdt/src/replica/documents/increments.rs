@@ -8,11 +8,8 @@ use std::collections::BTreeMap;
 
 use crate::document::Edit;
 use crate::id::{DocumentName, SpaceId};
-use crate::replica::core::Core;
-use crate::replica::effect::{Counted, Note, Reply};
 use crate::replica::event::Event;
 use crate::replica::input::{Condition, Input, LocalRequest, RequestTicket, Write};
-use crate::replica::step::Step;
 
 /// What one step does at a time.
 #[expect(
@@ -94,41 +91,4 @@ fn join(work: &mut Work, ticket: RequestTicket, more: &Write) -> bool {
     *sum = new;
     each.push((ticket, *by));
     true
-}
-
-impl Core {
-    /// Does one thing of a step.
-    pub(crate) fn work(&mut self, step: &mut Step<'_>, work: Work) {
-        match work {
-            Work::One(input) => {
-                if let Err(error) = self.handle(step, input) {
-                    step.note(Note::StoreFault { error });
-                }
-            }
-            Work::Increments { each, write } => self.increments(step, &each, *write),
-        }
-    }
-
-    fn increments(&mut self, step: &mut Step<'_>, each: &[(RequestTicket, i64)], mut write: Write) {
-        if let [(first, _), rest @ ..] = each
-            && !rest.is_empty()
-            && let Ok(written) = self.try_write(step, &write)
-        {
-            let mut later = written.clone();
-            later.created = false;
-            step.count(Counted::Written, if written.changed { rest.len() as u64 } else { 0 });
-            step.reply(*first, Ok(Reply::Written(written)));
-            for (ticket, _) in rest {
-                step.reply(*ticket, Ok(Reply::Written(later.clone())));
-            }
-            return;
-        }
-        // One by one, since some may succeed where the sum does not.
-        for (ticket, one) in each {
-            if let Edit::Increment { by, .. } = &mut write.edit {
-                *by = *one;
-            }
-            self.write(step, *ticket, &write);
-        }
-    }
 }

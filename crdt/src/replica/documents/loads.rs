@@ -3,7 +3,7 @@
 //! Meanwhile its writes wait in order. While its history loads, its deltas are left to anti-entropy.
 
 pub(crate) mod job;
-pub(crate) mod state;
+pub(crate) mod queue;
 
 use self::job::{Finished, Load, LoadResult, Part};
 use crate::history::Source;

@@ -63,12 +63,12 @@ impl Space {
         incarnation: Option<Incarnation>,
     ) {
         let frame = Frame::Delta { incarnation, delta: delta.delta().clone() };
-        let mut payload = frame.seal(&self.key);
+        let mut payload = frame.seal(self.key.current());
         if payload.len() > GOSSIP_BYTES_MAX
             && let Frame::Delta { incarnation, .. } = frame
         {
             let announcement = delta.announcement();
-            payload = Frame::Announcement { incarnation, announcement }.seal(&self.key);
+            payload = Frame::Announcement { incarnation, announcement }.seal(self.key.current());
         }
         step.effects.push(Effect::Publish { topic: self.topic, payload });
     }

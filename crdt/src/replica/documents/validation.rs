@@ -15,8 +15,8 @@ use crate::limits::{
     BUILD_BYTES_MAX, CHECK_BYTES_MAX, CHECK_GRAPH_BYTES_MAX, CHECK_GRAPH_WORK_MAX, CHECK_OPS_MAX,
     DOCUMENT_OPS_MAX,
 };
-use crate::replica::core::Core;
-use crate::replica::effect::{Effect, Note, Refusal};
+use crate::replica::core::{Core, store_error};
+use crate::replica::effect::{Effect, Note};
 use crate::replica::step::Step;
 use crate::store::StoreError;
 use crate::view::DocumentKey;
@@ -136,13 +136,6 @@ impl Core {
             return Ok(());
         }
         self.quarantine(step, space, document, poison).map_err(store_error)
-    }
-}
-
-pub(crate) fn store_error(refusal: Refusal) -> StoreError {
-    match refusal {
-        Refusal::Store(error) => error,
-        refusal => StoreError::Corrupt(refusal.to_string()),
     }
 }
 

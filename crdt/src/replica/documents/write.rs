@@ -34,6 +34,35 @@ impl Core {
         }
     }
 
+    /// Writes the sum of several increments as one change, and replies to each.
+    pub(crate) fn increments(
+        &mut self,
+        step: &mut Step<'_>,
+        each: &[(RequestTicket, i64)],
+        mut write: Write,
+    ) {
+        if let [(first, _), rest @ ..] = each
+            && !rest.is_empty()
+            && let Ok(written) = self.try_write(step, &write)
+        {
+            let mut later = written.clone();
+            later.created = false;
+            step.count(Counted::Written, if written.changed { rest.len() as u64 } else { 0 });
+            step.reply(*first, Ok(Reply::Written(written)));
+            for (ticket, _) in rest {
+                step.reply(*ticket, Ok(Reply::Written(later.clone())));
+            }
+            return;
+        }
+        // One by one, since some may succeed where the sum does not.
+        for (ticket, one) in each {
+            if let Edit::Increment { by, .. } = &mut write.edit {
+                *by = *one;
+            }
+            self.write(step, *ticket, &write);
+        }
+    }
+
     pub(crate) fn try_write(&mut self, step: &mut Step<'_>, write: &Write) -> Result<Written, Refusal> {
         self.check_writer(write.space, &write.document)?;
         let request = RequestId::of(write, self.space(write.space)?.index)?;

@@ -90,7 +90,7 @@ impl Membership<'_> {
         } else {
             space.presence.beacon(step.now, self.rng, self.identity, facts)
         };
-        let payload = Frame::Beacon(beacon.to_bytes().into()).seal(&space.key);
+        let payload = Frame::Beacon(beacon.to_bytes().into()).seal(space.key.current());
         step.effects.push(Effect::Publish { topic: space.topic, payload });
     }
 
@@ -136,7 +136,7 @@ impl Membership<'_> {
                 if from == author
                     && let Some(shown) = space.presence.correction(now, &beacon)
                 {
-                    let payload = Frame::Beacon(shown.to_bytes().into()).seal(&space.key);
+                    let payload = Frame::Beacon(shown.to_bytes().into()).seal(space.key.current());
                     step.effects.push(Effect::Publish { topic: space.topic, payload });
                 }
                 return Heartbeat::Ignored;

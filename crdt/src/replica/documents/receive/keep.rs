@@ -5,12 +5,12 @@ use super::Taken;
 use crate::admission::{Orphan, Waiting};
 use crate::codec;
 use crate::delta::VerifiedDelta;
-use crate::history::{DocumentHistory, Source, Start, stored_delta};
+use crate::history::stored_delta;
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::incarnation::VerifiedIncarnation;
 use crate::planted::is_planted;
 use crate::replica::core::Core;
-use crate::replica::effect::{Counted, Refusal};
+use crate::replica::effect::Counted;
 use crate::replica::step::{Step, Touch};
 use crate::store::tables::{ForkRecord, FrontierRecord, QuarantineRecord};
 use crate::store::{StoreError, Table};
@@ -120,55 +120,5 @@ impl Core {
             since: Some(step.now.wall),
         };
         self.store_proof(step, space_id, second.author(), (document, actor, seq), &proof)
-    }
-
-    /// Brings the history of a document into memory. Stored deltas are verified again the first time.
-    pub(crate) fn load_history(
-        &mut self,
-        step: &Step<'_>,
-        space_id: SpaceId,
-        document: &DocumentName,
-    ) -> Result<(), StoreError> {
-        let Some(space) = self.spaces.get(&space_id) else { return Ok(()) };
-        let key = (space.index, document.clone());
-        if self.documents.history(&key).is_some() {
-            return Ok(());
-        }
-        self.read_history(step, space_id, document, Start::Summary)
-    }
-
-    pub(crate) fn read_history(
-        &mut self,
-        step: &Step<'_>,
-        space_id: SpaceId,
-        document: &DocumentName,
-        start: Start,
-    ) -> Result<(), StoreError> {
-        let Some(space) = self.spaces.get(&space_id) else { return Ok(()) };
-        let (key, store) = ((space.index, document.clone()), &step.transaction);
-        let incarnation = |actor| match self.screener.incarnation(actor) {
-            Some(known) => Ok(Some(known)),
-            None => self.stored_incarnation(step, space_id, actor),
-        };
-        let loaded = Source { store, space: space.index, name: document }.load(space_id, start, &incarnation);
-        // Whoever reads of the damage wants to know where it is.
-        let (history, pending) = loaded.map_err(|error| match error {
-            StoreError::Corrupt(what) if !what.contains(document.as_str()) => {
-                StoreError::Corrupt(format!("document {document:?}: {what}"))
-            }
-            error => error,
-        })?;
-        self.documents.insert_history(key, history, pending);
-        Ok(())
-    }
-
-    /// The history loaded before in this step.
-    pub(crate) fn loaded_history(
-        &mut self,
-        space: SpaceId,
-        document: &DocumentName,
-    ) -> Result<&mut DocumentHistory, Refusal> {
-        let key = self.document_key(space, document)?;
-        self.documents.history(&key).ok_or(Refusal::Internal)
     }
 }

@@ -91,7 +91,7 @@ impl Waits {
         };
         let request = Signed::sign(identity, id, request);
         self.polls.remember(id, request.digest(), question);
-        let payload = ExtendedFrame::ConfirmRequest(request.into_envelope()).seal(&space.key);
+        let payload = ExtendedFrame::ConfirmRequest(request.into_envelope()).seal(space.key.current());
         step.effects.push(Effect::Publish { topic: space.topic, payload });
         Some((id, overdue))
     }

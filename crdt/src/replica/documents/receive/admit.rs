@@ -1,0 +1,272 @@
+//! Admits verified deltas into history, change by change, and retries the orphans that waited for them.
+
+use std::collections::VecDeque;
+
+use super::{NOT_ALLOWED, Taken};
+use crate::admission::Waiting;
+use crate::budget::Offence;
+use crate::charter::MissingTips;
+use crate::delta::VerifiedDelta;
+use crate::history::{ItemKey, Misfit};
+use crate::id::{Actor, AuthorKey, ChangeHash, SpaceId};
+use crate::incarnation::VerifiedIncarnation;
+use crate::planted::is_planted;
+use crate::replica::core::Core;
+use crate::replica::effect::Counted;
+use crate::replica::space::Writer;
+use crate::replica::step::Step;
+use crate::store::StoreError;
+
+impl Core {
+    /// Admits a verified delta and whatever waited for it.
+    pub(super) fn admit(
+        &mut self,
+        step: &mut Step<'_>,
+        from: AuthorKey,
+        delta: VerifiedDelta,
+        brought: Option<VerifiedIncarnation>,
+    ) -> Result<Taken, StoreError> {
+        let (space, document) = (delta.delta().space, delta.delta().document.clone());
+        let mut queue = VecDeque::new();
+        let first = self.admit_one(step, from, delta, brought, &mut queue)?;
+        // Each round takes an orphan out for good or holds it for something else that is missing.
+        while let Some(change) = queue.pop_front() {
+            for orphan in self.documents.wake_change(space, &document, change) {
+                self.admit_one(step, orphan.from, orphan.delta, None, &mut queue)?;
+            }
+        }
+        Ok(first)
+    }
+
+    /// Lets what waited for a statement try again.
+    pub(crate) fn wake_statement(
+        &mut self,
+        step: &mut Step<'_>,
+        space: SpaceId,
+        statement: crate::id::StatementId,
+    ) -> Result<(), StoreError> {
+        for orphan in self.documents.wake_statement(space, statement) {
+            self.admit(step, orphan.from, orphan.delta, None)?;
+        }
+        Ok(())
+    }
+
+    /// Admits what was found in the store to wait for nothing any more.
+    pub(crate) fn admit_ripe(&mut self, step: &mut Step<'_>) -> Result<(), StoreError> {
+        while let Some(delta) = self.documents.take_ripe() {
+            // The stored end of an evicted branch must not take the pinned one's place again.
+            let sent = delta.delta();
+            if self
+                .spaces
+                .get(&sent.space)
+                .is_none_or(|space| space.pin(&sent.document, sent.actor).is_none())
+            {
+                self.admit(step, delta.author(), delta, None)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn admit_one(
+        &mut self,
+        step: &mut Step<'_>,
+        from: AuthorKey,
+        delta: VerifiedDelta,
+        brought: Option<VerifiedIncarnation>,
+        woken: &mut VecDeque<ChangeHash>,
+    ) -> Result<Taken, StoreError> {
+        let sent = delta.delta();
+        let (space, document, actor) = (sent.space, sent.document.clone(), sent.actor);
+        let writer = match self.writer(step, space, actor, brought.as_ref())? {
+            Ok(writer) => writer,
+            Err(Some(waiting)) => {
+                // It is not stored before its author is known to be admitted, but needed again then.
+                if let Some(brought) = brought {
+                    self.screener.learn_incarnation(brought);
+                }
+                return Ok(self.hold(step, waiting, from, delta));
+            }
+            Err(None) => return Ok(Taken::Unknown),
+        };
+        if !writer.may_write(&document) && !is_planted("accept-foreign-actor") {
+            self.peers.refuse(step, from, Some(Offence::NotAllowed), NOT_ALLOWED);
+            return Ok(Taken::Refused(NOT_ALLOWED));
+        }
+        if !self.has_history(step, space, &document)? {
+            return Ok(Taken::NoRoom);
+        }
+        if self.fullness(space).is_some() {
+            return self.judge_without_room(step, from, &delta);
+        }
+        self.load_history_for(step, (space, &document), delta.chunks(), &[])?;
+        let Admission { admitted, out_of_view, begun, ended } = self.admit_changes(space, &delta);
+        if let Some((last_seq, last_hash)) = admitted.last().copied() {
+            step.brought_by.insert(from);
+            self.keep(step, space, &delta, writer.unstored, last_seq, last_hash, &out_of_view);
+            step.count(Counted::Admitted, admitted.len() as u64);
+            woken.extend(admitted.iter().map(|(_, hash)| *hash));
+        }
+        self.note_forked_delta(step, from, &delta);
+        match ended {
+            None => Ok(Taken::Whole),
+            Some(Misfit::Missing(missing)) => {
+                let first = missing.first().copied().unwrap_or(ChangeHash([0; 32]));
+                Ok(self.hold(step, Waiting::Change(first), from, delta))
+            }
+            Some(misfit) => self.misfit(step, from, &delta, begun, misfit),
+        }
+    }
+
+    /// What follows from a change that can never be admitted here, in a delta that may have begun to be.
+    fn misfit(
+        &mut self,
+        step: &mut Step<'_>,
+        from: AuthorKey,
+        delta: &VerifiedDelta,
+        begun: bool,
+        misfit: Misfit,
+    ) -> Result<Taken, StoreError> {
+        let (space, document, actor) = (delta.delta().space, &delta.delta().document, delta.delta().actor);
+        match misfit {
+            Misfit::Fork { known } => {
+                if self.store_fork(step, space, document, actor, delta, known)? {
+                    self.blame_author(step, delta.author(), Offence::Equivocation, "fork");
+                }
+                Ok(Taken::AuthorsFault)
+            }
+            Misfit::OtherRun { seq, .. } => {
+                step.count(Counted::Refused("other_run"), 1);
+                if self
+                    .spaces
+                    .get(&space)
+                    .and_then(|held| held.forks.cut(document, actor))
+                    .is_none_or(|cut| seq < cut)
+                {
+                    self.sessions().plan_contradiction(step.now.monotonic, from, space, document, actor, seq);
+                }
+                Ok(Taken::AuthorsFault)
+            }
+            misfit if begun => {
+                self.blame_author(step, delta.author(), Offence::SequenceViolation, misfit.code());
+                Ok(Taken::AuthorsFault)
+            }
+            misfit => {
+                self.peers.refuse(step, from, Some(Offence::SequenceViolation), misfit.code());
+                Ok(Taken::Refused(misfit.code()))
+            }
+        }
+    }
+
+    /// Judges a delta of which nothing can be admitted, because the space is over its quota.
+    ///
+    /// Fork proofs are still kept, since this may be the only node that sees both branches. Their size is bounded.
+    fn judge_without_room(
+        &mut self,
+        step: &mut Step<'_>,
+        from: AuthorKey,
+        delta: &VerifiedDelta,
+    ) -> Result<Taken, StoreError> {
+        if self.meets_history(delta) {
+            let (space, document) = (delta.delta().space, &delta.delta().document);
+            self.load_history_for(step, (space, document), delta.chunks(), &[])?;
+            let Ok(history) = self.loaded_history(space, document) else { return Ok(Taken::Unknown) };
+            let known = delta.chunks().iter().take_while(|chunk| history.contains(&chunk.hash)).count();
+            let next = delta.chunks().get(known).map(|chunk| history.check(chunk));
+            match next {
+                None => return Ok(Taken::Whole),
+                Some(Ok(()) | Err(Misfit::Missing(_))) => {}
+                Some(Err(misfit)) => return self.misfit(step, from, delta, known > 0, misfit),
+            }
+        }
+        step.count(Counted::Refused("space_full"), 1);
+        Ok(Taken::NoRoom)
+    }
+
+    /// Whether any change of the delta has a number that its actor used here, or the next one. What begins further
+    /// up contradicts nothing.
+    fn meets_history(&self, delta: &VerifiedDelta) -> bool {
+        let sent = delta.delta();
+        let held = self.spaces.get(&sent.space);
+        let item = held.and_then(|space| space.items.item(ItemKey::of(&sent.document, sent.actor)));
+        item.is_some_and(|item| sent.first_seq <= item.tip.seq.saturating_add(1))
+    }
+
+    /// Notes what the author of a delta did, whoever brought it.
+    fn blame_author(&mut self, step: &mut Step<'_>, author: AuthorKey, offence: Offence, code: &'static str) {
+        step.count(Counted::Refused(code), 1);
+        if author != self.identity.key() {
+            self.peers.offend(step, author, offence, code);
+        }
+    }
+
+    /// Inserts the delta's changes into the loaded history until one does not fit.
+    fn admit_changes(&mut self, space: SpaceId, delta: &VerifiedDelta) -> Admission {
+        let mut admission = Admission::default();
+        let Ok(history) = self.loaded_history(space, &delta.delta().document) else {
+            return admission;
+        };
+        for chunk in delta.chunks() {
+            match history.check(chunk) {
+                Ok(()) => {
+                    admission.begun = true;
+                    let shown = history.insert(chunk);
+                    admission.admitted.push((chunk.seq, chunk.hash));
+                    if !shown {
+                        admission.out_of_view.push(chunk.hash);
+                    }
+                }
+                Err(Misfit::Known) => admission.begun = true,
+                Err(misfit) => {
+                    admission.ended = Some(misfit);
+                    break;
+                }
+            }
+        }
+        admission
+    }
+
+    /// What an actor may do; or what must come before that can be told.
+    pub(crate) fn writer(
+        &mut self,
+        step: &Step<'_>,
+        space_id: SpaceId,
+        actor: Actor,
+        brought: Option<&VerifiedIncarnation>,
+    ) -> Result<Result<Writer, Option<Waiting>>, StoreError> {
+        let Some(space) = self.spaces.get_mut(&space_id) else {
+            return Ok(Err(None));
+        };
+        if let Some(writer) = space.writer(actor) {
+            return Ok(Ok(writer.clone()));
+        }
+        let incarnation = match brought {
+            Some(brought) => Some(brought.clone()),
+            None => match self.screener.incarnation(actor) {
+                Some(known) => Some(known),
+                None => space.incarnation(&step.transaction, actor)?,
+            },
+        };
+        let Some(incarnation) = incarnation else { return Ok(Err(None)) };
+        match space.charter.rights_at(incarnation.author(), incarnation.tips()) {
+            Ok(rights) => {
+                let stored = space.incarnation(&step.transaction, actor)?.is_some();
+                let writer = Writer { rights, unstored: (!stored).then_some(incarnation) };
+                space.remember_writer(actor, writer.clone());
+                Ok(Ok(writer))
+            }
+            Err(MissingTips { missing, .. }) => {
+                Ok(Err(missing.first().map(|tip| Waiting::Statement(space_id, *tip))))
+            }
+        }
+    }
+}
+
+/// How far a delta came.
+#[derive(Default)]
+struct Admission {
+    admitted: Vec<(u64, ChangeHash)>,
+    out_of_view: Vec<ChangeHash>,
+    /// At least one of its changes is in history.
+    begun: bool,
+    ended: Option<Misfit>,
+}

@@ -1,0 +1,104 @@
+//! Builds the writer's view of a document and keeps it up to date with its history.
+
+use super::loads::LOADING;
+use super::loads::job::{Load, Part};
+use super::validation::takes_long;
+use crate::document::Poison;
+use crate::history::Source;
+use crate::id::{DocumentName, SpaceId};
+use crate::replica::core::Core;
+use crate::replica::effect::Refusal;
+use crate::replica::step::Step;
+use crate::view::{BuiltView, Effort, Size, WriterView};
+
+/// Rebuilds of one document in one step. Writes that alternate with late changes would each need one.
+const REBUILDS_MAX: u32 = 2;
+
+impl Core {
+    /// Brings history and built document of a name into memory, up to date with this step.
+    pub(crate) fn load(
+        &mut self,
+        step: &mut Step<'_>,
+        space: SpaceId,
+        document: &DocumentName,
+    ) -> Result<(), Refusal> {
+        self.load_history(step, space, document)?;
+        let key = self.document_key(space, document)?;
+        if self.documents.unchecked().take_outdated(&key) {
+            self.take_outdated_back(step, space, document)?;
+        }
+        self.review_if_due(step, space, document)?;
+        // A poisonous change makes the view differ from what history shows; once it is excluded a
+        // second pass agrees. More than a few passes would mean that building is not a function.
+        for _ in 0..4 {
+            let poison = self.refresh_view(step, space, document)?;
+            if poison.is_empty() {
+                self.documents.unchecked().built(&key);
+                self.loads.succeeded(&key);
+                return Ok(());
+            }
+            self.quarantine(step, space, document, &poison)?;
+        }
+        Err(Refusal::Internal)
+    }
+
+    /// Builds a document for an edit that takes all of it, or for one that reaches back; see [`BuiltView::before`].
+    pub(crate) fn build(
+        &mut self,
+        step: &mut Step<'_>,
+        space: SpaceId,
+        document: &DocumentName,
+        before: Option<u64>,
+    ) -> Result<(), Refusal> {
+        // It is built from what is stored, so the own open run must be.
+        self.sign_run(step, space, document)?;
+        let key = self.document_key(space, document)?;
+        self.documents.start_view(
+            key,
+            WriterView::Built(Box::new(before.map_or_else(BuiltView::empty, BuiltView::before))),
+        );
+        self.load(step, space, document)
+    }
+
+    fn refresh_view(
+        &mut self,
+        step: &mut Step<'_>,
+        space: SpaceId,
+        document: &DocumentName,
+    ) -> Result<Vec<Poison>, Refusal> {
+        let key = self.document_key(space, document)?;
+        let history = self.documents.history(&key).ok_or(Refusal::Internal)?;
+        let is_long = Size { changes: history.changes(), bytes: history.change_bytes() }.is_long();
+        let (heads, is_slow, effort) = (history.view_heads(), takes_long(history), self.loads.effort(&key));
+        if self.documents.view(&key).is_none() {
+            self.documents.start_view(key.clone(), WriterView::new());
+        }
+        let (view, mut poison) = (self.documents.view(&key).ok_or(Refusal::Internal)?, Vec::new());
+        if heads != view.heads() {
+            let is_new = view.starts_anew() || view.heads().is_empty();
+            if is_new || is_long {
+                self.sign_run(step, space, document)?;
+            }
+            let view = self.documents.view(&key).ok_or(Refusal::Internal)?;
+            let source = Source { store: &step.transaction, space: key.0, name: document };
+            let waits = effort == Effort::Brief && is_slow && is_new && !source.has_snapshot()?;
+            let is_spent = effort == Effort::Brief
+                && step.rebuilds.get(&key).is_some_and(|count| *count >= REBUILDS_MAX);
+            let (effort, trimmed) = (if is_spent { Effort::CatchUp } else { effort }, view.extent().changes);
+            if !waits && !is_long {
+                poison = view.refresh(source.store, key.0, document)?;
+            } else if !waits && let Some(refreshed) = view.refresh_recent(source, effort)? {
+                *step.rebuilds.entry(key.clone()).or_default() += u32::from(view.extent().changes != trimmed);
+                poison = refreshed.poison;
+                self.store_snapshot(step, refreshed.offer);
+            } else {
+                let part = if is_long { Part::View(view.reach()) } else { Part::WholeView };
+                self.documents.invalidate_view(&key);
+                self.loads.start(Load { id: space, key, part });
+                return Err(LOADING);
+            }
+        }
+        self.documents.measure_view(&key);
+        Ok(poison)
+    }
+}
