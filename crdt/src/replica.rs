@@ -10,6 +10,7 @@
 //! [`Screener`] does before the step, on any thread.
 
 mod authority;
+mod cause;
 mod command;
 mod compat;
 mod core;
@@ -33,11 +34,11 @@ mod tick;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use cause::{RefusalCause, WRITE_AFTER_REMOVAL};
 pub use command::Command;
 pub use core::NonceSource;
 pub use documents::cache::Memory;
 pub use documents::loads::job::{Load, LoadResult};
-pub use documents::write::WRITE_AFTER_REMOVAL;
 pub use effect::*;
 pub use event::{Action, Event};
 pub use input::*;

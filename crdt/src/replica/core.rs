@@ -50,33 +50,41 @@ pub(super) fn store_error(refusal: Refusal) -> StoreError {
     }
 }
 
-/// The state machine without its store.
+/// The state machine without its store: the spaces, and the components that work on them.
+///
+/// A new feature gets a component with private fields in one of the five folders, not a field or a handler here.
 pub(super) struct Core {
     pub(super) identity: Identity,
     pub(super) options: Options,
-    pub(super) timeline: Timeline,
     pub(super) rng: ChaCha8Rng,
     pub(super) nonces: NonceSource,
     pub(super) screener: Screener,
+    pub(super) now: Moment,
     pub(super) spaces: Spaces,
+
+    pub(super) timeline: Timeline,
+    /// Number of the last commit.
+    commit: u64,
+    /// Arrival number of the last stored delta.
+    pub(super) arrival: u64,
+    /// Set from a failed commit until the next successful one: the store may show data that is not durable.
+    pub(super) doubted: bool,
+
     pub(super) documents: Documents,
     pub(super) loads: Loads,
     pub(super) request_ids: RequestIds,
     pub(super) entries: Entries,
+
     pub(super) repair: Repair,
     pub(super) server: Server,
-    /// Set from a failed commit to the next one that succeeds: what the store shows may not be durable.
-    pub(super) doubted: bool,
-    pub(super) peers: Peers,
     pub(super) waits: Waits,
-    pub(super) notices: Outbox,
     pub(super) comparisons: Comparisons,
+    pub(super) notices: Outbox,
 
-    pub(super) arrival: u64,
-    pub(super) now: Moment,
+    pub(super) peers: Peers,
+
     pub(super) compaction: Compaction,
     pub(super) purge: Purge,
-    commit: u64,
 }
 
 /// The sync sessions, borrowed together with the components that send requests through them.
@@ -117,7 +125,6 @@ impl Core {
             waits: Waits::default(),
             notices: Outbox::default(),
             comparisons: Comparisons::default(),
-
             arrival: 0,
             now: now.monotonic,
             compaction: Compaction::new(now.monotonic),

@@ -3,7 +3,7 @@
 use super::command::Command;
 use super::core::Core;
 use super::documents::increments::Work;
-use super::effect::{Effect, Note, Refusal, Reply, Verdict};
+use super::effect::{Effect, Refusal, Reply, Verdict};
 use super::event::Event;
 use super::input::{Input, LocalRequest, RequestTicket};
 use super::step::Step;
@@ -20,11 +20,7 @@ impl Core {
     /// Does one thing of a step.
     pub(super) fn work(&mut self, step: &mut Step<'_>, work: Work) {
         match work {
-            Work::One(input) => {
-                if let Err(error) = self.handle(step, input) {
-                    step.note(Note::StoreFault { error });
-                }
-            }
+            Work::One(event) => step.attempt(|step| self.handle(step, event)),
             Work::Increments { each, write } => self.increments(step, &each, *write),
         }
     }
@@ -71,59 +67,37 @@ impl Core {
             self.heard(step, *peer);
         }
         match input {
-            Input::Local { ticket, request } => {
-                self.local(step, ticket, request);
-                Ok(())
-            }
+            Input::Local { ticket, request } => self.local(step, ticket, request),
             Input::GivenUp { ticket, .. } => {
                 self.waits.cancel(ticket);
                 self.comparisons.cancel(ticket);
-                Ok(())
             }
             Input::Gossip { from, token, space, frame } => {
                 let judged = self.gossip(step, from, space, frame);
                 // Whatever happens, the network waits for one verdict.
                 let verdict = judged.as_ref().map_or(Verdict::Ignore, |verdict| *verdict);
                 step.effects.push(Effect::Verdict { token, verdict });
-                judged.map(|_| ())
+                judged?;
             }
-            Input::Asked { peer, id, request } => self.asked(step, peer, id, request),
-            Input::Answered { peer, id, answer } => self.answered(step, peer, id, answer),
-            Input::PeerUp { peer, address, inbound } => {
-                self.peer_up(step, peer, address, inbound);
-                Ok(())
-            }
-            Input::Dialled { target, peer } => {
-                self.peers.on_dialled(step.now, &mut self.rng, peer, target);
-                Ok(())
-            }
-            Input::PeerDown { peer } => {
-                self.peer_down(step, peer);
-                Ok(())
-            }
+            Input::Asked { peer, id, request } => return self.asked(step, peer, id, request),
+            Input::Answered { peer, id, answer } => return self.answered(step, peer, id, answer),
+            Input::PeerUp { peer, address, inbound } => self.peer_up(step, peer, address, inbound),
+            Input::Dialled { target, peer } => self.peers.on_dialled(step.now, &mut self.rng, peer, target),
+            Input::PeerDown { peer } => self.peer_down(step, peer),
             Input::DialFailed { target } => {
-                self.peers.on_dial_failed(step.now.monotonic, &mut self.rng, &target);
-                Ok(())
+                self.peers.on_dial_failed(step.now.monotonic, &mut self.rng, &target)
             }
-
             Input::Discovered { peer, addresses, source } => {
-                self.peers.on_discovered(step.now.monotonic, &mut self.rng, peer, &addresses, source);
-                Ok(())
+                self.peers.on_discovered(step.now.monotonic, &mut self.rng, peer, &addresses, source)
             }
-            Input::Offence { peer, offence, code } => {
-                self.peers.offend(step, peer, offence, code);
-                Ok(())
+            Input::Offence { peer, offence, code } => self.peers.offend(step, peer, offence, code),
+            Input::RoundTrip { peer, time } => self.repair.note_round_trip(peer, time),
+            Input::Built { space, document, poison } => {
+                return self.checked_beside(step, space, &document, &poison);
             }
-            Input::RoundTrip { peer, time } => {
-                self.repair.note_round_trip(peer, time);
-                Ok(())
-            }
-            Input::Built { space, document, poison } => self.checked_beside(step, space, &document, &poison),
-            Input::Listening { addresses } => {
-                self.membership().set_addresses(step.now.monotonic, addresses);
-                Ok(())
-            }
+            Input::Listening { addresses } => self.membership().set_addresses(step.now.monotonic, addresses),
         }
+        Ok(())
     }
 
     fn local(&mut self, step: &mut Step<'_>, ticket: RequestTicket, request: LocalRequest) {
@@ -131,45 +105,34 @@ impl Core {
         let reply = match request {
             LocalRequest::Write(write) => return self.write(step, ticket, &write),
             LocalRequest::Wait { space, document, nodes, timeout } => {
-                let request = WaitRequest { ticket, document, nodes, timeout };
-                match self
-                    .spaces
-                    .require(space)
-                    .and_then(|space| self.waits.start(step, space, &mut self.documents, request))
-                {
-                    Ok(()) => return,
-                    Err(refusal) => Err(refusal),
-                }
+                let (space, request) =
+                    (self.spaces.require(space), WaitRequest { ticket, document, nodes, timeout });
+                let started =
+                    space.and_then(|space| self.waits.start(step, space, &mut self.documents, request));
+                return step.reply_if_refused(ticket, started);
             }
             LocalRequest::Compare { space, document, peer, timeout } => {
-                let wish = Wish { space, document, peer, timeout };
                 let (comparisons, context) = self.comparing(step);
-                match comparisons.start(step, &context, ticket, wish) {
-                    Ok(()) => return,
-                    Err(refusal) => Err(refusal),
-                }
+                let started =
+                    comparisons.start(step, &context, ticket, Wish { space, document, peer, timeout });
+                return step.reply_if_refused(ticket, started);
             }
             LocalRequest::CreateSpace { name, nonce, epoch_key } => {
                 self.create_space(step, name, nonce, epoch_key)
             }
-            LocalRequest::Compact => match self.compaction.request(step, self.arrival, ticket) {
-                Ok(()) => return,
-                Err(refusal) => Err(refusal),
-            },
+            LocalRequest::Compact => {
+                let started = self.compaction.request(step, self.arrival, ticket);
+                return step.reply_if_refused(ticket, started);
+            }
             LocalRequest::Mend { damage, kept } => self.mend(step, &damage, &kept),
             LocalRequest::Join { ticket } => self.join(step, ticket),
             LocalRequest::LeaveSpace { space, confirm: None } => {
                 self.leave_space(step, space).map(|()| Reply::Left(Vec::new()))
             }
             LocalRequest::LeaveSpace { space, confirm: Some(timeout) } => {
-                match self
-                    .spaces
-                    .require(space)
-                    .and_then(|space| self.waits.start_leaving(now, ticket, space, timeout))
-                {
-                    Ok(()) => return,
-                    Err(refusal) => Err(refusal),
-                }
+                let space = self.spaces.require(space);
+                let started = space.and_then(|space| self.waits.start_leaving(now, ticket, space, timeout));
+                return step.reply_if_refused(ticket, started);
             }
             request @ LocalRequest::Invite { .. } => self.invite(step, request),
             LocalRequest::Quarantine { space, document, poison } => {

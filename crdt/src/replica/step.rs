@@ -96,6 +96,13 @@ impl<'s> Step<'s> {
         self.effects.push(Effect::Reply { ticket, reply });
     }
 
+    /// Replies to a request that failed to start. One that started gets its reply in a later step.
+    pub(super) fn reply_if_refused(&mut self, ticket: RequestTicket, started: Result<(), Refusal>) {
+        if let Err(refusal) = started {
+            self.reply(ticket, Err(refusal));
+        }
+    }
+
     pub(super) fn count(&mut self, what: Counted, by: u64) {
         if by > 0 {
             self.effects.push(Effect::Count { what, by });

@@ -5,11 +5,12 @@ mod space;
 use std::collections::BTreeMap;
 
 use self::space::SpaceEntries;
-use crate::entry::{Digest, Put, Rejection, Source, TOO_MANY_NAMES, TOO_MANY_PUTS, Version};
+use crate::entry::{Digest, Put, Rejection, Source, Version};
 use crate::exchange::confirm::Signed;
 use crate::gossip::ExtendedFrame;
 use crate::id::{AuthorKey, SpaceId};
 use crate::identity::Identity;
+use crate::replica::cause::RefusalCause;
 use crate::replica::effect::{Effect, Refusal, Verdict};
 use crate::replica::event::Action;
 use crate::replica::space::Space;
@@ -36,8 +37,8 @@ impl Entries {
         let version = Signed::sign(identity, id, table.next_version(step.now.wall, own, put));
         let payload = ExtendedFrame::Entry(version.envelope().clone()).seal(space.key.current());
         table.insert(step.now, version, Source::Local).map_err(|rejection| match rejection {
-            Rejection::TooManyNames => Refusal::TooMany { what: TOO_MANY_NAMES },
-            Rejection::TooManyPuts => Refusal::TooMany { what: TOO_MANY_PUTS },
+            Rejection::TooManyNames => RefusalCause::TooManyEntries.into(),
+            Rejection::TooManyPuts => RefusalCause::TooManyEntryPuts.into(),
             Rejection::Invalid | Rejection::Untimely | Rejection::Stale => Refusal::Internal,
         })?;
         step.effects.push(Effect::Publish { topic: space.topic, payload });

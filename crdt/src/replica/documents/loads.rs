@@ -14,8 +14,29 @@ use crate::replica::step::Step;
 use crate::store::StoreError;
 use crate::view::{Effort, Size, WriterView};
 
-/// Ends a write whose document is being loaded. A client sees it only when no more writes can wait.
-pub(crate) const LOADING: Refusal = Refusal::TooMany { what: "writes waiting for a document to load" };
+/// Failure of a write, or of the load that it needs.
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) enum WriteError {
+    /// The document is loading on another thread, and the write can be retried afterwards.
+    Loading,
+    Refused(Refusal),
+}
+
+impl WriteError {
+    /// The reply to a write that cannot wait.
+    pub(crate) fn into_refusal(self) -> Refusal {
+        match self {
+            Self::Loading => Refusal::TooMany { what: "writes waiting for a document to load" },
+            Self::Refused(refusal) => refusal,
+        }
+    }
+}
+
+impl<E: Into<Refusal>> From<E> for WriteError {
+    fn from(error: E) -> Self {
+        Self::Refused(error.into())
+    }
+}
 
 impl Core {
     /// Whether a history is in memory or quick to load. Otherwise it is being loaded now.

@@ -7,7 +7,7 @@
 //! kept out of a document is judged anew in the same way. Only a document that takes more memory than all built ones should
 //! is left to whoever asks for it, or a small host would end by it after each start.
 
-use super::loads::LOADING;
+use super::loads::WriteError;
 use crate::document::{OP_BYTES, Poison};
 use crate::history::{DocumentHistory, Source};
 use crate::id::{DocumentName, SpaceId};
@@ -95,8 +95,9 @@ impl Core {
             return Ok(if is_too_large { done } else { Looked::TakesLong });
         }
         match self.load(step, space, &document.1) {
-            Err(refusal) if refusal == LOADING => return Ok(Looked::TakesLong),
-            loaded => loaded.map_err(store_error)?,
+            Ok(()) => {}
+            Err(WriteError::Loading) => return Ok(Looked::TakesLong),
+            Err(WriteError::Refused(refusal)) => return Err(store_error(refusal)),
         }
         let changes = self.documents.history(document).map_or(0, |history| history.changes());
         // A document that this step touched is saved at its end.

@@ -1,6 +1,6 @@
 //! Builds the writer's view of a document and keeps it up to date with its history.
 
-use super::loads::LOADING;
+use super::loads::WriteError;
 use super::loads::job::{Load, Part};
 use super::validation::takes_long;
 use crate::document::Poison;
@@ -21,7 +21,7 @@ impl Core {
         step: &mut Step<'_>,
         space: SpaceId,
         document: &DocumentName,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), WriteError> {
         self.load_history(step, space, document)?;
         let key = self.document_key(space, document)?;
         if self.documents.unchecked().take_outdated(&key) {
@@ -39,7 +39,7 @@ impl Core {
             }
             self.quarantine(step, space, document, &poison)?;
         }
-        Err(Refusal::Internal)
+        Err(Refusal::Internal.into())
     }
 
     /// Builds a document for an edit that takes all of it, or for one that reaches back; see [`BuiltView::before`].
@@ -49,7 +49,7 @@ impl Core {
         space: SpaceId,
         document: &DocumentName,
         before: Option<u64>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), WriteError> {
         // It is built from what is stored, so the own open run must be.
         self.sign_run(step, space, document)?;
         let key = self.document_key(space, document)?;
@@ -65,7 +65,7 @@ impl Core {
         step: &mut Step<'_>,
         space: SpaceId,
         document: &DocumentName,
-    ) -> Result<Vec<Poison>, Refusal> {
+    ) -> Result<Vec<Poison>, WriteError> {
         let key = self.document_key(space, document)?;
         let history = self.documents.history(&key).ok_or(Refusal::Internal)?;
         let is_long = Size { changes: history.changes(), bytes: history.change_bytes() }.is_long();
@@ -95,7 +95,7 @@ impl Core {
                 let part = if is_long { Part::View(view.reach()) } else { Part::WholeView };
                 self.documents.invalidate_view(&key);
                 self.loads.start(Load { id: space, key, part });
-                return Err(LOADING);
+                return Err(WriteError::Loading);
             }
         }
         self.documents.measure_view(&key);

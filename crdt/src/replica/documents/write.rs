@@ -1,6 +1,6 @@
 //! Local writes: from a request to a change, which waits for the signature at the end of its step.
 
-use super::loads::LOADING;
+use super::loads::WriteError;
 use super::request_ids::RequestId;
 use crate::document::{Commit, Deletion, Edit, EditError, Edited, LocalChange, fits, has_room, percent_used};
 use crate::feature::Feature;
@@ -9,6 +9,7 @@ use crate::id::{Actor, DocumentName, SpaceId};
 use crate::incarnation::VerifiedIncarnation;
 use crate::limits::DOCUMENT_OBJECTS_ADVISED;
 use crate::planted::is_planted;
+use crate::replica::cause::RefusalCause;
 use crate::replica::core::Core;
 use crate::replica::effect::{Counted, Refusal, Reply, Written};
 use crate::replica::input::{Condition, EntityTag, RequestTicket, Write};
@@ -18,19 +19,16 @@ use crate::store::Table;
 use crate::time::WallTime;
 use crate::view::Size;
 
-/// The action in [`Refusal::NotAllowed`] when a removed node tries to write.
-pub const WRITE_AFTER_REMOVAL: &str = "write: its membership in this space was revoked";
-
 impl Core {
     /// Handles one write: it is refused as a whole, or becomes one change.
     pub(crate) fn write(&mut self, step: &mut Step<'_>, ticket: RequestTicket, write: &Write) {
         let reply = self.try_write(step, write);
-        let waits = reply.as_ref().is_err_and(|refusal| *refusal == LOADING)
+        let waits = matches!(reply, Err(WriteError::Loading))
             && self
                 .document_key(write.space, &write.document)
                 .is_ok_and(|key| self.loads.hold(&key, ticket, write));
         if !waits {
-            step.reply(ticket, reply.map(Reply::Written));
+            step.reply(ticket, reply.map(Reply::Written).map_err(WriteError::into_refusal));
         }
     }
 
@@ -63,7 +61,7 @@ impl Core {
         }
     }
 
-    pub(crate) fn try_write(&mut self, step: &mut Step<'_>, write: &Write) -> Result<Written, Refusal> {
+    pub(crate) fn try_write(&mut self, step: &mut Step<'_>, write: &Write) -> Result<Written, WriteError> {
         self.check_writer(write.space, &write.document)?;
         let request = RequestId::of(write, self.space(write.space)?.index)?;
         if let Some(id) = &request
@@ -72,12 +70,12 @@ impl Core {
             return Ok(known);
         }
         if let Some(full) = self.fullness(write.space) {
-            return Err(full);
+            return Err(full.into());
         }
         if self.loads.is_loading(&self.document_key(write.space, &write.document)?)
             || !self.has_history(step, write.space, &write.document)?
         {
-            return Err(LOADING);
+            return Err(WriteError::Loading);
         }
         self.check_room(step, write)?;
         self.load(step, write.space, &write.document)?;
@@ -94,8 +92,10 @@ impl Core {
         if charter.may_write(own, document) {
             return Ok(());
         }
-        Err(Refusal::NotAllowed {
-            action: if charter.is_removed(own) { WRITE_AFTER_REMOVAL } else { "write this document" },
+        Err(if charter.is_removed(own) {
+            RefusalCause::Revoked.into()
+        } else {
+            Refusal::NotAllowed { action: "write this document" }
         })
     }
 
@@ -142,14 +142,14 @@ impl Core {
         Ok(())
     }
 
-    fn apply_edit(&mut self, step: &mut Step<'_>, write: &Write) -> Result<Written, Refusal> {
+    fn apply_edit(&mut self, step: &mut Step<'_>, write: &Write) -> Result<Written, WriteError> {
         let existed = {
             let history = self.loaded_history(write.space, &write.document)?;
             !history.view_heads().is_empty() && !history.deleted()
         };
         let (actor, edited) = match self.edit(step, write)? {
             (actor, Ok(edited)) => (actor, edited),
-            (_, Err(error)) => return Err(self.edit_failed(step, write, error)),
+            (_, Err(error)) => return Err(self.edit_failed(step, write, error).into()),
         };
         let objects = self.loaded_view(write.space, &write.document)?.objects();
         let Edited { changes, created, .. } = edited;
@@ -172,7 +172,7 @@ impl Core {
         &mut self,
         step: &mut Step<'_>,
         write: &Write,
-    ) -> Result<(Actor, Result<Edited, EditError>), Refusal> {
+    ) -> Result<(Actor, Result<Edited, EditError>), WriteError> {
         let may_mark = matches!(write.edit, Edit::Remove)
             && self.space(write.space)?.presence.lacking(Feature::ALL).next().is_none()
             && !is_planted("delete-by-clearing");
@@ -335,7 +335,7 @@ mod tests {
             request_id: None,
         };
         let put = write(Edit::Put { value: Json::parse("{}").expect("JSON"), base: None });
-        assert_eq!(core.try_write(&mut step, &put), Err(Refusal::Edit(EditError::Exhausted)));
+        assert_eq!(core.try_write(&mut step, &put), Err(EditError::Exhausted.into()));
         assert!(core.documents.view(&key).is_none());
         assert_eq!(core.check_room(&step, &write(Edit::Remove)), Ok(()));
         core.documents.insert_history(key, full(100_000), Vec::new());

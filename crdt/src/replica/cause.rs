@@ -1,0 +1,56 @@
+//! Causes of a refusal that have no variant in the released [`Refusal`].
+//!
+//! Each travels as a fixed text in a more general variant. Only this module writes or reads those texts.
+
+use super::effect::Refusal;
+use crate::entry::{TOO_MANY_NAMES, TOO_MANY_PUTS};
+
+/// The action in [`Refusal::NotAllowed`] when a removed node tries to write.
+pub const WRITE_AFTER_REMOVAL: &str = "write: its membership in this space was revoked";
+
+/// A specific cause of a [`Refusal`], from [`Refusal::specific_cause`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum RefusalCause {
+    /// This node's membership in the space was revoked.
+    Revoked,
+    /// This node has reached its limit of expiring entries.
+    TooManyEntries,
+    /// Expiring entries are being put too often.
+    TooManyEntryPuts,
+}
+
+impl From<RefusalCause> for Refusal {
+    fn from(cause: RefusalCause) -> Self {
+        match cause {
+            RefusalCause::Revoked => Self::NotAllowed { action: WRITE_AFTER_REMOVAL },
+            RefusalCause::TooManyEntries => Self::TooMany { what: TOO_MANY_NAMES },
+            RefusalCause::TooManyEntryPuts => Self::TooMany { what: TOO_MANY_PUTS },
+        }
+    }
+}
+
+impl Refusal {
+    /// Returns the specific cause, if the variant alone does not give it.
+    pub fn specific_cause(&self) -> Option<RefusalCause> {
+        match self {
+            Self::NotAllowed { action: WRITE_AFTER_REMOVAL } => Some(RefusalCause::Revoked),
+            Self::TooMany { what: TOO_MANY_NAMES } => Some(RefusalCause::TooManyEntries),
+            Self::TooMany { what: TOO_MANY_PUTS } => Some(RefusalCause::TooManyEntryPuts),
+            _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cause_survives_its_refusal() {
+        for cause in [RefusalCause::Revoked, RefusalCause::TooManyEntries, RefusalCause::TooManyEntryPuts] {
+            assert_eq!(Refusal::from(cause).specific_cause(), Some(cause));
+        }
+        assert_eq!(Refusal::NotAllowed { action: "write this document" }.specific_cause(), None);
+    }
+}
