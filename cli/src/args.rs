@@ -12,7 +12,7 @@ use starling_api::member::{Nodes, WAIT_TIME_MAX};
 
 use crate::output::Format;
 
-/// The flags every command knows.
+/// Flags that every command accepts.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Global options")]
 pub(crate) struct Global {
@@ -39,14 +39,13 @@ pub(crate) struct Global {
     /// on a stopped node. Passing this flag overrides STARLING_NODE.
     #[arg(long, global = true, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
-    /// The flags that stand on the command line itself, by name: what else has a value has it from the
-    /// environment.
+    /// IDs of the flags given on the command line itself, as opposed to in the environment.
     #[arg(skip)]
     pub(crate) given: BTreeSet<String>,
 }
 
-/// What every write of one document takes. Preconditions hold against this node's view only: two nodes
-/// can both succeed, so they are no compare-and-swap across nodes.
+/// Flags of every single-document write. Preconditions are checked on this node only: two nodes can both succeed, so
+/// this is not a cross-node compare-and-swap.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct WriteArgs {
     /// Write only if the document has these heads on this node (see `get --heads`).
@@ -74,7 +73,8 @@ pub(crate) struct ConfirmArgs {
     pub(crate) timeout: Option<Duration>,
 }
 
-/// A time that a node lets a write wait for others. More is refused before anything is written: the node would cut it.
+/// Parses a confirmation timeout. A value over the node's limit is rejected before the write, because the node would
+/// shorten it.
 fn confirm_time(text: &str) -> Result<Duration, String> {
     let time = duration(text).map_err(|error| error.to_string())?;
     if time > WAIT_TIME_MAX {

@@ -1,24 +1,24 @@
-//! Pauses between tries that grow and are never the same twice.
+//! Exponential backoff with jitter.
 //!
-//! Promises: a pause doubles with each failure up to a bound, and lies anywhere between half of that and
-//! the whole, so that many who failed together do not try together. Leaves out the waiting.
+//! The delay doubles with each failure up to a maximum. Jitter reduces it by up to half, so clients that failed
+//! together do not retry together. The caller does the waiting.
 
 use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 use std::time::Duration;
 
 use starling_api::{ClientError, ExitCode as Exit};
 
-/// How pauses grow.
+/// Backoff parameters.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Growth {
-    /// The longest first pause.
+    /// Upper bound of the first delay.
     pub(crate) first: Duration,
-    /// The longest pause of all.
+    /// Upper bound of any delay.
     pub(crate) most: Duration,
 }
 
 impl Growth {
-    /// The pause after so many failures in a row, by a random number of the caller's.
+    /// Returns the delay after `failures` consecutive failures, jittered by `random`.
     pub(crate) fn pause(self, failures: u32, random: u64) -> Duration {
         let doubled = self.first.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1)));
         let whole = doubled.min(self.most);
@@ -28,12 +28,12 @@ impl Growth {
     }
 }
 
-/// A number that nobody can foresee; good enough to spread tries, and nothing else.
+/// Returns a random number that is good enough for jitter only.
 pub(crate) fn random() -> u64 {
     RandomState::new().build_hasher().finish()
 }
 
-/// A node that restarts or is busy comes back; one that refuses does not change its mind.
+/// Returns true if the error is transient, as when the node is restarting or busy.
 pub(crate) fn comes_back(error: &ClientError) -> bool {
     match error {
         ClientError::Unreachable(_) | ClientError::Lost { .. } | ClientError::TimedOut { .. } => true,

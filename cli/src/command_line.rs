@@ -36,19 +36,19 @@ pub(crate) struct Cli {
     pub(crate) command: Command,
 }
 
-/// The command line as clap sees it, every flag with its environment twin.
+/// Builds the clap command, with an environment variable for every flag.
 pub(crate) fn command() -> ClapCommand {
     let command = help::extend(Cli::command());
     let command = command.mut_args(|arg| with_twin(arg, "STARLING_"));
     command.mut_subcommands(|sub| with_twins(sub, Some("")))
 }
 
-/// Parses the process's arguments, or prints help, a version or what is wrong with them.
+/// Parses the process's arguments. Help and version requests are returned as errors, like usage errors.
 pub(crate) fn parse() -> Result<Cli, clap::Error> {
     let matches = command().try_get_matches()?;
     let mut cli = Cli::from_arg_matches(&matches)?;
     given(&matches, &mut cli.global.given);
-    // Whoever names a directory means its node, whatever a variable says that was set for other commands.
+    // An explicit `--data-dir` selects that directory's node, even if `STARLING_NODE` is set.
     let is_given = |flag: &str| cli.global.given.contains(flag);
     if is_given("data_dir") && !is_given("node") {
         cli.global.node = None;
@@ -56,8 +56,8 @@ pub(crate) fn parse() -> Result<Cli, clap::Error> {
     Ok(cli)
 }
 
-/// The variable of the environment from which a value came that clap complains about under its flag's name;
-/// nothing where the flag stands on the command line.
+/// Returns the environment variable that supplied an invalid value, since clap's error names only the flag. Returns
+/// `None` if the flag was given on the command line.
 pub(crate) fn variable_at_fault(error: &clap::Error) -> Option<String> {
     let Some(ContextValue::String(named)) = error.get(ContextKind::InvalidArg) else { return None };
     let flag = named.strip_prefix("--")?.split([' ', '=', '[']).next()?;
@@ -70,7 +70,7 @@ pub(crate) fn variable_at_fault(error: &clap::Error) -> Option<String> {
     twins_of(flag, &command(), &mut twins);
     let said = |variable: &String| std::env::var_os(variable).is_some_and(|value| !value.is_empty());
     let mut said = twins.into_iter().filter(said);
-    // Several commands have a flag of that name: which of their variables it was is not told.
+    // Several commands may have a flag of this name. If more than one of their variables is set, name none.
     said.next().filter(|_| said.next().is_none())
 }
 
@@ -88,7 +88,8 @@ fn given(matches: &ArgMatches, found: &mut BTreeSet<String>) {
     }
 }
 
-/// `above` is what the names of the commands above add; nothing where the flags are configuration keys.
+/// Adds environment variables to a subcommand's flags. `above` is the prefix from the parent commands, or `None` if the
+/// flags are configuration keys.
 fn with_twins(command: ClapCommand, above: Option<&str>) -> ClapCommand {
     let path = match command.get_name() {
         "up" | "config" => None,
@@ -103,7 +104,7 @@ fn with_twin(arg: Arg, prefix: &str) -> Arg {
         return arg;
     };
     let variable = format!("{prefix}{}", upper(flag));
-    // An empty variable says nothing, as in the node's configuration.
+    // An empty variable counts as unset, as in the node's configuration.
     if std::env::var_os(&variable).is_some_and(|value| value.is_empty()) {
         return arg;
     }

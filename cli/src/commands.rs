@@ -59,12 +59,12 @@ use std::time::Duration;
 
 use starling_api::duration;
 
-/// A time span for people: two units at most.
+/// Formats a time span with at most two units.
 fn age(ms: u64) -> String {
     duration::told(Duration::from_millis(ms))
 }
 
-/// A number of bytes, for people.
+/// Formats a byte count with a binary unit.
 fn bytes(count: f64) -> String {
     let (mut count, mut unit) = (count, "B");
     for larger in ["KiB", "MiB", "GiB", "TiB"] {
@@ -76,7 +76,7 @@ fn bytes(count: f64) -> String {
     if unit == "B" { format!("{count:.0} {unit}") } else { format!("{count:.1} {unit}") }
 }
 
-/// A number of things, in words that fit it.
+/// Formats a count with its noun in the singular or plural.
 fn counted(count: u64, thing: &str) -> String {
     format!("{count} {thing}{}", if count == 1 { "" } else { "s" })
 }

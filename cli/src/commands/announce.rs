@@ -1,7 +1,6 @@
-//! What `up` tells the person who started it: where the node is, what it announces, what to do next.
+//! The startup banner of `up`: the node's addresses and suggested next steps.
 //!
-//! Promises: it asks the node through the same API as every other command, so what it prints is what
-//! others see. Leaves out: the log, which is the node's own and goes to stderr.
+//! The data comes from the HTTP API, so it matches what other commands see. The node writes its own log to stderr.
 
 use std::io;
 use std::time::Duration;
@@ -12,20 +11,20 @@ use starling_api::status::Status;
 
 use crate::output::{Output, note};
 
-/// How often the node is asked whether it has peers but no space.
+/// Interval between checks for a node that has peers but no space.
 const LOOK_PAUSE: Duration = Duration::from_secs(5);
 
-/// What the status of a node does not say.
+/// Banner details that the node's status does not include.
 pub(crate) struct Whereabouts {
-    /// Its directory.
+    /// The data directory.
     pub(crate) data_dir: String,
-    /// Where its API is on TCP.
+    /// The API's TCP address, if any.
     pub(crate) http: Option<String>,
-    /// Whether nodes on the same network find it by themselves.
+    /// True if mDNS discovery is enabled.
     pub(crate) mdns: bool,
 }
 
-/// Prints where the node is and what it announces.
+/// Prints the banner and returns the node's status.
 pub(crate) async fn announce(
     client: &Client,
     whereabouts: &Whereabouts,
@@ -61,12 +60,11 @@ fn print(status: &Status, client: &Client, whereabouts: &Whereabouts, out: &mut 
     Ok(())
 }
 
-/// Waits until the node sees peers although it shares no space with anybody, and says once what to do.
-/// Ends without a word when the node has a space.
+/// Prints one hint if the node gains peers while it has no space. Returns silently once it has a space.
 pub(crate) async fn advise_when_alone(client: &Client) {
     loop {
         tokio::time::sleep(LOOK_PAUSE).await;
-        // A node that is stopping does not answer, and then there is nothing to advise.
+        // An error means that the node is stopping.
         let Ok(status) = client.status().await else { return };
         if !status.spaces.is_empty() {
             return;

@@ -1,4 +1,4 @@
-//! `starling batch`
+//! `starling batch`: applies writes from NDJSON.
 
 use std::io::{self, Read};
 use std::path::PathBuf;
@@ -20,14 +20,14 @@ use crate::import::steps::{BODY_BYTES_MAX, large_put};
 use crate::import::{EXPORT_VALUES_MAX, Lines, Size, rules, strict_json};
 use crate::output::{Output, Printed, note};
 
-/// Lines read ahead of the node.
+/// Maximum lines read ahead and not yet sent.
 const LINES_READ_MAX: usize = 256;
 
-/// Lines sent and not yet answered: more than a connection's buffers hold of the shortest.
+/// Maximum lines in flight. This exceeds the number of minimal lines that fit in a connection's buffers.
 const LINES_UNANSWERED_MAX: usize = 16_384;
 
-/// Silence after which the request ends, so that what came so far is answered to its end. The next line
-/// opens another.
+/// Idle time on the input after which the request is closed, so that all its results arrive. The next line opens a new
+/// request.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Apply many writes from NDJSON, one per line.
@@ -88,10 +88,10 @@ pub(crate) async fn run(global: &Global, args: BatchArgs, out: &mut Output) -> O
     Ok(Exit::Done)
 }
 
-/// One line of the input, read or wrong.
+/// One input line, parsed or with its parse error.
 struct Line<T = Result<Parsed, String>> {
     origin: String,
-    /// Among the lines that are not empty, from 1 on.
+    /// Position among the non-empty lines, starting at 1.
     number: u64,
     read: T,
 }
@@ -107,7 +107,7 @@ impl Parsed {
     }
 }
 
-/// Reads lines on a thread of its own, since standard input blocks.
+/// Reads lines on a separate thread, because standard input blocks.
 fn lines(file: Option<PathBuf>) -> Result<mpsc::Receiver<Line>, Failure> {
     let path = file.filter(|path| path.as_os_str() != "-");
     let (name, source): (String, Box<dyn Read + Send>) = match path {
@@ -147,7 +147,7 @@ fn parse(text: &str) -> Result<Parsed, String> {
     Ok(Parsed { line, size })
 }
 
-/// Whether the line is a put without a base. Its value is not built.
+/// Returns true if the line is a put without a base. Does not build the value.
 fn is_plain_put(text: &str) -> bool {
     #[derive(serde::Deserialize)]
     struct Envelope {
@@ -171,11 +171,11 @@ async fn next_good(
     None
 }
 
-/// Where the lines go.
+/// The destination of a batch.
 struct Target<'a> {
     session: &'a Session,
     space: &'a str,
-    /// What makes them safe to send again.
+    /// The request ID that makes retries idempotent.
     id: Option<String>,
 }
 
@@ -189,13 +189,13 @@ impl Target<'_> {
     }
 
     fn large<'a>(&'a self, doc: &'a str, number: u64) -> LargePut<'a> {
-        // The id that the node gives this line in a batch.
+        // Use the ID that the node would give this line in a batch.
         let request_id = self.id.as_ref().map(|id| format!("{id}:{number}"));
         LargePut { client: &self.session.client, space: self.space, doc, request_id }
     }
 
-    /// Sends lines in one request until there are none for a while, and takes their results. A large put also ends
-    /// the request, and is returned unsent.
+    /// Sends lines in one request until the input is idle, and collects their results. A large put also ends the
+    /// request, and is returned unsent.
     async fn send(
         &self,
         first: Line<Parsed>,
@@ -225,8 +225,8 @@ impl Target<'_> {
                         }
                         Err(why) => wrong.push((line.origin, why)),
                     }
-                    // The node numbers what it gets: after a gap another request says where it goes on. What is
-                    // wrong is told between two requests.
+                    // The node numbers lines consecutively, so with a request ID a skipped line needs a new request
+                    // that states its first number. Parse errors are reported between requests.
                     if self.id.is_some() || wrong.len() == COMPLAINTS_MAX {
                         break;
                     }
@@ -242,7 +242,7 @@ impl Target<'_> {
             }
             Ok::<(), Failure>(())
         };
-        // Where no more answers come nothing makes room for further lines: the sending ends, too.
+        // If reading fails, nothing drains the in-flight queue, so sending must stop too.
         let outcome = tokio::try_join!(send, read);
         for (origin, why) in &wrong {
             tally.wrong(origin, why, out);
@@ -264,10 +264,10 @@ impl Target<'_> {
     }
 }
 
-/// Complaints printed one by one; the rest are counted.
+/// Maximum errors printed. The rest are only counted.
 const COMPLAINTS_MAX: usize = 50;
 
-/// What became of the lines.
+/// Totals of the lines' results.
 #[derive(Default)]
 struct Tally {
     written: u64,
@@ -285,7 +285,7 @@ impl Tally {
                 if !out.is_json() {
                     self.printed.print(|| {
                         out.rows(&[], [vec![name.to_owned(), heads.to_string()]])?;
-                        // Whoever sends line by line waits for each result.
+                        // An interactive caller waits for each result before sending the next line.
                         out.flush()
                     });
                 }

@@ -1,4 +1,4 @@
-//! `starling bench`
+//! `starling bench`: measures a running node's throughput and latency.
 
 mod histogram;
 mod workload;
@@ -20,19 +20,19 @@ use crate::output::{Output, note};
 use histogram::Histogram;
 use workload::Load;
 
-/// What every document of a bench is called below.
+/// Name prefix of all benchmark documents.
 const PREFIX: &str = "starling-bench/";
 
-/// Documents a bench works on.
+/// Number of documents in the working set.
 const DOCUMENTS: u64 = 1_000;
 
-/// Most clients: a node serves 512 requests at once, and others want some.
+/// Maximum clients: half of the 512 requests that a node serves concurrently.
 const CLIENTS_MAX: u64 = 256;
 
-/// Most passes over what a bench left.
+/// Maximum cleanup passes.
 const CLEAN_UP_PASSES_MAX: usize = 5;
 
-/// Longest bench. Its figures take the same memory however long it is; the history it leaves does not.
+/// Maximum duration. Measurements use constant memory, but the history left in the space keeps growing.
 const SECONDS_MAX: u64 = 600;
 
 /// Measure the throughput and latency of a running node.
@@ -57,7 +57,7 @@ pub(crate) struct BenchArgs {
     yes: bool,
 }
 
-/// What the clients of a bench do.
+/// The benchmark's request pattern.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Workload {
@@ -75,7 +75,7 @@ pub(crate) enum Workload {
 }
 
 pub(crate) fn run(global: &Global, args: &BenchArgs, out: &mut Output) -> Outcome {
-    // One thread would measure itself with many clients.
+    // With many clients, a single thread would be the bottleneck.
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::failed("cannot start").caused_by(&error))?;
     runtime.block_on(bench(global, args, out))
@@ -98,7 +98,7 @@ async fn bench(global: &Global, args: &BenchArgs, out: &mut Output) -> Outcome {
         measured = measure(&session, load, args) => Some(measured),
         _ = tokio::signal::ctrl_c() => None,
     };
-    // Whatever happened, nothing of it stays in sight.
+    // Clean up even after an error or Ctrl-C.
     let cleaned = clean_up(&session.client, &space, &prefix).await;
     if let Err(failure) = &cleaned {
         note(&format!(
@@ -117,7 +117,7 @@ async fn bench(global: &Global, args: &BenchArgs, out: &mut Output) -> Outcome {
     Ok(Exit::Done)
 }
 
-/// What a bench found. Times in microseconds; p50 and p99 within four percent.
+/// Benchmark results. Latencies are in microseconds; p50 and p99 are accurate to 4%.
 #[derive(Debug, Serialize)]
 struct Report {
     workload: Workload,
@@ -133,7 +133,7 @@ struct Report {
     first_error: Option<String>,
 }
 
-/// What one client, or all together, measured.
+/// Measurements of one client, or of all clients merged.
 #[derive(Default)]
 pub(super) struct Measured {
     times: Histogram,
@@ -143,7 +143,7 @@ pub(super) struct Measured {
 }
 
 impl Measured {
-    /// One request that did so many things.
+    /// Records one request that completed `things` operations.
     fn took(&mut self, time: Duration, things: u64) {
         self.times.add(u64::try_from(time.as_micros()).unwrap_or(u64::MAX));
         self.done += things;
@@ -199,7 +199,7 @@ async fn measure(session: &Session, load: Load, args: &BenchArgs) -> Result<Repo
     })
 }
 
-/// Makes the documents that are read.
+/// Creates the documents for the read workloads.
 async fn fill(client: &Client, load: &Load) -> Result<(), Failure> {
     let lines = (0..DOCUMENTS).map(|number| BatchLine::Put {
         doc: load.name(number),
@@ -220,8 +220,8 @@ async fn fill(client: &Client, load: &Load) -> Result<(), Failure> {
     }
 }
 
-/// Deletes what the bench made. A write that was under way when the bench was interrupted may land behind
-/// a first pass, so it ends with one that finds nothing.
+/// Deletes the benchmark's documents. A write in flight at an interrupt may commit after the first pass, so passes
+/// repeat until one finds nothing.
 async fn clean_up(client: &Client, space: &str, prefix: &str) -> Result<(), ClientError> {
     for _ in 0..CLEAN_UP_PASSES_MAX {
         if delete_below(client, space, prefix).await? == 0 {
@@ -231,7 +231,7 @@ async fn clean_up(client: &Client, space: &str, prefix: &str) -> Result<(), Clie
     Ok(())
 }
 
-/// Deletes every document below a prefix; how many there were.
+/// Deletes every document under a prefix and returns the count.
 async fn delete_below(client: &Client, space: &str, prefix: &str) -> Result<u64, ClientError> {
     let mut pages = Pages::new(client, space, Some(prefix), false, None);
     let mut count = 0;
@@ -247,7 +247,7 @@ async fn delete_below(client: &Client, space: &str, prefix: &str) -> Result<u64,
     Ok(count)
 }
 
-/// For people; programs get microseconds.
+/// Formats microseconds as milliseconds for the table. JSON output keeps microseconds.
 fn milliseconds(micros: u64) -> String {
     format!("{:.3}", Duration::from_micros(micros).as_secs_f64() * 1_000.0)
 }

@@ -1,4 +1,4 @@
-//! `starling blame`
+//! `starling blame`: shows who wrote each value of a document.
 
 use std::io;
 
@@ -13,7 +13,7 @@ use crate::connect::Session;
 use crate::failure::Outcome;
 use crate::output::{Colour, Output};
 
-/// Values asked for at once.
+/// Values requested per page.
 const PAGE_ITEMS: u32 = 1_000;
 
 /// Show who wrote each value of a document.
@@ -34,7 +34,7 @@ pub(crate) struct BlameArgs {
 }
 
 impl BlameArgs {
-    /// What to ask for first.
+    /// Returns the query for the first page.
     pub(crate) fn query(&self) -> BlameQuery {
         BlameQuery { pointer: self.pointer.clone(), at: self.at.clone(), skip: None, limit: Some(PAGE_ITEMS) }
     }
@@ -60,7 +60,7 @@ pub(crate) async fn run(global: &Global, args: BlameArgs, out: &mut Output) -> O
     Ok(Exit::Done)
 }
 
-/// Prints the values as their pages come.
+/// Prints values page by page.
 #[derive(Default)]
 pub(crate) struct Printer {
     seen: u64,
@@ -68,7 +68,7 @@ pub(crate) struct Printer {
 }
 
 impl Printer {
-    /// One page; whether another follows, which the query then asks for.
+    /// Prints one page and advances `query`. Returns true if another page follows.
     pub(crate) fn page(
         &mut self,
         page: BlamePage,
@@ -83,7 +83,7 @@ impl Printer {
             self.item(item, out)?;
             self.seen += 1;
         }
-        // The rest is read at the same heads, so that what changes meanwhile shifts nothing.
+        // Read later pages at the same heads, so that concurrent writes do not shift the offsets.
         query.at = Some(page.heads.to_string());
         query.skip = page.next;
         out.flush()?;

@@ -1,4 +1,4 @@
-//! `starling charter`
+//! `starling charter`: lists the statements of a space's charter.
 
 use clap::Args;
 use starling_api::ExitCode as Exit;

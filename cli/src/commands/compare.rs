@@ -1,4 +1,4 @@
-//! `starling compare`
+//! `starling compare`: shows which changes differ between this node and others.
 
 use std::io;
 use std::time::Duration;
@@ -69,7 +69,7 @@ fn exit(items: &[Compared]) -> Exit {
     }
 }
 
-/// Whether the first of several words is a document.
+/// Splits the arguments into an optional leading document name and the nodes.
 async fn doc_and_nodes(
     session: &Session,
     space: &str,
@@ -99,7 +99,7 @@ fn answers_to(member: &Member, text: &str) -> bool {
 
 async fn is_document(session: &Session, space: &str, name: &str) -> Result<bool, ClientError> {
     let query = ListQuery { prefix: Some(name.to_owned()), limit: Some(1), ..ListQuery::default() };
-    // In order of name the document itself comes before those that only begin like it.
+    // Names are sorted, so an exact match comes before longer names with this prefix.
     let page = session.client.documents(space, &query).await?;
     Ok(page.items.first().is_some_and(|first| first.name == name))
 }
@@ -129,7 +129,7 @@ fn print(item: &Compared, out: &mut Output) -> io::Result<()> {
     }
 }
 
-/// What will become of what differs.
+/// Returns notes on how sync will handle the differences.
 fn prospects(told: &Told) -> Vec<&'static str> {
     let forked = |found: &&DifferingRun| found.kind == DifferenceKind::Forked;
     let forks = told.differences.iter().filter(forked).count();
@@ -163,7 +163,7 @@ fn charter(told: &Told, item: &Compared, out: &mut Output) -> io::Result<()> {
     )
 }
 
-/// Between which states, and at which cost.
+/// Describes the commits that were compared, and the bytes and time used.
 fn taken(told: &Told) -> String {
     let span = |span: &starling_api::compare::Span| {
         if span.from == span.to {
@@ -182,7 +182,7 @@ fn taken(told: &Told) -> String {
     )
 }
 
-/// The commit in a position.
+/// Extracts the commit number from a position.
 fn short(position: &str) -> String {
     position.rsplit('-').next().unwrap_or(position).to_owned()
 }
@@ -220,7 +220,7 @@ fn print_difference(found: &DifferingRun, item: &Compared, out: &mut Output) -> 
     ])
 }
 
-/// The changes from one number, without it, to another.
+/// Formats the sequence numbers from `from` (exclusive) to `to` (inclusive).
 fn changes(from: u64, to: u64) -> String {
     let first = from + 1;
     if first == to { format!("change {to}") } else { format!("changes {first} to {to}") }

@@ -1,4 +1,4 @@
-//! `starling completions`
+//! `starling completions`: prints a shell completion script.
 
 use clap::Args;
 use clap_complete::Shell;

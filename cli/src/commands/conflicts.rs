@@ -1,4 +1,4 @@
-//! `starling conflicts`
+//! `starling conflicts`: lists values with conflicting concurrent writes.
 
 use std::io;
 
@@ -49,7 +49,7 @@ pub(crate) async fn run(global: &Global, args: ConflictsArgs, out: &mut Output) 
     Ok(Exit::Done)
 }
 
-/// One record a conflict in JSON; one line a value otherwise, the shown one first.
+/// Prints a conflict as one JSON record, or as one line per value with the winner first.
 fn print(item: &DocumentConflict, out: &mut Output) -> io::Result<()> {
     if out.is_json() {
         return out.json_line(item);

@@ -1,4 +1,4 @@
-//! `starling demo`
+//! `starling demo`: the flags of the demo, which is implemented in `crate::demo`.
 
 use clap::Args;
 

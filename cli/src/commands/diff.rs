@@ -1,4 +1,4 @@
-//! `starling diff`
+//! `starling diff`: compares two versions of a document.
 
 use std::io;
 
@@ -45,7 +45,7 @@ pub(crate) async fn run(global: &Global, args: DiffArgs, out: &mut Output) -> Ou
     Ok(Exit::Done)
 }
 
-/// A JSON Patch in JSON, else the places in order.
+/// Prints the differences in order, as a JSON Patch if the output is JSON.
 pub(crate) fn print_all(diff: &Diff, out: &mut Output) -> io::Result<()> {
     if out.is_json() {
         let patch = diff.patch.iter().map(|found| Difference { before: None, ..found.clone() });
@@ -54,7 +54,7 @@ pub(crate) fn print_all(diff: &Diff, out: &mut Output) -> io::Result<()> {
     diff.patch.iter().try_for_each(|found| print(found, out))
 }
 
-/// What is gone on one line, what is new on the next; in a pipe, too.
+/// Prints the old value on one line and the new value on the next, on terminals and pipes alike.
 fn print(found: &Difference, out: &mut Output) -> io::Result<()> {
     let path = if found.path.is_empty() { "/" } else { &found.path };
     let side = |sign: &str, value: &serde_json::Value| format!("{sign} {path}  {value}");

@@ -1,4 +1,4 @@
-//! `starling doctor`
+//! `starling doctor`: diagnoses a node, its host and its peers.
 
 pub(crate) mod check;
 pub(crate) mod online;
@@ -27,14 +27,14 @@ use check::{Check, Kind, State};
 use offline::doctor::Directory;
 use reach::{Prober, Target};
 
-/// Fewest columns that a text is fitted into beside its check.
+/// Minimum width for printing a message beside its check name.
 const TEXT_COLUMNS_MIN: usize = 40;
 
-/// Addresses tried at most; a fleet's doctor asks about the first ones.
+/// Maximum addresses probed. In a large fleet the rest are skipped.
 const TARGETS_MAX: usize = 32;
 
-/// How long the node may take for each answer, unless addresses are given longer: one that works takes
-/// milliseconds, on a host that is far too busy a second or two.
+/// Timeout for each request to the node, unless `--timeout` is longer. A healthy node responds in milliseconds, or in a
+/// second or two on an overloaded host.
 const NODE_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Diagnose problems with this node, its host and its peers.
@@ -51,10 +51,10 @@ pub(crate) struct DoctorArgs {
     timeout: Duration,
 }
 
-/// All of it, for programs.
+/// The results of all checks, also used as JSON output.
 #[derive(Serialize)]
 struct Report {
-    /// Whether a node answered, so that its own view is in the checks.
+    /// True if the node responded, so that the checks include its status.
     running: bool,
     checks: Vec<Check>,
     failed: usize,
@@ -92,7 +92,7 @@ fn targets(addresses: &[String]) -> Result<Vec<Target>, Failure> {
     Ok(targets)
 }
 
-/// A running node: what it says, what its directory says if that is at hand, and who can be reached.
+/// Checks a running node: its status, its data directory if accessible, and the reachability of its peers.
 async fn running(
     session: Session,
     asked: Vec<Target>,
@@ -109,7 +109,7 @@ async fn running(
                 .mended_by("restart the node; acknowledged writes are safe on disk");
             return Ok(without_word(node, own_directory(&address), asked, prober).await);
         }
-        // As where its disk fails, which is when somebody asks.
+        // This happens when the disk fails, which is a likely reason to run `doctor`.
         Err(ClientError::Refused(problem)) => {
             let node = check::ANSWERS
                 .failed(format!("{address} responds but cannot report its status: {}", problem.detail))
@@ -120,7 +120,7 @@ async fn running(
     };
     let mut spaces = Vec::new();
     for space in &status.spaces {
-        // A space that is being joined has no members to tell of yet.
+        // A space that is still being joined has no member list.
         spaces.push((space, client.members(&space.id).await.unwrap_or_else(|_| MemberList::default())));
     }
     let mut checks = vec![check::ANSWERS.ok(format!("{address} responded in {} ms", took.as_millis()))];
@@ -153,7 +153,7 @@ async fn running(
     Ok(Report { running: true, ..report(checks, path) })
 }
 
-/// What the node says of itself and its peers, and how long the first took.
+/// Fetches the node's status and peers, and times the status request.
 async fn told(client: &Client) -> Result<(Status, Duration, PeerList), ClientError> {
     let began = Instant::now();
     let status = client.status().await?;
@@ -167,7 +167,7 @@ async fn mdns_enabled(client: &Client) -> Option<bool> {
     metrics.lines().find_map(|line| line.strip_prefix("starling_mdns_enabled ")).map(|value| value == "1")
 }
 
-/// The directory whose socket that is, when it is a node's.
+/// Returns the socket's parent directory if that is a data directory.
 fn own_directory(address: &NodeAddress) -> Option<&Path> {
     match address {
         NodeAddress::Unix(path) => path.parent().filter(|directory| offline::doctor::is_of_a_node(directory)),
@@ -175,7 +175,7 @@ fn own_directory(address: &NodeAddress) -> Option<&Path> {
     }
 }
 
-/// A node that does not run, or that this user may not ask.
+/// Checks a node that is stopped, or whose socket this user cannot access.
 async fn stopped(
     global: &Global,
     failure: Failure,
@@ -194,9 +194,9 @@ async fn stopped(
     Ok(without_word(node, path, asked, prober).await)
 }
 
-/// What files and the network tell where the node itself says nothing; `node` says why.
+/// Runs the file and network checks when the node's status is unavailable. `node` reports the reason.
 async fn without_word(node: Check, path: Option<&Path>, asked: Vec<Target>, prober: &Prober) -> Report {
-    // Store and ports of a node that may run are in use, which would look like a fault.
+    // Skip the store and ports if the node may be running: being in use would look like a fault.
     let is_stopped = node.state == State::Warning;
     let (mut checks, mut seeds) = (vec![node], asked);
     if let Some(directory) = path.map(Directory::new) {
@@ -219,7 +219,7 @@ async fn without_word(node: Check, path: Option<&Path>, asked: Vec<Target>, prob
     report(checks, path)
 }
 
-/// Why nobody answers at a socket.
+/// Diagnoses an API socket that did not respond.
 fn socket(path: &Path) -> Check {
     let error = match std::os::unix::net::UnixStream::connect(path) {
         Ok(_) => return check::ANSWERS.ok(format!("a process is listening on {}", path.display())),
@@ -237,7 +237,7 @@ fn socket(path: &Path) -> Check {
     }
 }
 
-/// All of it; `path` is the directory that commands name, where it is known.
+/// Builds the report. `path`, if known, replaces `DIR` in the suggested commands.
 fn report(mut checks: Vec<Check>, path: Option<&Path>) -> Report {
     if let Some(path) = path {
         checks.iter_mut().for_each(|check| check.name_directory(path));
@@ -268,7 +268,7 @@ fn print(report: &Report, out: &mut Output) -> io::Result<()> {
     ))
 }
 
-/// One check for a person: nothing is cut off, for what stands last is often what helps.
+/// Prints one check on a terminal. Messages are wrapped, not truncated, because the end often matters most.
 fn print_check(check: &Check, out: &mut Output) -> io::Result<()> {
     let colour = match check.state {
         State::Ok => Colour::Green,
@@ -279,7 +279,7 @@ fn print_check(check: &Check, out: &mut Output) -> io::Result<()> {
     let head = format!("{:names$}  ", check.check);
     let state = format!("{:<9}", check.state.name());
     let beside = state.len() + head.chars().count();
-    // In a narrow terminal the text stands below, where there is room for it.
+    // On a narrow terminal the message goes below the check name.
     let indent = if out.columns() < beside + TEXT_COLUMNS_MIN { 2 } else { beside };
     let next = check.command.as_ref().map(|command| format!("next: {command}"));
     let room = out.columns().saturating_sub(indent);

@@ -1,7 +1,6 @@
-//! `starling edit`
+//! `starling edit`: edits a document in the user's editor.
 //!
-//! Promises: what was saved in the editor is written, or it is said in which file it is, whatever fails and whoever
-//! presses Ctrl-C.
+//! A saved edit is never lost. After any failure or Ctrl-C, the error names the file that holds it.
 
 use std::fs;
 use std::io;
@@ -42,7 +41,7 @@ pub(crate) async fn run(global: &Global, args: EditArgs, out: &mut Output) -> Ou
         Err(error) => return Err(error.into()),
     };
     let before = pretty(found.as_ref())?;
-    // Of very many heads the node tells none: then the document must still be what was opened.
+    // The node omits the heads if there are too many. In that case require an unchanged ETag.
     let (base, if_etag) = match found {
         Some(found) if found.etag.is_none() => {
             return Err(Failure::usage("an expiring entry cannot be edited").next("use `starling put --ttl`"));
@@ -54,12 +53,12 @@ pub(crate) async fn run(global: &Global, args: EditArgs, out: &mut Output) -> Ou
     let unmade = |error: io::Error| Failure::failed("cannot create a temporary file").caused_by(&error);
     let file = tempfile::Builder::new().prefix("starling-").suffix(".json").tempfile().map_err(unmade)?;
     fs::write(file.path(), &before).map_err(unmade)?;
-    // A document that was not there when it was opened must not be there now: else two texts would mix.
+    // A document that was absent when the editor opened must still be absent, or two versions would be mixed.
     let options = WriteOptions {
         if_absent: base.is_none() && if_etag.is_none(),
         base,
         if_etag,
-        // For whoever writes the kept file by hand: see `kept`.
+        // Makes a manual retry from the saved file idempotent: see `kept`.
         request_id: file.path().file_stem().map(|stem| stem.to_string_lossy().into_owned()),
         confirm: args.confirm.into(),
         ..WriteOptions::default()
@@ -78,7 +77,7 @@ pub(crate) async fn run(global: &Global, args: EditArgs, out: &mut Output) -> Ou
     }
 }
 
-/// Opens the editor and writes what was saved in it; nothing where that is what was there before.
+/// Opens the editor and writes the saved text. Returns `None` if the text is unchanged.
 async fn edit(
     session: &Session,
     space: &str,
@@ -118,16 +117,16 @@ async fn open_editor(file: &Path) -> Result<(), Failure> {
     let editor = said("VISUAL").or_else(|| said("EDITOR")).unwrap_or_else(|| "vi".to_owned());
     let not_run =
         |error: io::Error| Failure::failed(format!("cannot run the editor `{editor}`")).caused_by(&error);
-    // The terminal sends these to all that runs on it, and only the editor knows what they mean there. Once heard they
-    // no longer end this process.
+    // The terminal sends these signals to the whole foreground group, but they are meant for the editor. Registering a
+    // handler stops them from ending this process.
     for kind in [SignalKind::interrupt(), SignalKind::quit()] {
         drop(signal(kind).map_err(not_run)?);
     }
-    // Nor the shell; the editor itself does not inherit that.
+    // The trap protects the shell too. The editor does not inherit it.
     let line = format!("trap : INT QUIT; {editor} \"$1\"");
     let ended = Command::new("sh").arg("-c").arg(line).arg("sh").arg(file).status().await.map_err(not_run)?;
-    // One that came just before the end may not have been noticed yet. Whoever listens from now on must not hear it.
-    // Signals are noticed in order, so one sent to this process marks the point.
+    // A signal sent just before the editor exited may still be pending, and later listeners must not receive it.
+    // Signals are handled in order, so send one to this process and wait for it as a barrier.
     let mut quit = signal(SignalKind::quit()).map_err(not_run)?;
     kill_process(getpid(), Signal::QUIT).map_err(|error| not_run(error.into()))?;
     quit.recv().await;
@@ -146,10 +145,10 @@ fn interrupted(why: &str) -> Failure {
     Failure::new(Exit::Interrupted, "interrupted", "the edit was interrupted").because(why)
 }
 
-/// The failure, where the text that could not be written is, and how it is written.
+/// Keeps the edited file, and adds its path and a retry command to the failure.
 fn kept(failure: Failure, file: tempfile::NamedTempFile, doc: &str, options: &WriteOptions) -> Failure {
-    // Without its base the text would take back what others write meanwhile. With it a list or a counter would
-    // grow twice where the node has written it already, if the request had no name.
+    // Without `--base` the retry would undo concurrent writes. With it, `--request-id` is needed too: if the first
+    // write did commit, list insertions and increments would otherwise apply twice.
     let as_edited = match (&options.base, &options.request_id) {
         (Some(base), Some(id)) => format!(" --base {base} --request-id {id}"),
         _ => String::new(),

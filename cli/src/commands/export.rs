@@ -1,4 +1,4 @@
-//! `starling export`
+//! `starling export`: writes documents to standard output or a directory.
 
 mod files;
 
@@ -46,7 +46,7 @@ pub(crate) struct ExportArgs {
     dir: Option<PathBuf>,
 }
 
-/// The shape of an export.
+/// The format of an export.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 enum ExportFormat {
     /// One object with a key per document, or one file per document with --dir.
@@ -91,7 +91,7 @@ pub(crate) async fn run(global: &Global, args: ExportArgs, out: &mut Output) -> 
             for (item, content) in group.iter().zip(contents) {
                 match content {
                     Ok(content) => sink.document(&item.document.name, content)?,
-                    // It was deleted since it was listed.
+                    // The document was deleted after it was listed.
                     Err(error) if is_gone(&error) => {}
                     Err(error) => return Err(error.into()),
                 }
@@ -138,26 +138,26 @@ impl ExportArgs {
     }
 }
 
-/// What an export needs of each document.
+/// The representation to read for each document.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wanted {
     Value,
     Automerge,
 }
 
-/// What of a document is written.
+/// One document's exported content.
 pub(crate) enum Content {
     Value(Value),
     Automerge(Vec<u8>),
 }
 
-/// Where documents go, one after the other.
+/// The destination of an export, written one document at a time.
 pub(crate) struct Sink<'a> {
     format: ExportFormat,
     directory: Option<Directory>,
     out: &'a mut Output,
     count: u64,
-    /// The files that were written: they are what was asked for, and not that somebody reads their names.
+    /// Prints the file names. The export continues if standard output is closed, because the files are its result.
     printed: Printed,
 }
 
@@ -213,7 +213,7 @@ impl<'a> Sink<'a> {
     }
 }
 
-/// The line of a batch that writes the document.
+/// Returns the batch line that writes the document.
 fn line(name: &str, value: Value) -> Result<String, Failure> {
     serde_json::to_string(&BatchLine::Put { doc: name.to_owned(), value, base: None }).map_err(not_json)
 }

@@ -1,4 +1,4 @@
-//! `starling forks`
+//! `starling forks`: lists proven forks and exports their proofs.
 
 use std::fs::OpenOptions;
 use std::io::{self, Write};
@@ -37,7 +37,7 @@ pub(crate) struct ForksArgs {
 }
 
 impl ForksArgs {
-    /// What to ask for first.
+    /// Returns the query for the first page.
     pub(crate) fn query(&self) -> ForksQuery {
         ForksQuery { doc: self.doc.clone(), after: None }
     }
@@ -60,11 +60,11 @@ pub(crate) async fn run(global: &Global, args: ForksArgs, out: &mut Output) -> O
     printer.end(out)
 }
 
-/// Prints or keeps forks as their pages come.
+/// Prints forks page by page, and keeps a proof for `--export`.
 pub(crate) struct Printer<'a> {
     args: &'a ForksArgs,
     found: u64,
-    /// What is to be written, of the first fork.
+    /// The first matching fork, if `--export` was given.
     proof: Option<ForkItem>,
     ended: bool,
 }
@@ -74,7 +74,7 @@ impl<'a> Printer<'a> {
         Self { args, found: 0, proof: None, ended: false }
     }
 
-    /// Whether another page is wanted.
+    /// Returns true if another page is needed.
     pub(crate) fn asks(&self) -> bool {
         !self.ended
     }
@@ -148,7 +148,7 @@ impl<'a> Printer<'a> {
     }
 }
 
-/// The bytes that hex digits stand for.
+/// Decodes a hex string.
 fn bytes(hex: &str) -> Option<Vec<u8>> {
     let pairs = hex.as_bytes().chunks(2);
     pairs.map(|pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()).collect()

@@ -1,4 +1,4 @@
-//! `starling get`
+//! `starling get`: prints a document or one of its values.
 
 use std::io;
 
@@ -77,7 +77,7 @@ pub(crate) fn print(args: &GetArgs, document: &Document, out: &mut Output) -> io
     }
 }
 
-/// What a special form holds; any other value as it is.
+/// Unwraps a special form. Other values are returned unchanged.
 fn plain(value: &Value) -> &Value {
     let mut members = value.as_object().into_iter().flatten();
     match (members.next(), members.next()) {

@@ -1,4 +1,4 @@
-//! `starling grant`
+//! `starling grant`: gives a member a role.
 
 use clap::Args;
 use starling_api::ExitCode as Exit;

@@ -1,4 +1,4 @@
-//! `starling history`
+//! `starling history`: lists the changes to one or all documents.
 
 use std::io;
 
@@ -13,7 +13,7 @@ use crate::connect::Session;
 use crate::failure::Outcome;
 use crate::output::{Colour, Output, note};
 
-/// Changes asked for at once.
+/// Changes requested per page.
 const PAGE_ITEMS: u64 = 1_000;
 
 /// List the changes to one or all documents, newest first.
@@ -38,7 +38,7 @@ pub(crate) struct HistoryArgs {
 }
 
 impl HistoryArgs {
-    /// What to ask for first.
+    /// Returns the query for the first page.
     pub(crate) fn query(&self) -> HistoryQuery {
         HistoryQuery {
             author: self.author.clone(),
@@ -77,12 +77,12 @@ pub(crate) async fn run(global: &Global, args: HistoryArgs, out: &mut Output) ->
     Ok(Exit::Done)
 }
 
-/// Prints a history as its pages come.
+/// Prints a history page by page.
 pub(crate) struct Printer {
     left: u64,
     seen: u64,
     ended: bool,
-    /// Lines name the document when there may be several.
+    /// True if the history covers all documents, so that each line must name its document.
     several: bool,
     late: LateChanges,
 }
@@ -98,7 +98,7 @@ impl Printer {
         }
     }
 
-    /// Whether another page is wanted, with its size put into the query.
+    /// Sets the page size in `query`. Returns true if another page is needed.
     pub(crate) fn asks(&self, query: &mut HistoryQuery) -> bool {
         query.limit = u32::try_from(self.left.min(PAGE_ITEMS)).ok();
         !self.ended && self.left > 0
@@ -157,12 +157,12 @@ impl Printer {
     }
 }
 
-/// What a person calls the author.
+/// Returns the author's name, or its key if it has no name.
 pub(crate) fn name(writer: &Writer, out: &Output) -> String {
     writer.author_name.clone().unwrap_or_else(|| out.id(&writer.author))
 }
 
-/// What a change did, a line each.
+/// Describes a change, one line per edit.
 pub(crate) fn words(item: &ChangeItem) -> impl Iterator<Item = String> + '_ {
     let deleted = item.deletes.then(|| "delete the document".to_owned());
     let deeds = item.did.iter().filter(|_| !item.deletes).map(word);

@@ -1,4 +1,4 @@
-//! `starling id`
+//! `starling id`: prints the node's key, peer ID and addresses.
 
 use std::io;
 
@@ -26,12 +26,12 @@ enum IdCommand {
     Rotate(offline::rotate::RotateArgs),
 }
 
-/// What tells this node from every other.
+/// The output of `starling id`.
 #[derive(Serialize)]
 struct Identification {
     key: String,
     peer_id: String,
-    /// Where others reach it; known only while it runs.
+    /// The node's addresses. Empty unless it is running.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     addresses: Vec<String>,
 }
@@ -49,7 +49,7 @@ pub(crate) async fn run(global: &Global, args: &IdArgs, out: &mut Output) -> Out
         Err(failure) if !offline::none_runs(global, &failure) => return Err(failure),
         Err(failure) => {
             let directory = data_directory(global)?;
-            // Beside a node that is closed to this user a key that is made now would be the wrong answer.
+            // A node is running that this user cannot access. Creating a key now would print the wrong identity.
             if failure.exit() == Exit::NotAllowed && offline::id::known(&directory)?.is_none() {
                 return Err(failure);
             }

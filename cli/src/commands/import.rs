@@ -1,4 +1,4 @@
-//! `starling import`
+//! `starling import`: sends the records that `crate::import` reads to a node.
 
 mod large;
 
@@ -22,21 +22,21 @@ use crate::import::{Fault, FileFormat, Item, Naming, Origin, Reader, Record, Sou
 use crate::output::{Output, Printed, note, progress};
 pub(crate) use large::LargePut;
 
-/// Records sent in one batch request, and their size: what one import holds in memory.
+/// Maximum records and bytes per batch request. These bound an import's memory.
 const BATCH_RECORDS_MAX: usize = 500;
 const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// How often records that the node was too busy for are sent again, and after which pause.
+/// Maximum retries, and the delay between them, for records rejected by a busy node.
 const BUSY_TRIES_MAX: usize = 20;
 const BUSY_PAUSE: Duration = Duration::from_millis(250);
 
-/// Complaints printed one by one; the rest are counted.
+/// Maximum errors printed. The rest are only counted.
 const COMPLAINTS_MAX: usize = 50;
 
-/// What to do after an import that is not whole.
+/// The hint after an incomplete import.
 const AGAIN: &str = "run the import again; unchanged documents are not rewritten";
 
-/// Skipped files that are named; the rest are counted.
+/// Maximum skipped files listed by name. The rest are only counted.
 const SKIPPED_NAMED_MAX: usize = 5;
 
 /// Import documents from files, directories, or a dump of etcd or Consul.
@@ -185,7 +185,7 @@ impl Sender<'_> {
         result.outcome.err().filter(is_no_room).map_or(Ok(()), |problem| Err(tally.stopped(&problem)))
     }
 
-    /// Sends one batch, and what the node was too busy for again.
+    /// Sends one batch, and retries the records that the node was too busy for.
     async fn send_batch(
         &self,
         mut batch: Vec<Record>,
@@ -218,7 +218,7 @@ impl Sender<'_> {
                     Err(problem) if problem.status == Code::Busy.status() && tries < BUSY_TRIES_MAX => {
                         again.push(record);
                     }
-                    // The last record of a name stays the last.
+                    // Keep records of the same name in order, so that the last one wins.
                     _ if again.iter().any(|earlier| earlier.name == record.name) => again.push(record),
                     _ => {
                         self.bar.inc(1);
@@ -239,7 +239,7 @@ impl Sender<'_> {
     }
 }
 
-/// What became of the records.
+/// Totals of the records' results.
 #[derive(Default)]
 struct Tally {
     written: u64,
@@ -313,7 +313,7 @@ impl Tally {
         }
     }
 
-    /// Tells a program what became of one record.
+    /// Prints one record's result if the output is JSON.
     fn tell(&mut self, out: &mut Output, told: impl FnOnce() -> Value) {
         if out.is_json() {
             self.printed.print(|| out.json_line(&told()));
@@ -331,7 +331,7 @@ impl Tally {
         }
     }
 
-    /// The end of an import for which the node has no room: all further records would be refused, too.
+    /// Returns the failure that aborts an import when storage is full, since all further records would fail too.
     fn stopped(&self, problem: &Problem) -> Failure {
         let what = format!("the import stopped after {}", counted(self.written, "document"));
         let remedy = problem.hint.as_ref().map_or_else(String::new, |hint| format!("{hint}; then "));

@@ -1,4 +1,4 @@
-//! `starling inc`
+//! `starling inc`: adds to a counter.
 
 use clap::Args;
 use starling_api::document::Operation;

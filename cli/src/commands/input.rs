@@ -1,6 +1,6 @@
-//! Text that a command is given: as an argument, from a file, or on standard input.
+//! Reads a command's input from an argument, a file or standard input.
 //!
-//! Promises: bounded reading, and errors that name where the text came from. Leaves out: judging it.
+//! Reads are bounded, and errors name the source. The node validates the content.
 
 use std::fs::File;
 use std::io::{IsTerminal, Read};
@@ -12,11 +12,11 @@ use crate::failure::Failure;
 use crate::import::{standard_json, steps};
 use crate::output::note;
 
-/// Largest document body that is sent: what a node reads, which is one change (1 MiB) and its envelope.
-/// A node refuses a longer one before it has arrived, and that answer can get lost on the way back.
+/// Maximum document body, equal to the node's limit: one change (1 MiB) and its envelope. The node rejects a longer
+/// body before the upload ends, and that response can get lost.
 pub(crate) const BODY_BYTES_MAX: u64 = steps::BODY_BYTES_MAX as u64;
 
-/// The text that `ARGUMENT|@FILE|-` means; no argument means standard input. Comments and trailing commas
+/// Reads the text of an `ARGUMENT|@FILE|-` argument, or standard input if there is none. Comments and trailing commas
 /// are removed from a file or standard input.
 pub(crate) fn argument(argument: Option<&str>) -> Result<String, Failure> {
     match argument {
@@ -38,7 +38,8 @@ pub(crate) fn argument(argument: Option<&str>) -> Result<String, Failure> {
     }
 }
 
-/// One JSON value that `ARGUMENT|@FILE|-` means; `usage` shows how a string is written.
+/// Reads one JSON value from an `ARGUMENT|@FILE|-` argument. `usage` is an example of string quoting for the error
+/// hint.
 pub(crate) fn value(argument: &str, usage: &str) -> Result<serde_json::Value, Failure> {
     let text = self::argument(Some(argument))?;
     crate::import::strict_json(&text).map_err(|why| {
@@ -47,7 +48,7 @@ pub(crate) fn value(argument: &str, usage: &str) -> Result<serde_json::Value, Fa
     })
 }
 
-/// All text of a source, up to a limit.
+/// Reads all of `source`. Fails if it is longer than `most` bytes.
 pub(crate) fn text(source: impl Read, name: &str, most: u64) -> Result<String, Failure> {
     let mut bytes = Vec::new();
     Utf8Reader::new(source)

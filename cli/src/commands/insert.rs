@@ -1,4 +1,4 @@
-//! `starling insert`
+//! `starling insert`: inserts an element into a list.
 
 use clap::Args;
 use starling_api::document::Operation;

@@ -1,4 +1,4 @@
-//! `starling invite`
+//! `starling invite`: creates a ticket for joining a space.
 
 mod manage;
 
@@ -40,10 +40,10 @@ pub(crate) struct InviteArgs {
     key: AdminKeyArgs,
 }
 
-/// How long a ticket is good for.
+/// A ticket's validity period.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Lifetime {
-    /// From when it is made.
+    /// Counted from the ticket's creation.
     For(Duration),
     Endless,
 }
@@ -112,7 +112,7 @@ pub(crate) async fn run(global: &Global, args: InviteArgs, out: &mut Output) -> 
     Ok(Exit::Done)
 }
 
-/// Whom the ticket lets in, and until when.
+/// Describes a ticket's role, number of uses and expiry.
 fn reach(invite: &CreateInvite) -> String {
     let hosts = match invite.uses {
         Some(1) => "one host".to_owned(),

@@ -1,4 +1,4 @@
-//! `starling join`
+//! `starling join`: joins a space with a ticket.
 
 use std::time::{Duration, Instant};
 
@@ -15,9 +15,9 @@ use crate::output::{Output, hint, note};
 /// Longest ticket that is read from standard input.
 const TICKET_BYTES_MAX: u64 = 64 * 1024;
 
-/// How long a member is waited for that witnesses the join: with one in reach it takes a moment.
+/// Timeout for a member to witness the join. A reachable member responds much sooner.
 const WITNESS_TIME_MAX: Duration = Duration::from_secs(5);
-/// Between two looks.
+/// Polling interval.
 const LOOK_PAUSE: Duration = Duration::from_millis(100);
 
 /// Join a space with a ticket.
@@ -67,8 +67,8 @@ pub(crate) async fn run(global: &Global, args: JoinArgs, out: &mut Output) -> Ou
     Ok(Exit::Done)
 }
 
-/// Waits a little for a member to witness the join; why one refused, if one did. Who only does not know the invite
-/// yet does not refuse it.
+/// Waits briefly for a member to witness the join, and returns the reason if one refused it. A member that has not yet
+/// received the invite does not count as refusing.
 async fn witnessed(session: &Session, joined: &mut Joined) -> Result<Option<String>, Failure> {
     let give_up = Instant::now() + WITNESS_TIME_MAX;
     while joined.state == JoinState::Joining {

@@ -1,4 +1,4 @@
-//! `starling log-level`
+//! `starling log-level`: shows or changes a running node's log filter.
 
 use clap::Args;
 use starling_api::ExitCode as Exit;

@@ -1,4 +1,4 @@
-//! `starling ls`
+//! `starling ls`: lists documents and expiring entries.
 
 use clap::Args;
 use serde_json::json;
@@ -65,7 +65,7 @@ pub(crate) async fn run(global: &Global, args: LsArgs, out: &mut Output) -> Outc
     Ok(Exit::Done)
 }
 
-/// Prints a listing as its pages come.
+/// Prints a listing page by page.
 pub(crate) struct Printer {
     long: bool,
     count: bool,
@@ -79,7 +79,7 @@ impl Printer {
         Self { long: args.long, count: args.count, values: args.values, seen: 0, rows: Vec::new() }
     }
 
-    /// One page. A table on a terminal is held until the end, because its columns need every row.
+    /// Prints one page. On a terminal the table is buffered until the end, because column widths depend on every row.
     pub(crate) fn page(&mut self, items: Vec<Item>, out: &mut Output) -> std::io::Result<()> {
         for item in items {
             self.seen += 1;

@@ -1,4 +1,4 @@
-//! `starling man`
+//! `starling man`: writes the manual pages.
 
 use std::path::PathBuf;
 
@@ -34,7 +34,7 @@ pub(crate) fn run(args: &ManArgs, mut command: clap::Command, out: &mut Output) 
     Ok(Exit::Done)
 }
 
-/// The page of a command and those of the commands below it, under their file names.
+/// Renders the pages of a command and its subcommands, with their file names.
 fn pages(command: &clap::Command) -> Result<Vec<(String, Vec<u8>)>, Failure> {
     let mut pages = Vec::new();
     let page = clap_mangen::Man::new(command.clone());

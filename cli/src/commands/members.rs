@@ -1,4 +1,4 @@
-//! `starling members`
+//! `starling members`: lists the members of a space and their states.
 
 use std::io;
 
@@ -43,7 +43,7 @@ pub(crate) struct MembersArgs {
     state: Option<String>,
 }
 
-/// Columns that a narrow terminal does without, the first named first.
+/// Columns to drop on a narrow terminal, in order.
 const SPARE: [&str; 8] =
     ["addresses", "key", "version", "documents", "clock", "changes", "round trip", "role"];
 
@@ -62,7 +62,7 @@ pub(crate) async fn run(global: &Global, args: MembersArgs, out: &mut Output) ->
     Ok(Exit::Done)
 }
 
-/// The members as rows.
+/// Prints the members as a table.
 pub(crate) fn print(members: &[Member], out: &mut Output) -> io::Result<()> {
     let header = [
         "name",

@@ -1,25 +1,25 @@
-//! States of a document as people name them: heads, beginnings of heads, times, and how long ago.
+//! Parses arguments that select a document version: heads, head prefixes, times and ages.
 
 use jiff::{SignedDuration, Timestamp, civil};
 
 use crate::args;
 
-/// Hex digits of a whole hash, and the fewest that stand for it.
+/// Hex digits in a full hash, and in the shortest accepted prefix.
 const HASH_DIGITS: usize = 64;
 const HASH_DIGITS_MIN: usize = 4;
 
-/// What to ask a node for where a time is meant: a span becomes the time so long ago, anything else stays.
+/// Converts an age such as `24h` to a timestamp. Other text is returned unchanged.
 pub(crate) fn time(text: &str) -> String {
     args::duration(text).ok().and_then(ago).unwrap_or_else(|| text.to_owned())
 }
 
-/// The same where heads may be meant: digits and the letters a to f could be a hash, and then are, `365d` too.
+/// Like `time`, but text that could be a hash prefix is treated as one. This includes `365d`.
 fn asked(text: &str) -> String {
     let could_be_hash = text.len() >= HASH_DIGITS_MIN && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     if could_be_hash { text.to_owned() } else { time(text) }
 }
 
-/// The same for a state of a document, which must be one: heads, beginnings of them, a time, a span, `now`.
+/// Parses and validates a version: heads, head prefixes, a time, an age or `now`.
 pub(crate) fn state(text: &str) -> Result<String, String> {
     let asked = asked(text);
     let hash = |part: &str| {

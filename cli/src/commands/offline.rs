@@ -1,7 +1,7 @@
-//! Commands that work on a data directory whose node does not run.
+//! Commands that work on the data directory of a stopped node.
 //!
-//! Promises: what they print is what the node would print; a store in use is left alone; only a repair
-//! and a restore write. Leaves out everything that only a running node knows.
+//! Their output matches a running node's, except for data that only a running node has. They never touch a store that
+//! is in use. Only `verify --repair`, `restore`, `compact` and `id rotate` modify the store.
 
 pub(crate) mod admin_key;
 pub(crate) mod backup;
@@ -37,29 +37,29 @@ use crate::output::note;
 /// The store's name in a data directory.
 const STORE_FILE: &str = "store.redb";
 
-/// The data directory to read when the session could not be opened: one was named, it holds a store,
-/// and no node was.
+/// Returns the data directory to read when no node is reachable. Requires `--data-dir` with a store in it, and no
+/// `--node`.
 pub(crate) fn directory<'a>(global: &'a Global, failure: &Failure) -> Option<&'a Path> {
     let directory = global.data_dir.as_deref().filter(|_| global.node.is_none())?;
     (failure.exit() == Exit::Unreachable && store_path(directory).exists()).then_some(directory)
 }
 
-/// Whether no node runs in the data directory, as far as a session that could not be opened tells. One that is closed
-/// to this user may run in a directory that was named; in the user's own it does not.
+/// Returns true if the connection failure implies that no node runs in the data directory. A node that denies access to
+/// this user may be running in an explicit `--data-dir`, but not in the user's default directory.
 pub(crate) fn none_runs(global: &Global, failure: &Failure) -> bool {
     let is_elsewhere = failure.exit() == Exit::NotAllowed && global.data_dir.is_none();
     global.node.is_none() && (failure.exit() == Exit::Unreachable || is_elsewhere)
 }
 
-/// The data directory whose store a command works on when the session could not be opened: the one named, else the
-/// user's own. Where a node may run, or there is no store, the failure stands.
+/// Returns the data directory to use after a connection failure: `--data-dir`, or the user's default. Returns the
+/// failure if a node may be running there or there is no store.
 fn directory_or_own(global: &Global, failure: Failure) -> Result<PathBuf, Failure> {
     let directory = data_directory(global)?;
     let is_stopped = none_runs(global, &failure) && store_path(&directory).exists();
     if is_stopped { Ok(directory) } else { Err(failure) }
 }
 
-/// The id of a store that takes another one's place: whoever kept a position in that one must not go on from it.
+/// Generates the ID of a replacement store, so that watch positions from the old store are rejected.
 fn new_store_id() -> Result<StoreId, Failure> {
     let mut id = [0; 16];
     File::open("/dev/urandom").and_then(|mut random| random.read_exact(&mut id)).map_err(|error| {
@@ -68,8 +68,8 @@ fn new_store_id() -> Result<StoreId, Failure> {
     Ok(StoreId(id))
 }
 
-/// Gives a file that root made, and that is to be called `name`, to the owner of `like`, whose node could not open it
-/// otherwise.
+/// If running as root, gives the file `made` to the owner of `like`, so that the owner's node can open it. `name` is
+/// the file's final path, used in messages.
 fn give_to_owner(made: &Path, name: &Path, like: &Path) -> io::Result<()> {
     if !rustix::process::geteuid().is_root() {
         return Ok(());
@@ -79,9 +79,9 @@ fn give_to_owner(made: &Path, name: &Path, like: &Path) -> io::Result<()> {
     if (has.uid(), has.gid()) == (uid, gid) {
         return Ok(());
     }
-    // Whoever owns the directory may have put a link there: what it leads to is not given away.
+    // Do not follow symbolic links: the directory's owner could have placed one here.
     match lchown(made, Some(uid), Some(gid)) {
-        // Some file systems and containers do not let root do this either, and the file is good all the same.
+        // Some file systems and containers deny this even to root. The file is still valid.
         Err(error)
             if matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::InvalidInput) =>
         {
@@ -96,7 +96,7 @@ fn give_to_owner(made: &Path, name: &Path, like: &Path) -> io::Result<()> {
     }
 }
 
-/// Whether what is open still has that path: it was neither removed nor renamed, and no link took its place.
+/// Returns true if `path` still refers to the open file: it has not been removed, renamed or replaced by a link.
 fn is_at(held: &File, path: &Path) -> bool {
     let place = |found: fs::Metadata| (found.dev(), found.ino());
     let held = held.metadata().map(place);
@@ -129,7 +129,7 @@ mod tests {
             |exit| directory_or_own(&global, Failure::new(exit, "x", "x")).map_err(|failure| failure.exit());
         assert_eq!(found(Exit::Unreachable), Ok(directory.path().to_owned()));
         assert_eq!(found(Exit::NotAllowed), Err(Exit::NotAllowed));
-        // The system's node, which is closed to this user, does not run in the user's own directory.
+        // A system node that denies access to this user does not run in the user's default directory.
         global.data_dir = None;
         assert!(none_runs(&global, &Failure::new(Exit::NotAllowed, "x", "x")));
         global.node = Some("unix:/x".to_owned());
@@ -140,7 +140,7 @@ mod tests {
     fn what_a_link_leads_to_is_not_given_away() {
         const NOBODY: u32 = 65_534;
         if !rustix::process::geteuid().is_root() {
-            // Nobody else gives files away.
+            // Only root can change a file's owner.
             return;
         }
         let directory = tempfile::tempdir().unwrap();

@@ -1,17 +1,16 @@
-//! Every document of a listing, page by page.
+//! Paginated document listings.
 //!
-//! Promises: at most one page in memory. Leaves out: a snapshot; documents written meanwhile may or
-//! may not be among them.
+//! At most one page is held in memory. A listing is not a snapshot: documents written while it runs may be missing.
 
 use starling_api::client::ClientError;
 use starling_api::document::{DocumentItem, ListQuery};
 use starling_api::listing::{Item, ListingQuery};
 use starling_api::{Client, Position};
 
-/// Documents asked for at once.
+/// Documents requested per page.
 const PAGE_ITEMS: u32 = 1_000;
 
-/// A walk through a listing.
+/// A cursor over a listing.
 pub(crate) struct Pages<'a> {
     client: &'a Client,
     space: &'a str,
@@ -22,7 +21,7 @@ pub(crate) struct Pages<'a> {
 }
 
 impl<'a> Pages<'a> {
-    /// All documents whose name starts with the prefix, at most `limit`, deleted ones only if asked for.
+    /// Lists up to `limit` documents under `prefix`, including deleted ones if `deleted` is set.
     pub(crate) fn new(
         client: &'a Client,
         space: &'a str,
@@ -39,7 +38,7 @@ impl<'a> Pages<'a> {
         Self { client, space, query, left: limit, ended: limit == Some(0), position: None }
     }
 
-    /// The next page; nothing after the last.
+    /// Returns the next page, or `None` after the last.
     pub(crate) async fn next(&mut self) -> Result<Option<Vec<DocumentItem>>, ClientError> {
         Ok(self.next_items().await?.map(|items| items.into_iter().map(|item| item.document).collect()))
     }

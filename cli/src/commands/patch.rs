@@ -1,4 +1,4 @@
-//! `starling patch`
+//! `starling patch`: applies a merge patch or a JSON Patch.
 
 use clap::{Args, ValueEnum};
 use starling_api::client::PatchKind;
@@ -32,7 +32,7 @@ pub(crate) struct PatchArgs {
     write: WriteArgs,
 }
 
-/// The form of a patch, as the command line names it.
+/// The values of `--type`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum PatchType {
     Merge,
@@ -52,7 +52,7 @@ pub(crate) async fn run(global: &Global, args: PatchArgs, out: &mut Output) -> O
     write::end(out, &args.doc, &written)
 }
 
-/// What a patch is by its first character.
+/// Infers a patch's type from its first character.
 fn kind_of(patch: &str) -> Result<PatchKind, Failure> {
     match patch.trim_start().as_bytes().first() {
         Some(b'[') => Ok(PatchKind::Json),

@@ -1,4 +1,4 @@
-//! `starling peers`
+//! `starling peers`: lists, adds, removes and blocks peers.
 
 use std::time::Duration;
 
@@ -58,7 +58,7 @@ enum PeersCommand {
     },
 }
 
-/// Columns that a narrow terminal does without, the first named first.
+/// Columns to drop on a narrow terminal, in order.
 const SPARE: [&str; 4] = ["peer id", "since", "by", "address"];
 
 pub(crate) async fn run(global: &Global, args: PeersArgs, out: &mut Output) -> Outcome {

@@ -1,4 +1,4 @@
-//! `starling put`
+//! `starling put`: creates or replaces a document or an expiring entry.
 
 use std::time::Duration;
 

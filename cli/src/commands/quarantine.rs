@@ -1,4 +1,4 @@
-//! `starling quarantine`
+//! `starling quarantine`: lists changes that are excluded from their documents.
 
 use std::io;
 
@@ -28,7 +28,7 @@ pub(crate) struct QuarantineArgs {
 }
 
 impl QuarantineArgs {
-    /// What to ask for first.
+    /// Returns the query for the first page.
     pub(crate) fn query(&self) -> QuarantineQuery {
         QuarantineQuery { doc: self.doc.clone(), after: None }
     }
@@ -51,7 +51,7 @@ pub(crate) async fn run(global: &Global, args: QuarantineArgs, out: &mut Output)
     printer.end(&args, out)
 }
 
-/// Prints what is kept out as its pages come.
+/// Prints quarantined changes page by page.
 #[derive(Default)]
 pub(crate) struct Printer {
     found: u64,
@@ -59,7 +59,7 @@ pub(crate) struct Printer {
 }
 
 impl Printer {
-    /// Whether another page is wanted.
+    /// Returns true if another page is needed.
     pub(crate) fn asks(&self) -> bool {
         !self.ended
     }

@@ -1,4 +1,4 @@
-//! `starling readmit`
+//! `starling readmit`: restores a change that a revocation quarantined.
 
 use clap::Args;
 use starling_api::ExitCode as Exit;

@@ -1,4 +1,4 @@
-//! `starling register`
+//! `starling register`: refreshes an expiring entry while a health check passes.
 
 use std::io;
 use std::process::Stdio;
@@ -25,7 +25,7 @@ const REFRESHES: u32 = 3;
 const INTERVAL_MAX: Duration = Duration::from_secs(60);
 /// Longest time between attempts while the node is unreachable.
 const RETRY: Duration = Duration::from_secs(1);
-/// How long the removal may delay the exit.
+/// Timeout for removing the entry on exit.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Keep an expiring entry alive while a check passes.
@@ -76,7 +76,7 @@ struct Registration {
 }
 
 impl Registration {
-    /// Runs until the node refuses for good.
+    /// Refreshes the entry until the node returns a permanent error.
     async fn keep_alive(&self) -> ClientError {
         let interval = (self.args.ttl / REFRESHES).min(INTERVAL_MAX);
         let mut said = String::new();
@@ -134,7 +134,7 @@ struct Check(Child);
 impl Drop for Check {
     fn drop(&mut self) {
         if let Some(group) = self.0.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
-            // It may have ended just now.
+            // The check may have just exited.
             let _ = kill_process_group(group, Signal::KILL);
         }
     }

@@ -1,4 +1,4 @@
-//! `starling resolve`
+//! `starling resolve`: resolves a conflict by choosing one value.
 
 use clap::Args;
 use starling_api::document::Operation;

@@ -1,4 +1,4 @@
-//! `starling revert`
+//! `starling revert`: restores an earlier version of a document.
 
 use clap::Args;
 use starling_api::ExitCode as Exit;
@@ -34,7 +34,7 @@ pub(crate) async fn run(global: &Global, args: RevertArgs, out: &mut Output) -> 
     let space = session.space().await?;
     let to = args.to;
     if args.dry_run {
-        // Reversed: from now to then.
+        // Diff backwards, from the current version to the target.
         let query = DiffQuery { from: "now".to_owned(), to: Some(to) };
         let found = session.client.diff(&space, &args.doc, &query).await?;
         diff::print_all(&found, out)?;

@@ -56,7 +56,7 @@ pub(crate) struct RemovalArgs {
     key: AdminKeyArgs,
 }
 
-/// Whether the effect is shown and confirmed first.
+/// Selects whether to preview the effect and prompt for confirmation.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Question {
     Ask,
@@ -87,13 +87,13 @@ pub(crate) async fn remove(
     if request.dry_run && !args.dry_run && !change.statements.is_empty() {
         lines(&change, out).iter().for_each(|line| note(line));
         confirm()?;
-        // Exactly the keys that were shown, even if a member has changed its name or gone away since.
+        // Revoke exactly the keys that were shown, even if a member has since changed its name or gone away.
         request.members = change.members.into_iter().map(|member| member.key).collect();
         (request.away_for_s, request.dry_run) = (None, false);
         change = session.client.revoke(&space, &request).await?;
     }
     if let Some(key) = key.filter(|_| !request.dry_run) {
-        // Only the node knows who is away.
+        // Only the node knows which members are away.
         let away = change.members.iter().filter(|_| request.away_for_s.is_some());
         request.members.extend(away.map(|member| member.key.clone()));
         let allowed = key.removable(&session, &space, &request).await?;

@@ -1,4 +1,4 @@
-//! `starling rm`
+//! `starling rm`: deletes one or more documents.
 
 use std::io::{BufRead, IsTerminal, Write};
 

@@ -1,4 +1,4 @@
-//! `starling set`
+//! `starling set`: replaces one value in a document.
 
 use clap::Args;
 use starling_api::document::Operation;

@@ -1,4 +1,4 @@
-//! `starling sim`: the simulator, in this binary so that what is rehearsed is what runs.
+//! `starling sim`: runs the simulator. It is built into this binary so that it tests the deployed code.
 
 use std::io::{self, IsTerminal};
 

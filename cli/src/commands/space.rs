@@ -1,4 +1,4 @@
-//! `starling space`
+//! `starling space`: creates, lists, shows and leaves spaces.
 
 use std::io::{self, BufRead, IsTerminal, Write};
 
@@ -215,7 +215,7 @@ fn print_one(space: &Space, out: &mut Output) -> io::Result<()> {
     ])
 }
 
-/// Bytes of its changes, and how many the node keeps at most.
+/// Formats the size of a space's history, and its quota if there is one.
 fn bytes(space: &Space) -> String {
     let most = space.bytes_max.map(|most| format!(" of {most}"));
     format!("{}{}", space.bytes, most.unwrap_or_default())

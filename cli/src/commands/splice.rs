@@ -1,4 +1,4 @@
-//! `starling splice`
+//! `starling splice`: inserts or deletes characters in a text value.
 
 use clap::Args;
 use starling_api::document::Operation;

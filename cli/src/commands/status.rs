@@ -1,4 +1,4 @@
-//! `starling status`
+//! `starling status`: shows a node's addresses, spaces, store and warnings.
 
 use std::io;
 
@@ -27,11 +27,11 @@ pub(crate) struct StatusArgs {
 /// A space and its members, for `--all`.
 #[derive(Serialize)]
 struct Fleet {
-    /// Id of the space.
+    /// The space's ID.
     space: String,
-    /// What its founders call it.
+    /// The space's name.
     name: String,
-    /// In order of name, then key.
+    /// Sorted by name, then key.
     members: Vec<Member>,
 }
 
@@ -110,7 +110,7 @@ pub(crate) fn print(full: &FullStatus, out: &mut Output) -> io::Result<()> {
     Ok(())
 }
 
-/// The same of a node that does not run.
+/// Prints the status of a stopped node.
 pub(crate) fn print_stopped(status: &StoppedStatus, out: &mut Output) -> io::Result<()> {
     if out.is_json() {
         return out.json(status);
@@ -143,7 +143,7 @@ fn print_spaces(spaces: &[Space], out: &mut Output) -> io::Result<()> {
     Ok(())
 }
 
-/// How far the nodes of each space are apart.
+/// Prints the replication lag of each space.
 fn print_lag(status: &Status, out: &mut Output) -> io::Result<()> {
     for lag in &status.lag {
         let space = status.spaces.iter().find(|space| space.id == lag.space);

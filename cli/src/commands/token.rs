@@ -1,4 +1,4 @@
-//! `starling token`
+//! `starling token`: manages bearer tokens for the remote API.
 
 use clap::{Args, Subcommand, ValueEnum};
 use starling_api::ExitCode as Exit;

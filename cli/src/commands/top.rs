@@ -1,4 +1,4 @@
-//! `starling top`
+//! `starling top`: a live terminal dashboard.
 
 mod draw;
 mod event;
@@ -30,13 +30,13 @@ use draw::{Palette, draw};
 use event::{Event, Key};
 use state::State;
 
-/// Time between two pictures. A key is answered at once.
+/// Interval between redraws. A key press redraws immediately.
 const PICTURE_PERIOD: Duration = Duration::from_millis(500);
 
-/// Events read ahead. When there are so many, the node's answers wait.
+/// Capacity of the event queue. The feed waits when it is full.
 const EVENTS_MAX: usize = 256;
 
-/// Keys read ahead.
+/// Capacity of the key press queue.
 const KEYS_MAX: usize = 16;
 
 /// Show a live dashboard of this node and its peers.
@@ -96,7 +96,7 @@ fn cannot(error: &io::Error) -> Failure {
     Failure::failed("cannot use the terminal").caused_by(error)
 }
 
-/// The terminal while it is ours; given back when it is dropped, and before a panic is told.
+/// The terminal in raw mode. It is restored on drop, and before a panic message is printed.
 struct Screen(DefaultTerminal);
 
 impl Screen {
@@ -112,17 +112,17 @@ impl Drop for Screen {
     }
 }
 
-/// What came from the keyboard.
+/// A keyboard input.
 enum Pressed {
     Key(Key),
-    /// Ctrl-C, which is no signal while the terminal is ours.
+    /// Ctrl-C, which raises no signal in raw mode.
     Interrupt,
-    /// For the test that a panic gives the terminal back.
+    /// Lets a test check that a panic restores the terminal.
     #[cfg(debug_assertions)]
     Panic,
 }
 
-/// Reads keys on a thread of its own, which ends with the process.
+/// Reads keys on a detached thread.
 fn keys() -> mpsc::Receiver<Pressed> {
     let (to, keys) = mpsc::channel(KEYS_MAX);
     std::thread::spawn(move || {

@@ -1,4 +1,4 @@
-//! `starling ui`
+//! `starling ui`: serves the read-only web console.
 
 use clap::Args;
 use serde_json::json;

@@ -1,7 +1,7 @@
-//! `starling up`
+//! `starling up`: runs a node.
 //!
-//! Promises: flags win over environment, environment over file; the node stops cleanly on SIGTERM and
-//! Ctrl-C. Leaves out: everything the node does.
+//! Flags override the environment, which overrides the configuration file. The node stops cleanly on SIGTERM and
+//! Ctrl-C. The node itself is implemented in `starling_node`.
 
 use std::error::Error;
 use std::fs::File;
@@ -26,7 +26,7 @@ use crate::commands::offline::{config, starting};
 use crate::failure::{Failure, Outcome};
 use crate::output::Output;
 
-/// How long a store that is in use is waited for, and how often it is tried.
+/// Timeout and retry interval for opening a store that is in use.
 const STORE_WAIT_MAX: Duration = Duration::from_secs(2);
 const STORE_LOOK_PAUSE: Duration = Duration::from_millis(50);
 
@@ -43,7 +43,7 @@ pub(crate) struct UpArgs {
     exit_with_parent: bool,
 }
 
-/// What a node can be told on the command line: the configuration keys.
+/// The configuration keys, as flags.
 #[derive(Debug, Args)]
 pub(crate) struct Settings {
     /// Node name (default: the host name).
@@ -124,7 +124,7 @@ impl FromArgMatches for ExtraFlags {
 }
 
 impl Settings {
-    /// What the flags say; for what they do not say, what the environment says.
+    /// Returns the overrides from flags, falling back to the environment.
     pub(crate) fn overrides(&self, global: &Global) -> Result<ConfigOverrides, ConfigError> {
         let environment = ConfigOverrides::from_environment(|name| std::env::var_os(name))?;
         Ok(ConfigOverrides {
@@ -155,7 +155,7 @@ pub(crate) fn run(global: &Global, args: UpArgs, out: &mut Output) -> Outcome {
         .map_err(|error| failed(&error))?;
     let runtime = starling_node::runtime().map_err(|error| failed(&error))?;
     let outcome = runtime.block_on(serve(&explained, level, args.exit_with_parent, out));
-    // The node has ended in order by now; what may still hang, such as a disk, is not waited for.
+    // The node has shut down. Do not wait for tasks that may still hang, for example on a disk.
     runtime.shutdown_background();
     if let Err(failure) = &outcome {
         shutdown::exit_soon(failure.exit().number().into());
@@ -163,7 +163,7 @@ pub(crate) fn run(global: &Global, args: UpArgs, out: &mut Output) -> Outcome {
     outcome
 }
 
-/// Runs the node until a signal, or the end of standard input where that is to stop it.
+/// Runs the node until a signal arrives or, with `exit_with_parent`, standard input closes.
 async fn serve(explained: &Explained, level: LogLevel, exit_with_parent: bool, out: &mut Output) -> Outcome {
     let (trigger, shutdown) = shutdown::channel();
     trigger.clone().on_signals()?;
@@ -180,7 +180,7 @@ async fn serve(explained: &Explained, level: LogLevel, exit_with_parent: bool, o
         http: node.http_address().map(|address| format!("{scheme}://{address}")),
         mdns: config.mdns,
     };
-    // A separate task, because printing blocks this one while nobody reads the output.
+    // Use a separate task, because printing blocks this one if the output is not being read.
     let running = tokio::spawn(async move {
         let ended = node.run(shutdown).await;
         shutdown::exit_soon(ended.map_or(Exit::Failed, |()| Exit::Done).number().into());
@@ -200,8 +200,7 @@ async fn serve(explained: &Explained, level: LogLevel, exit_with_parent: bool, o
     ended.map(|()| Exit::Done).map_err(|died| Failure::failed("the node stopped").caused_by(&died))
 }
 
-/// Starts the node, and again for a while when its store is in use: a command that reads the store of a
-/// stopped node has it open for a moment.
+/// Starts the node. Retries briefly if the store is in use, since an offline command may have it open.
 async fn start(explained: &Explained) -> Result<Node, StartError> {
     let give_up = Instant::now() + STORE_WAIT_MAX;
     let mut claim: Option<File> = None;
@@ -217,10 +216,10 @@ async fn start(explained: &Explained) -> Result<Node, StartError> {
     }
 }
 
-/// Reads standard input to its end on a thread of its own, which nothing waits for.
+/// Requests a shutdown when standard input closes, from a detached thread.
 fn stop_at_end_of_input(trigger: ShutdownTrigger) {
     std::thread::spawn(move || {
-        // An input that cannot be read has ended too.
+        // Treat a read error as the end of input.
         let _ = io::copy(&mut io::stdin().lock(), &mut io::sink());
         trigger.request();
     });

@@ -1,4 +1,4 @@
-//! `starling version`
+//! `starling version`: prints the version.
 
 use std::io;
 

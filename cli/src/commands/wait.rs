@@ -1,4 +1,4 @@
-//! `starling wait`
+//! `starling wait`: waits until other nodes have this node's changes.
 
 use std::io;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::connect::Session;
 use crate::failure::Outcome;
 use crate::output::Output;
 
-/// Longest time asked of the node in one request, so that a connection lost meanwhile is noticed.
+/// Maximum wait per request, so that a lost connection is noticed.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(20);
 
 /// Wait until other nodes have this node's current changes.
@@ -57,8 +57,8 @@ pub(crate) async fn run(global: &Global, args: WaitArgs, out: &mut Output) -> Ou
     Err(unconfirmed(what, &waited.missing, &waited.not_waited_for))
 }
 
-/// In how many requests so long is waited, and how many milliseconds in each. All are equally long: each asks the
-/// members anew, and a short last one would call them missing before they can answer.
+/// Splits a timeout into equal requests, and returns their count and length in milliseconds. Each request queries the
+/// members again, so a short final one would report them missing before they could respond.
 fn divided(timeout: Duration) -> (u128, u64) {
     let requests = timeout.as_millis().div_ceil(REQUEST_TIME_MAX.as_millis()).max(1);
     (requests, u64::try_from(timeout.as_millis().div_ceil(requests)).unwrap_or(u64::MAX))

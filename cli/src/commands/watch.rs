@@ -1,4 +1,4 @@
-//! `starling watch`
+//! `starling watch`: prints changes, or runs a command for each.
 
 mod exec;
 mod follow;
@@ -29,11 +29,10 @@ use place::Place;
 use queue::Bounds;
 use starling_api::ExitCode as Exit;
 
-/// Most commands at once.
+/// Upper limit of `--jobs`.
 const JOBS_MAX: u16 = 64;
 
-/// Changes read ahead of what handles them. When there are so many, the connection rests, and the node
-/// keeps what comes.
+/// Updates buffered ahead of the consumer. When the buffer is full, reading pauses and the node holds further changes.
 const TOLD_MAX: usize = 64;
 
 /// Print changes as they happen, or run a command for each.
@@ -85,7 +84,7 @@ pub(crate) struct WatchArgs {
 }
 
 impl WatchArgs {
-    /// True when commands run, which must be ended with the watch.
+    /// Returns true if the watch runs commands, which it must stop when it exits.
     pub(crate) fn runs_commands(&self) -> bool {
         self.exec.is_some()
     }
@@ -119,21 +118,21 @@ pub(crate) async fn run(global: &Global, args: WatchArgs, out: &mut Output) -> O
         time_max: args.exec_timeout,
         node: session.address.clone(),
         remote: crate::connect::remote_environment(global),
-        // Standard output is for one kind of lines: the command's, or with JSON ours.
+        // With JSON output, redirect the command's output to stderr, so that stdout holds only JSON.
         stdout: if out.is_json() { || io::stderr().into() } else { Stdio::inherit },
     };
     let bounds = Bounds { jobs: args.jobs.into(), tries: NonZeroU32::new(args.tries) };
     exec::run(follower, place, &hook, bounds, out).await
 }
 
-/// What the members are called, by their keys.
+/// Returns the members' names by key.
 async fn names(session: &Session, space: &str) -> BTreeMap<String, String> {
-    // Where they are not to be had, keys are told.
+    // If the request fails, keys are printed instead.
     let members = session.client.members(space).await.unwrap_or_default();
     members.items.into_iter().map(|member| (member.key, member.name)).collect()
 }
 
-/// Prints each change; a position is kept when everything before it was handed to the reader.
+/// Prints each change. A position is saved only after all earlier changes have been flushed.
 async fn print_all(
     follower: Follower<'_>,
     mut place: Option<Place>,

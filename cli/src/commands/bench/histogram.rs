@@ -1,12 +1,11 @@
-//! How often something took how long, in bounded memory.
+//! A fixed-size histogram with log-linear buckets, used for latencies.
 //!
-//! Promises: a quantile is at most four percent above the time it stands for, and never below; the
-//! maximum is exact. Leaves out: what the times are of.
+//! A quantile is never below the true value and at most 4% above it. The maximum is exact.
 
-/// Each power of two is divided into so many equal steps, which bounds the error.
+/// Resolution, which bounds the error. Each power of two from this value up is split into `STEPS / 2` equal buckets.
 const STEPS: u64 = 64;
 
-/// Steps below which every value has its own, and those of all greater powers of two.
+/// One bucket for each value below `STEPS`, plus the buckets of all higher powers of two.
 const BUCKETS: usize = (STEPS + (64 - 6) * STEPS / 2) as usize;
 
 /// A histogram of whole numbers.
@@ -41,9 +40,9 @@ impl Histogram {
         self.max
     }
 
-    /// The least value that at least this share of all values does not exceed; 0 for none at all.
+    /// Returns the quantile `share` (0 to 1), or 0 if the histogram is empty.
     pub(super) fn quantile(&self, share: f64) -> u64 {
-        // A count of values is far below where floats lose whole numbers.
+        // The count is small enough for `f64` to represent exactly.
         let wanted = ((self.total as f64 * share).ceil() as u64).max(1);
         let mut seen = 0;
         for (place, count) in self.counts.iter().enumerate() {
@@ -56,7 +55,7 @@ impl Histogram {
     }
 }
 
-/// Values below [`STEPS`] stand alone. Of the others the highest bit and the five after it count.
+/// Returns a value's bucket. Values below [`STEPS`] have one each; larger ones are grouped by their top six bits.
 fn bucket(value: u64) -> usize {
     if value < STEPS {
         return value as usize;
@@ -74,7 +73,7 @@ fn greatest(place: usize) -> u64 {
     }
     let shift = (place - STEPS) / (STEPS / 2) + 1;
     let step = (place - STEPS) % (STEPS / 2) + STEPS / 2;
-    // The last bucket ends where 64 bits do.
+    // The last bucket ends at `u64::MAX`.
     u64::try_from(((u128::from(step) + 1) << shift) - 1).unwrap_or(u64::MAX)
 }
 

@@ -1,4 +1,4 @@
-//! What the clients of a bench do.
+//! The workloads of `starling bench`.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,20 +15,20 @@ use super::{DOCUMENTS, Measured, Workload};
 /// Edits in one batch.
 const BATCH_LINES: u64 = 500;
 
-/// Between two writes that are watched.
+/// Interval between writes in the watch workload.
 const WATCHED_PAUSE: Duration = Duration::from_millis(20);
 
-/// After the last write, how long watchers are given to see it.
+/// Grace period for watchers after the last write.
 const WATCH_TIME_MORE: Duration = Duration::from_secs(1);
 
-/// Where the load goes.
+/// Target and shared state of a benchmark run.
 pub(super) struct Load {
     pub(super) client: Client,
     pub(super) space: String,
     pub(super) prefix: String,
-    /// When each watched write was sent.
+    /// Send time of each watched write, by document name.
     sent: Mutex<BTreeMap<String, Instant>>,
-    /// Passed once every watcher watches.
+    /// Released once every watcher has subscribed.
     watching: Barrier,
 }
 
@@ -53,7 +53,7 @@ impl Load {
         json!({ "n": number, "text": format!("{number:080}") })
     }
 
-    /// One client until the time is over.
+    /// Runs one client until the deadline.
     pub(super) async fn client(self: Arc<Self>, workload: Workload, number: u64, until: Instant) -> Measured {
         let client = self.client.clone();
         match workload {
@@ -67,7 +67,7 @@ impl Load {
 
     async fn requests(&self, client: &Client, workload: Workload, number: u64, until: Instant) -> Measured {
         let mut measured = Measured::default();
-        // Clients start far from each other and pass over all documents, so they meet now and then.
+        // Clients start far apart and cycle through all documents, so they occasionally collide.
         for turn in (number * 7_919).. {
             let name = self.name(turn);
             let writes = workload == Workload::Write || (workload == Workload::Mixed && turn % 5 == 0);
@@ -118,7 +118,7 @@ impl Load {
         measured
     }
 
-    /// Sees what the writer writes.
+    /// Watches the writer's documents and measures the latency from write to event.
     async fn watch(&self, client: &Client, until: Instant) -> Measured {
         let mut measured = Measured::default();
         let query = WatchQuery { prefix: Some(self.prefix.clone()), since: None };
@@ -149,13 +149,13 @@ impl Load {
                 None => measured.failed(format!("unexpected event for {name}")),
             }
         }
-        // What was written and never seen is no success that took no time.
+        // A write that produced no event counts as an error.
         let unseen = (sent.len() as u64).saturating_sub(measured.done);
         (0..unseen).for_each(|_| measured.failed("timed out waiting for a watch event"));
         measured
     }
 
-    /// Writes what is watched, each time another document, evenly over the time.
+    /// Writes a new document at a fixed rate for the watchers.
     pub(super) async fn writer(self: Arc<Self>, until: Instant) -> Measured {
         let client = self.client.clone();
         self.watching.wait().await;

@@ -1,26 +1,26 @@
-//! Everything `doctor` looks at: one table, most basic first.
+//! The table of `doctor` checks, most basic first.
 //!
-//! Promises: a code keeps its meaning; each kind says what it looks at and which command mends it. What a
-//! node warns of by itself joins these under its own code. Leaves out how each is judged.
+//! Each kind has a stable code, a description and a suggested command. The node's own warnings are reported alongside
+//! these, under their own codes. Other modules evaluate the checks.
 
 use std::path::Path;
 
 use serde::Serialize;
 
-/// How a check came out.
+/// The outcome of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum State {
-    /// As it should be.
+    /// The check passed.
     Ok,
-    /// Worth a look; nothing is broken by it.
+    /// Needs attention, but nothing is broken.
     Warning,
-    /// Wrong.
+    /// The check failed.
     Failed,
 }
 
 impl State {
-    /// The word for it.
+    /// Returns the name used in output.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Ok => "ok",
@@ -30,28 +30,28 @@ impl State {
     }
 }
 
-/// One check that was made.
+/// The result of one check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct Check {
-    /// Which: a code of [`ALL`], or of one of the node's warnings.
+    /// A code from [`ALL`], or the code of a node warning.
     pub(crate) check: String,
-    /// How it came out.
+    /// The outcome.
     pub(crate) state: State,
-    /// What was found, and what that means where it is not as it should be.
+    /// The finding and, for a problem, its consequence.
     pub(crate) message: String,
-    /// What mends it, or looks deeper; absent where all is well.
+    /// A command that fixes or investigates the problem. Absent if the check passed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) command: Option<String>,
 }
 
 impl Check {
-    /// The same with a command that fits this case better than the kind's.
+    /// Replaces the kind's default command with a more specific one.
     pub(crate) fn mended_by(mut self, command: impl Into<String>) -> Self {
         self.command = Some(command.into());
         self
     }
 
-    /// Puts the directory where the kind's command says DIR.
+    /// Substitutes `path` for `DIR` in the kind's default command.
     pub(crate) fn name_directory(&mut self, path: &Path) {
         let Some(kind) = ALL.iter().find(|kind| Some(kind.command) == self.command.as_deref()) else {
             return;
@@ -63,32 +63,32 @@ impl Check {
 /// One kind of check.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Kind {
-    /// The stable word for it.
+    /// The stable code.
     pub(crate) code: &'static str,
-    /// What is looked at.
+    /// The description in the manual.
     #[cfg_attr(not(test), expect(dead_code, reason = "the document is made from it"))]
     pub(crate) looks_at: &'static str,
-    /// What mends it, or looks deeper.
+    /// The default command for fixing or investigating a problem.
     pub(crate) command: &'static str,
 }
 
 impl Kind {
-    /// All is well.
+    /// Returns a passed check.
     pub(crate) fn ok(&self, message: impl Into<String>) -> Check {
         Check { check: self.code.to_owned(), state: State::Ok, message: message.into(), command: None }
     }
 
-    /// Worth a look.
+    /// Returns a warning.
     pub(crate) fn warning(&self, message: impl Into<String>) -> Check {
         self.found(State::Warning, message)
     }
 
-    /// Wrong.
+    /// Returns a failed check.
     pub(crate) fn failed(&self, message: impl Into<String>) -> Check {
         self.found(State::Failed, message)
     }
 
-    /// Not as it should be, to that degree.
+    /// Returns a problem of the given severity, with the default command.
     pub(crate) fn found(&self, state: State, message: impl Into<String>) -> Check {
         Check {
             check: self.code.to_owned(),

@@ -1,4 +1,4 @@
-//! What a running node's own answers tell. Judged from the answers alone.
+//! The `doctor` checks that depend only on a running node's API responses.
 
 use std::collections::BTreeSet;
 
@@ -12,27 +12,27 @@ use super::check::{CHARTER, Check, MEMBERS, PEERS, ROOM, STORE, State, VERSIONS}
 use super::reach::Target;
 use crate::commands::{age, counted, offline};
 
-/// Connections a node aims at.
+/// A node's target number of connections.
 const DEGREE: usize = 12;
 
-/// Room below which a store's file system is warned of.
+/// Free space below which the check of the store's file system fails.
 pub(super) const ROOM_LOW_BYTES: u64 = 256 * 1024 * 1024;
 
-/// Names in one sentence.
+/// Maximum names listed in one message.
 const NAMES_MAX: usize = 4;
 
-/// Addresses of one member that are tried.
+/// Maximum addresses probed per member.
 const ADDRESSES_MAX: usize = 2;
 
-/// Warnings of a node that say that something is broken, not only that it deserves a look.
+/// Node warnings that `doctor` reports as failures.
 const BROKEN: [&str; 5] = ["no-room", "store-fault", "same-identity", "diverged", "fork"];
 
-/// Store, room and charter.
+/// Checks the store, free space and charter.
 pub(super) fn of_itself(status: &Status) -> Vec<Check> {
     let mut checks =
         vec![STORE.ok(format!("{} bytes, at position {}", status.store.bytes, status.store.position))];
     checks.extend(status.store.room.map(room));
-    // Why it is no member yet, and what helps, the node itself knows best: a new key needs a ticket, not a peer.
+    // Prefer the node's own explanation of a pending join: a new key needs a ticket, not a peer.
     let waits = status.warnings.iter().filter(|warning| warning.code == NOT_JOINED.code);
     let waits: Vec<Check> = waits
         .map(|warning| CHARTER.failed(warning.message.as_str()).mended_by(warning.command.as_str()))
@@ -50,7 +50,7 @@ pub(super) fn of_itself(status: &Status) -> Vec<Check> {
     checks
 }
 
-/// Room on the store's file system.
+/// Checks the free space on the store's file system.
 pub(crate) fn room(room: u64) -> Check {
     let left = format!("{} MiB free on the store's file system", room / (1024 * 1024));
     if room < ROOM_LOW_BYTES {
@@ -60,7 +60,7 @@ pub(crate) fn room(room: u64) -> Check {
     }
 }
 
-/// Whether the node is a member of one space.
+/// Checks that the node is a member of a space.
 pub(crate) fn charter(space: &Space) -> Check {
     match (space.state, space.role) {
         (JoinState::Joined, Some(role)) => {
@@ -78,7 +78,7 @@ pub(crate) fn charter(space: &Space) -> Check {
     }
 }
 
-/// Connections, members and their versions.
+/// Checks connections, members and their versions.
 pub(super) fn of_others(status: &Status, spaces: &[(&Space, MemberList)], peers: &PeerList) -> Vec<Check> {
     let mut checks = vec![connections(spaces, peers)];
     checks.extend(strangers(spaces, peers));
@@ -89,7 +89,7 @@ pub(super) fn of_others(status: &Status, spaces: &[(&Space, MemberList)], peers:
     checks
 }
 
-/// Connected peers that share no space with this node. Usually each host has created a space of its own.
+/// Warns of connected peers that share no space with this node. Usually each host has created its own space.
 fn strangers(spaces: &[(&Space, MemberList)], peers: &PeerList) -> Option<Check> {
     let members: BTreeSet<_> =
         spaces.iter().flat_map(|(_, list)| &list.items).map(|member| &member.key).collect();
@@ -110,7 +110,7 @@ fn is_behind_nat(member: &Member) -> bool {
     member.addresses.iter().any(|address| address.ends_with("/p2p-circuit"))
 }
 
-/// The degree of the mesh against what can be had.
+/// Checks the number of connections against the number of reachable members.
 fn connections(spaces: &[(&Space, MemberList)], peers: &PeerList) -> Check {
     let here = |member: &&Member| {
         matches!(member.state, MemberState::Alive | MemberState::Suspect) && !is_behind_nat(member)
@@ -122,7 +122,7 @@ fn connections(spaces: &[(&Space, MemberList)], peers: &PeerList) -> Check {
             .collect()
     };
     let (all, alive) = (keys(|_| true), keys(here).len());
-    // Whoever shares no space with this node takes nothing from it, and brings nothing.
+    // Peers that share no space with this node replicate nothing, so they do not count.
     let shares = |key: &str| all.is_empty() || all.contains(key);
     let connected = peers.items.iter().filter(|peer| peer.connected && shares(&peer.key)).count();
     let blocked: Vec<_> = peers.items.iter().filter(|peer| peer.blocked.is_some()).collect();
@@ -130,7 +130,7 @@ fn connections(spaces: &[(&Space, MemberList)], peers: &PeerList) -> Check {
         0 => String::new(),
         count => format!("; {} blocked", counted(count as u64, "peer")),
     };
-    // To add an address does not help against an own block.
+    // If this node has blocked a peer, suggest unblocking it instead of adding an address.
     let mend = |check: Check| match blocked.first() {
         Some(peer) => check.mended_by(format!("starling peers unblock {}", peer.peer_id)),
         None => check,
@@ -178,7 +178,7 @@ fn members(space: &Space, list: &MemberList) -> Vec<Check> {
             Some(heard) => format!("{} (last seen {} ago)", member.name, age(heard)),
             None => member.name.clone(),
         }));
-        // Names are others' words, which a shell might take for commands.
+        // Suggest keys, not names: other members choose their names, which could contain shell syntax.
         let keys: Vec<_> = apart.iter().take(NAMES_MAX).map(|member| format!("{:.12}", member.key)).collect();
         checks.push(
             MEMBERS
@@ -231,14 +231,14 @@ fn named(names: impl IntoIterator<Item = String>) -> String {
 /// Addresses of members that are not connected.
 pub(super) fn unconnected(spaces: &[(&Space, MemberList)], peers: &PeerList) -> Vec<Target> {
     let connected = |key: &str| peers.items.iter().any(|peer| peer.connected && peer.key == key);
-    // Sites reuse private addresses. At these, this node or a neighbour would answer in the member's place.
+    // Sites reuse private addresses. Skip those at which this node or a neighbour would respond instead.
     let here = spaces.iter().flat_map(|(_, list)| &list.items);
     let here = here.filter(|member| member.state == MemberState::Own || connected(&member.key));
     let taken: BTreeSet<&String> = here.flat_map(|member| &member.addresses).collect();
     let mut seen = BTreeSet::new();
     let mut targets = Vec::new();
     for member in spaces.iter().flat_map(|(_, list)| others(list)).filter(|member| !is_behind_nat(member)) {
-        // Who said farewell is not expected to answer.
+        // A member that has left is not expected to respond.
         if connected(&member.key) || member.state == MemberState::Left || !seen.insert(member.key.as_str()) {
             continue;
         }
@@ -251,7 +251,7 @@ pub(super) fn unconnected(spaces: &[(&Space, MemberList)], peers: &PeerList) -> 
     targets
 }
 
-/// What the node warns of by itself and no check here has found already.
+/// Converts the node's warnings to checks, except those that an existing check already reports.
 pub(super) fn warnings(status: &Status, checks: &[Check]) -> Vec<Check> {
     let covered: &[(&str, &str)] = &[
         ("low-room", ROOM.code),

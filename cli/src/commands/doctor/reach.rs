@@ -1,7 +1,8 @@
-//! Whether addresses answer, asked from this host.
+//! Network probes for `doctor`, run from this host.
 //!
-//! Promises: every try has an end; what is told says at which step it failed: name, connection, or what
-//! answers. Leaves out QUIC, which tells nothing to strangers, and keys, which a node checks when it dials.
+//! Every probe has a timeout and reports the stage that failed: name resolution, connection or protocol header. QUIC
+//! addresses are not probed, because they need a full handshake. Probes do not verify keys; the node does that when it
+//! dials.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -17,30 +18,30 @@ use tokio::time::timeout;
 
 use super::check::{Check, MDNS, PORTS, SEED, State};
 
-/// Addresses tried at once.
+/// Maximum concurrent probes.
 const TRIES_AT_ONCE: usize = 8;
 
-/// Own addresses tried.
+/// Maximum listen addresses probed.
 const LISTENING_MAX: usize = 8;
 
-/// What both sides of a libp2p connection say first: the multistream-select header, with its length.
+/// The length-prefixed multistream-select header, which both sides of a libp2p connection send first.
 const HEADER: &[u8] = b"\x13/multistream/1.0.0\n";
 
-/// The group of multicast DNS, RFC 6762.
+/// The mDNS multicast group (RFC 6762).
 const MDNS_GROUP: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 251);
 const MDNS_PORT: u16 = 5353;
 
-/// Where Linux tells its IPv4 routes, one a line below a heading.
+/// Linux's IPv4 routing table: a header line, then one route per line.
 const ROUTES_FILE: &str = "/proc/net/route";
 
-/// A query for the kinds of services there are, RFC 6763 section 9.
+/// A service type enumeration query (RFC 6763, section 9).
 const MDNS_QUERY: &[u8] =
     b"\0\0\0\0\0\x01\0\0\0\0\0\0\x09_services\x07_dns-sd\x04_udp\x05local\0\0\x0c\0\x01";
 
-/// An address to try.
+/// An address to probe.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Target {
-    /// Whose it is, where known.
+    /// The member's name, if known.
     pub(crate) name: Option<String>,
     /// The multiaddr without its `/p2p` part.
     pub(crate) address: String,
@@ -69,20 +70,20 @@ impl Spot {
         self.host.parse::<IpAddr>().ok().map(|ip| SocketAddr::new(ip, self.port))
     }
 
-    /// True of an IPv6 address that means nothing without the interface, which a multiaddr does not name.
+    /// Returns true for an IPv6 link-local address. It is unusable without an interface, which a multiaddr lacks.
     fn is_link_local(&self) -> bool {
         self.host.parse::<Ipv6Addr>().is_ok_and(|ip| ip.is_unicast_link_local())
     }
 }
 
 impl Target {
-    /// The same, as that member's.
+    /// Labels the target with a member's name.
     pub(crate) fn of(mut self, name: &str) -> Self {
         self.name = Some(name.to_owned());
         self
     }
 
-    /// True when a stranger can try it.
+    /// Returns true for a TCP address, the only kind that can be probed.
     pub(crate) fn is_tcp(&self) -> bool {
         Spot::read(&self.address).is_some_and(|spot| spot.tcp)
     }
@@ -95,24 +96,24 @@ impl Target {
     }
 }
 
-/// How a try ended.
+/// The outcome of a probe.
 #[derive(Debug)]
 enum Answer {
-    /// A node answers at one of these.
+    /// A node responded at one of these addresses.
     Node(Vec<SocketAddr>),
-    /// Something else answers.
+    /// Another program responded.
     Stranger,
-    /// The name has no address.
+    /// The name did not resolve.
     Unresolved(String),
-    /// Nobody listens.
+    /// The connection was refused.
     Refused,
-    /// Nothing came back.
+    /// No response arrived in time.
     TimedOut,
-    /// Anything else.
+    /// Any other I/O error.
     Failed(io::Error),
 }
 
-/// Tries addresses, each within a time.
+/// Probes addresses with a timeout for each.
 pub(crate) struct Prober {
     time_max: Duration,
 }
@@ -122,11 +123,11 @@ impl Prober {
         Self { time_max }
     }
 
-    /// One check for each address, in order. `silent` is what an address that does not answer means: less
-    /// while others are connected.
+    /// Returns one check per address, in order. `silent` is the severity of an unreachable address, which is lower
+    /// while other peers are connected.
     pub(crate) async fn all(&self, targets: Vec<Target>, peers: &PeerList, silent: State) -> Vec<Check> {
         let mut seen = BTreeSet::new();
-        // The TCP twin of a QUIC address tells about the host.
+        // Skip a QUIC address if the same host and port are probed over TCP.
         let targets: Vec<_> =
             targets.into_iter().filter(|target| seen.insert(target.address.clone())).collect();
         let twins: BTreeSet<_> = targets.iter().filter(|target| target.is_tcp()).map(host).collect();
@@ -163,7 +164,7 @@ impl Prober {
         SEED.found(silent, format!("{shown}: {why}"))
     }
 
-    /// Whether the node's own TCP addresses accept connections.
+    /// Checks that the node's own TCP addresses accept connections.
     pub(crate) async fn listening(&self, listen: &[String]) -> Check {
         if listen.is_empty() {
             return PORTS.failed("the node is not listening: its ports are in use, or it may not bind them");
@@ -216,7 +217,7 @@ fn told(answer: &Answer) -> String {
     }
 }
 
-/// Whether who listens speaks as every libp2p program does.
+/// Returns true if the listener responds with libp2p's header.
 async fn greet(socket: SocketAddr) -> io::Result<bool> {
     let mut stream = TcpStream::connect(socket).await?;
     if stream.write_all(HEADER).await.is_err() {
@@ -230,7 +231,7 @@ fn host(target: &Target) -> Option<(String, u16)> {
     Spot::read(&target.address).map(|spot| (spot.host, spot.port))
 }
 
-/// What the node's own connections say about an address, by its PeerId.
+/// Looks up the target's peer ID in the node's peer list. A connected or blocked peer needs no probe.
 fn connected(target: &Target, peers: &PeerList) -> Option<Check> {
     let wanted = target.peer_id.as_deref()?;
     let peer = peers.items.iter().find(|peer| peer.peer_id == wanted)?;
@@ -242,7 +243,7 @@ fn connected(target: &Target, peers: &PeerList) -> Option<Check> {
     peer.connected.then(|| SEED.ok(format!("{shown}: connected")))
 }
 
-/// A node answers; the connections tell whether it is the right one.
+/// Evaluates an address at which a node responded. The peer list shows whether it is the expected node.
 fn answers(target: &Target, sockets: &[SocketAddr], peers: &PeerList) -> Check {
     let shown = target.shown();
     let there = peers.items.iter().find(|peer| {
@@ -263,7 +264,7 @@ fn answers(target: &Target, sockets: &[SocketAddr], peers: &PeerList) -> Check {
     }
 }
 
-/// Whether a stopped node could listen there.
+/// Checks that a stopped node could bind the address.
 pub(crate) fn free(address: &str) -> Check {
     let Some(socket) = Spot::read(address).and_then(|spot| spot.ip().map(|socket| (socket, spot.tcp))) else {
         return PORTS.failed(format!("{address} has no IP address and port"));
@@ -291,7 +292,7 @@ fn told_bound(address: &str, bound: io::Result<()>) -> Check {
 /// Checks multicast by sending a query. Only for a node that is known to use mDNS itself.
 pub(crate) fn mdns_query() -> Check {
     multicast(|own| {
-        // The group is joined where this address is, and what is sent from it leaves there.
+        // The bound address selects the interface for joining the group and for sending.
         let socket = UdpSocket::bind((own, 0))?;
         socket.join_multicast_v4(&MDNS_GROUP, &own)?;
         socket.send_to(MDNS_QUERY, (MDNS_GROUP, MDNS_PORT)).map(drop)
@@ -305,7 +306,8 @@ pub(crate) fn mdns_route() -> Check {
 
 /// Passes if `probe` succeeds from this host's address on at least one network.
 fn multicast(probe: impl Fn(Ipv4Addr) -> io::Result<()>) -> Check {
-    // The system's own choice first. It has none without a route out, though each network may carry it.
+    // Try the system's default interface first. Without a default route that fails, although individual networks may
+    // still carry multicast.
     let routes = std::fs::read_to_string(ROUTES_FILE).unwrap_or_default();
     let own = std::iter::once(Ipv4Addr::UNSPECIFIED).chain(networks(&routes).filter_map(own_address));
     let mut refused = None;
@@ -326,10 +328,10 @@ fn multicast(probe: impl Fn(Ipv4Addr) -> io::Result<()>) -> Check {
     .mended_by("starling peers add HOST, or set join in starling.toml")
 }
 
-/// An address in each network that the kernel's table of IPv4 routes leads to; none of its default route.
+/// Returns one address in each network of the kernel's IPv4 routing table, except the default route.
 fn networks(routes: &str) -> impl Iterator<Item = Ipv4Addr> {
     let destinations = routes.lines().skip(1).filter_map(|line| line.split_whitespace().nth(1));
-    // The kernel prints the bytes of an address as one number of this machine.
+    // The kernel prints an address's bytes as one native-endian number.
     let networks = destinations.filter_map(|text| u32::from_str_radix(text, 16).ok()).map(u32::to_ne_bytes);
     networks
         .map(u32::from_be_bytes)
@@ -337,7 +339,7 @@ fn networks(routes: &str) -> impl Iterator<Item = Ipv4Addr> {
         .map(|network| Ipv4Addr::from_bits(network | 1))
 }
 
-/// This host's address towards another. Nothing is sent for it.
+/// Returns this host's source address for reaching `there`. Sends nothing.
 fn own_address(there: Ipv4Addr) -> Option<Ipv4Addr> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
     socket.connect((there, MDNS_PORT)).ok()?;
@@ -376,7 +378,7 @@ mod tests {
     fn a_port_where_nobody_listens_is_refused_and_a_silent_one_times_out() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = format!("/ip4/127.0.0.1/tcp/{}", listener.local_addr().unwrap().port());
-        // The kernel takes the connection, and nobody ever says a word.
+        // The kernel accepts the connection, but nothing responds.
         let silent = one(target(&address, None), &PeerList::default(), State::Failed);
         assert!(silent.state == State::Failed && silent.message.contains("no answer within"), "{silent:?}");
         drop(listener);
@@ -393,7 +395,7 @@ mod tests {
         let server = std::thread::spawn(move || {
             for answer in [&b"HTTP/1.1 400 Bad Request\r\n\r\n"[..], HEADER, HEADER] {
                 let (mut stream, _) = listener.accept().unwrap();
-                // What is left unread would end the connection before the answer is read.
+                // Closing with unread data would reset the connection before the client reads the response.
                 io::Read::read_exact(&mut stream, &mut [0; HEADER.len()]).unwrap();
                 io::Write::write_all(&mut stream, answer).unwrap();
             }

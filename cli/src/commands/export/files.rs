@@ -1,8 +1,7 @@
-//! Documents as files below one directory, whatever they are called.
+//! Writes documents as files under one directory.
 //!
-//! Promises: two documents never share a file; nothing is written outside the directory, whatever the
-//! documents are called and whatever links lie in it; a file is whole or was not touched. Leaves out:
-//! removing files of documents that are gone.
+//! Two documents never share a file. No document name or symbolic link can cause a write outside the directory. Each
+//! file is replaced atomically. Files of deleted documents are not removed.
 
 use std::fs::File;
 use std::io::Write;
@@ -15,10 +14,10 @@ use rustix::io::Errno;
 use crate::failure::Failure;
 use crate::import::EXPORT_MARKER;
 
-/// Longest name of one file or directory here: file systems allow 255 bytes.
+/// Maximum length of a path component. File systems allow 255 bytes.
 const COMPONENT_BYTES_MAX: usize = 200;
 
-/// What a name begins with while its file is written. No document's file does.
+/// Prefix of temporary files. No document's file name starts with it.
 const PART_PREFIX: &str = ".starling-";
 
 /// The directory exported to.
@@ -42,7 +41,7 @@ impl Directory {
         }
     }
 
-    /// Writes one document's file; the answer is its path as the caller would name it.
+    /// Writes one document's file and returns its path for display.
     pub(super) fn write(&self, document: &str, extension: &str, bytes: &[u8]) -> Result<String, Failure> {
         let components = components(document, extension);
         let shown = format!("{}/{}", self.shown.trim_end_matches('/'), components.join("/"));
@@ -80,7 +79,7 @@ impl Directory {
             .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))
             .and_then(|()| renameat(&at, part.as_str(), &at, file.as_str()));
         if done.is_err() {
-            // A part is of no use, and takes room on a disk that may be full.
+            // Remove the partial file, since the disk may be full.
             let _ = unlinkat(&at, part.as_str(), AtFlags::empty());
         }
         done
@@ -91,7 +90,7 @@ fn failed(path: &str, error: Errno) -> Failure {
     Failure::failed(format!("cannot write {path}")).caused_by(&std::io::Error::from(error))
 }
 
-/// The directories and the file that stand for a document's name. Different names have different ones.
+/// Maps a document name to path components. Distinct names map to distinct paths.
 fn components(document: &str, extension: &str) -> Vec<String> {
     let segments: Vec<&str> = document.split('/').collect();
     let mut components = Vec::new();
@@ -99,7 +98,7 @@ fn components(document: &str, extension: &str) -> Vec<String> {
         let is_file = place + 1 == segments.len();
         let mut escaped = escape(segment);
         let suffix = format!(".{extension}");
-        // A directory must not be called like a file of another document.
+        // A directory name must not collide with another document's file name.
         if !is_file && let Some(stem) = escaped.strip_suffix(&suffix) {
             escaped = format!("{stem}%2E{extension}");
         }
@@ -112,8 +111,8 @@ fn components(document: &str, extension: &str) -> Vec<String> {
     components
 }
 
-/// Letters, digits and a few signs as they are, every other byte as `%XX`. A dot or a hyphen at the
-/// beginning too: such names are hidden, special, or taken for flags.
+/// Encodes everything but letters, digits and some punctuation as `%XX`. A leading dot or hyphen is encoded too,
+/// because such names are hidden, special or parsed as flags.
 fn escape(segment: &str) -> String {
     let mut escaped = String::new();
     for (place, letter) in segment.char_indices() {
@@ -132,7 +131,7 @@ fn escape(segment: &str) -> String {
     escaped
 }
 
-/// A long name as directories inside each other, all but the last with `%` at the end, which no escape has.
+/// Splits a long name into nested components. All but the last end in `%`, which no escaped name does.
 fn pieces(escaped: &str) -> Vec<String> {
     let mut pieces = vec![String::new()];
     for letter in escaped.chars() {
@@ -227,7 +226,7 @@ mod tests {
             }
             assert_eq!(seen.insert(components.join("/"), name), None, "{name}");
         }
-        // No file is a directory of another.
+        // No file's path is also a directory of another file.
         for file in seen.keys() {
             assert!(!seen.keys().any(|other| other.starts_with(&format!("{file}/"))), "{file}");
         }
@@ -242,7 +241,7 @@ mod tests {
             let written = directory.write("a/b", "json", text.as_bytes()).unwrap();
             assert_eq!(fs::read_to_string(written).unwrap(), text);
         }
-        // No file takes the place of a directory.
+        // A file does not replace a directory.
         fs::create_dir(root.join("a/c.json")).unwrap();
         assert!(directory.write("a/c", "json", b"x").is_err());
         assert_eq!(fs::read_dir(root.join("a")).unwrap().count(), 2, "nothing else is left there");

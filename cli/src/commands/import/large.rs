@@ -13,7 +13,7 @@ use super::{BUSY_PAUSE, BUSY_TRIES_MAX};
 use crate::import::steps::{self, BODY_BYTES_MAX, Step};
 use crate::output::note;
 
-/// Where a large value goes.
+/// The destination of a large value.
 pub(crate) struct LargePut<'a> {
     pub(crate) client: &'a Client,
     pub(crate) space: &'a str,
@@ -23,7 +23,7 @@ pub(crate) struct LargePut<'a> {
 }
 
 impl LargePut<'_> {
-    /// Writes the value. A refusal is a result, as it is for a line of a batch.
+    /// Writes the value. A rejection by the node is returned as a `BatchResult`, as for a batch line.
     pub(crate) async fn write(&self, value: &Value) -> Result<BatchResult, ClientError> {
         let outcome = match self.at_once_or_in_steps(value).await {
             Ok(heads) => Ok(heads),

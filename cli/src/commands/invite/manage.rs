@@ -1,4 +1,4 @@
-//! `starling invite list` and `starling invite close`
+//! `starling invite list` and `starling invite close`: manage existing invites.
 
 use clap::Subcommand;
 use starling_api::ExitCode as Exit;

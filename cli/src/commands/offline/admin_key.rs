@@ -17,7 +17,7 @@ use self::removal::Removable;
 use crate::connect::Session;
 use crate::failure::Failure;
 
-/// Statements in one request: as many of the largest fit the body limit.
+/// Statements per request. This many of the largest statements fit the body limit.
 const REQUEST_STATEMENTS: usize = 64;
 
 #[derive(Debug, Args)]
@@ -29,7 +29,7 @@ pub(crate) struct AdminKeyArgs {
 
 pub(crate) struct AdminKey(pub(super) Identity);
 
-/// What the user agreed to. The node may be compromised, so nothing else is signed.
+/// The change that the user requested. The node may be compromised, so nothing else is signed.
 #[derive(Clone, Copy)]
 pub(crate) enum Intent<'a> {
     Remove(&'a Removable),
@@ -54,7 +54,7 @@ impl AdminKey {
         self.0.key().to_string()
     }
 
-    /// What this key may sign for a request.
+    /// Computes the keys and invites that this key may remove for a request.
     pub(crate) async fn removable(
         &self,
         session: &Session,

@@ -1,7 +1,7 @@
-//! `starling backup`: of a running node, or of the data directory of a stopped one.
+//! `starling backup`: backs up a running node, or a stopped node's data directory.
 //!
-//! Promises: a file of the asked name is whole and was read back as it was written, or is not touched; a
-//! device, a pipe or a directory never gives way to it.
+//! The backup is validated as it is written, and replaces the target file only when complete. It never replaces a
+//! device, pipe or directory.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, IsTerminal as _, Write};
@@ -22,7 +22,7 @@ use crate::connect::{Session, data_directory};
 use crate::failure::{Failure, Outcome};
 use crate::output::{Output, at_work, note};
 
-/// What stands for standard output in the place of a file.
+/// The file name that means standard output.
 const STDOUT: &str = "-";
 
 /// Write a consistent backup of this node to a file.
@@ -90,7 +90,7 @@ fn of_stopped(directory: &Path, file: &mut BackupFile) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The text of the identity that the backup's node has.
+/// Reads the identity file, which must hold the key in the backup's header.
 fn identity(directory: &Path, header: &Header) -> Result<Vec<u8>, Failure> {
     match id::known(directory)? {
         Some(key) if key == header.key => {}
@@ -104,10 +104,10 @@ fn identity(directory: &Path, header: &Header) -> Result<Vec<u8>, Failure> {
         .map_err(|error| Failure::failed("cannot read the identity file").caused_by(&error))
 }
 
-/// A backup that is read back as it is written.
+/// A backup's output. The bytes are validated as they are written.
 struct BackupFile {
     file: File,
-    /// Nothing when it goes to standard output.
+    /// `None` when writing to standard output.
     place: Option<Place>,
     reader: BackupReader,
     header: Option<Header>,
@@ -161,16 +161,16 @@ impl BackupFile {
     }
 }
 
-/// The name of a backup, and the one it is written under until it is whole.
+/// A backup's final path and the temporary path used until it is complete.
 struct Place {
     path: PathBuf,
     partial: PathBuf,
-    /// The file of the latter name, locked as long as it is being written.
+    /// The temporary file, locked while it is written.
     held: File,
 }
 
 impl Place {
-    /// Takes the name for itself, without what an interrupted backup left there.
+    /// Creates and locks the temporary file, removing any left by an interrupted backup.
     fn make(path: &Path) -> Result<(Self, File), Failure> {
         let path = destination(path)?;
         let mut partial = path.as_os_str().to_owned();
@@ -179,7 +179,7 @@ impl Place {
         let failed = |error: io::Error| not_written(&partial, &error);
         match OpenOptions::new().read(true).write(true).open(&partial) {
             Ok(left) if !is_taken(&left, &partial) => return Err(in_use(&partial)),
-            // Locked until it is gone, so that nobody else takes it for a left-over, too.
+            // Hold the lock during the removal, so that a concurrent backup does not also treat the file as stale.
             Ok(_left) => fs::remove_file(&partial).map_err(failed)?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(failed(error)),
@@ -194,7 +194,7 @@ impl Place {
     }
 
     fn publish(&self) -> io::Result<()> {
-        // On a file system without locks a later backup takes the name all the same.
+        // On a file system without locks, a later backup may have replaced the temporary file.
         if !is_at(&self.held, &self.partial) {
             return Err(io::Error::other("another backup to the same file has started"));
         }
@@ -206,14 +206,14 @@ impl Place {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        // After a finished backup there is none, or another's; after a failed one nothing of it is of use.
+        // Remove the file after a failure. After a success it is gone, or belongs to another backup.
         if is_at(&self.held, &self.partial) {
             let _ = fs::remove_file(&self.partial);
         }
     }
 }
 
-/// Locks a file; false where another backup writes it, or did until this moment.
+/// Locks a file. Returns false if another backup holds the lock or has just moved or removed the file.
 fn is_taken(file: &File, path: &Path) -> bool {
     !matches!(file.try_lock(), Err(TryLockError::WouldBlock)) && is_at(file, path)
 }
@@ -224,7 +224,7 @@ fn in_use(partial: &Path) -> Failure {
         .next("wait for it to finish, or choose another file")
 }
 
-/// Which file the backup replaces or becomes: of a link the file it leads to, so that the link stays.
+/// Resolves the file to create or replace. A symbolic link is followed, so that the link is preserved.
 fn destination(path: &Path) -> Result<PathBuf, Failure> {
     let refused = |why: &str| {
         Failure::usage(format!("cannot use {} as a backup file", path.display()))
@@ -303,7 +303,7 @@ mod tests {
         let (second, _half) = make().unwrap();
         drop(first);
         assert_eq!((fs::read(&file).unwrap(), partial.exists()), (b"whole".to_vec(), true));
-        // As where there are no locks.
+        // Simulate a file system without locks.
         fs::remove_file(&partial).unwrap();
         let (third, _) = make().unwrap();
         assert!(second.publish().is_err());

@@ -1,4 +1,4 @@
-//! `space init`, `space bootstrap` and `invite --admin-key`: what an admin key issues outside a node.
+//! `space init`, `space bootstrap` and `invite --admin-key`: issue secrets and tickets with an offline admin key.
 
 use std::fs::{DirBuilder, File};
 use std::io::{self, Write as _};
@@ -58,7 +58,7 @@ pub(crate) async fn issue(session: &Session, args: &BootstrapArgs, out: &mut Out
     let mut issuer = Issuer::from_export(&session.client.export_charter(&space).await?, &key.0)?;
     let secret = issuer.bootstrap()?;
     let file = Staged::new(&args.out, &secret.to_text())?;
-    // The fleet must know a secret before it exists, or nobody could withdraw it.
+    // Register the secret with the fleet before creating its file, or it could not be withdrawn.
     session.client.submit(&space, issuer.issued()).await?;
     file.publish()?;
     hint("earlier secrets stay valid until you withdraw them with `starling invite close`");
@@ -90,7 +90,7 @@ fn print(secret: &Bootstrap, path: &Path, out: &mut Output) -> Outcome {
     Ok(Exit::Done)
 }
 
-/// A private file that is written but does not have its name yet.
+/// A private temporary file, fully written and ready to be renamed into place.
 struct Staged<'a> {
     file: NamedTempFile,
     directory: &'a Path,

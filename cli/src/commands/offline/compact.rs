@@ -1,4 +1,4 @@
-//! `starling compact`: deltas of a running node merged, or the file of a stopped one made small.
+//! `starling compact`: merges deltas on a running node, or shrinks a stopped node's store file.
 
 use clap::Args;
 use starling_api::ExitCode as Exit;

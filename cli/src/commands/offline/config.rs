@@ -1,4 +1,4 @@
-//! `starling config`: what a node would be told, and what of it cannot work.
+//! `starling config`: shows or validates the effective configuration.
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -27,7 +27,7 @@ enum ConfigCommand {
     Check(Settings),
 }
 
-/// One value, for programs.
+/// One setting in JSON output.
 #[derive(Serialize)]
 struct Item {
     key: &'static str,
@@ -71,7 +71,7 @@ fn check(global: &Global, settings: &Settings, out: &mut Output) -> Outcome {
     Ok(Exit::Done)
 }
 
-/// What a node starts with; where something of it cannot work, every such place is named.
+/// Loads and validates the configuration. The error lists every invalid setting.
 pub(crate) fn usable(global: &Global, settings: &Settings) -> Result<Explained, Failure> {
     let explained = explain(global, settings)?;
     let faults = explained.faults();
@@ -97,7 +97,7 @@ fn bad_config() -> Failure {
     Failure::new(Exit::Usage, "bad-config", "invalid configuration")
 }
 
-/// Where the value of a key came from that is not in the file.
+/// Returns the flag or environment variable that overrides `key`.
 fn origin(global: &Global, key: &str) -> Origin {
     let names: &[&str] = if key == "mdns" { &["no_mdns", "mdns"] } else { &[key] };
     let flag = names.iter().find(|name| global.given.contains(**name));

@@ -1,7 +1,7 @@
-//! What files tell `doctor`: the data directory, identity, store and configuration.
+//! The `doctor` checks of files: the data directory, identity, store and configuration.
 //!
-//! Promises: nothing is written, and a store in use is left alone. Leaves out what only a running node
-//! knows, and the network.
+//! They write nothing and never touch a store that is in use. Checks of a running node and of the network are in
+//! `commands::doctor`.
 
 use std::fs;
 use std::io;
@@ -22,7 +22,7 @@ use crate::commands::doctor::check::{CLOCK, CONFIGURATION, Check, DIRECTORY, IDE
 use crate::commands::doctor::online::{charter, room};
 use crate::commands::doctor::reach::Target;
 
-/// How far a file's time may lie ahead: file servers keep their own.
+/// Tolerance for a modification time in the future, since a file server has its own clock.
 const CLOCK_LEEWAY: Duration = Duration::from_secs(60);
 
 /// A node's data directory.
@@ -30,23 +30,23 @@ pub(crate) struct Directory<'a> {
     path: &'a Path,
 }
 
-/// What of the configuration the network is asked about.
+/// The settings that the network checks need.
 #[derive(Default)]
 pub(crate) struct Configured {
-    /// Addresses of `join`.
+    /// Addresses from `join`.
     pub(crate) seeds: Vec<Target>,
-    /// Where the node would listen.
+    /// Listen addresses.
     pub(crate) listen: Vec<String>,
-    /// Whether the node looks for others on its network.
+    /// True if mDNS is enabled.
     pub(crate) mdns: bool,
 }
 
-/// True when a node ran there once.
+/// Returns true if the directory holds an identity or a store.
 pub(crate) fn is_of_a_node(directory: &Path) -> bool {
     directory.join(IDENTITY_FILE).exists() || store_path(directory).exists()
 }
 
-/// The addresses that a text of `join` stands for; of a ticket those inside.
+/// Resolves a `join` value, an address or a ticket, to probe targets.
 pub(crate) fn targets(text: &str) -> Result<Vec<Target>, String> {
     let texts = if text.contains("starling-ticket") {
         let ticket = Ticket::parse(text).map_err(|error| error.to_string())?;
@@ -71,8 +71,7 @@ impl<'a> Directory<'a> {
         Self { path }
     }
 
-    /// The directory, the identity in it, and the clock by its files. `running` is the key of the node
-    /// that runs on it.
+    /// Checks the directory, the identity and the clock. `running` is the running node's key, if any.
     pub(crate) fn files(&self, running: Option<&str>) -> Vec<Check> {
         let mut checks = vec![self.directory(), self.identity(running)];
         checks.extend(self.clock());
@@ -140,7 +139,7 @@ impl<'a> Directory<'a> {
         }
     }
 
-    /// A file of the future means that the clock was ahead, or is behind now.
+    /// Checks the store's modification time. A future time means that the clock was ahead or is now behind.
     fn clock(&self) -> Option<Check> {
         let modified = fs::metadata(store_path(self.path)).and_then(|metadata| metadata.modified()).ok()?;
         let ahead = modified.duration_since(SystemTime::now()).unwrap_or_default();
@@ -155,7 +154,7 @@ impl<'a> Directory<'a> {
         })
     }
 
-    /// The store of a stopped node, and what it says of spaces.
+    /// Checks a stopped node's store, spaces and free disk space.
     pub(crate) fn store(&self) -> Vec<Check> {
         let path = store_path(self.path);
         if !path.exists() {
@@ -167,14 +166,14 @@ impl<'a> Directory<'a> {
             Ok(node) => node,
             Err(failure) => return vec![STORE.failed(failure.told())],
         };
-        // What is wrong with the identity is told by its own check.
+        // The identity check reports errors in the identity.
         let own = id::known(self.path).ok().flatten();
         let mut checks = Vec::new();
         match node.reports(own) {
             Ok(spaces) => {
                 let held = counted(spaces.len() as u64, "space");
                 checks.push(STORE.ok(format!("opens at position {}, with {held}", node.position)));
-                // Without a key there is no member to tell of.
+                // Membership cannot be checked without a key.
                 checks.extend(spaces.iter().filter(|_| own.is_some()).map(charter));
             }
             Err(failure) => checks.push(STORE.failed(failure.told()).mended_by("starling verify --repair")),
@@ -184,7 +183,7 @@ impl<'a> Directory<'a> {
         checks
     }
 
-    /// The configuration that a start would find here, without flags.
+    /// Checks the configuration that `up` would load without flags.
     pub(crate) fn configuration(&self) -> (Vec<Check>, Configured) {
         let loaded = ConfigOverrides::from_environment(|name| std::env::var_os(name)).and_then(|overrides| {
             let overrides = ConfigOverrides { data_dir: Some(self.path.to_owned()), ..overrides };
@@ -201,13 +200,13 @@ impl<'a> Directory<'a> {
             checks.push(CONFIGURATION.ok("all settings are valid"));
         }
         let config = explained.config;
-        // What cannot be read as an address is among the faults already.
+        // Invalid addresses are already among the faults.
         let seeds = config.join.iter().filter_map(|text| targets(text).ok()).flatten().collect();
         (checks, Configured { seeds, listen: config.listen, mdns: config.mdns })
     }
 }
 
-/// An error and what caused it, in one line.
+/// Formats an error and its sources on one line.
 fn told(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();

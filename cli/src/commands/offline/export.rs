@@ -1,4 +1,4 @@
-//! `export` of a stopped node.
+//! `starling export` on a stopped node.
 
 use std::path::Path;
 
@@ -11,7 +11,7 @@ use crate::commands::export::{Content, ExportArgs, Sink, Wanted};
 use crate::failure::{Failure, Outcome};
 use crate::output::{Output, hint};
 
-/// `starling export` on a stopped node.
+/// Exports the selected documents from the store in `directory`.
 pub(crate) fn run(global: &Global, directory: &Path, args: &ExportArgs, out: &mut Output) -> Outcome {
     let node = open(directory)?;
     let space = node.space(global.space.as_deref())?;
@@ -56,7 +56,7 @@ fn unreadable(error: &ReadError) -> Failure {
     Failure::failed("cannot read a document").caused_by(error)
 }
 
-/// What was read of one document.
+/// One document as read from the store.
 enum Found {
     Text(String),
     File(Vec<u8>),

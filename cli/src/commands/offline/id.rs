@@ -1,4 +1,4 @@
-//! The identity in a data directory, whether a node runs there or not.
+//! Loads or creates the identity in a data directory, whether or not its node is running.
 
 use std::path::Path;
 
@@ -9,12 +9,13 @@ use starling_node::identity::{self, IdentityError};
 use super::store_path;
 use crate::failure::Failure;
 
-/// The key of the directory's identity; nothing where none was made yet.
+/// Returns the identity's public key, or `None` if there is no identity yet.
 pub(crate) fn known(directory: &Path) -> Result<Option<AuthorKey>, Failure> {
     Ok(identity::load(directory).map_err(refused)?.map(|identity| identity.key()))
 }
 
-/// The key of the directory's identity; both are made where they do not exist, but never beside a store.
+/// Returns the identity's public key, creating the directory and identity if needed. Fails if a store exists without an
+/// identity.
 pub(crate) fn known_or_made(directory: &Path) -> Result<AuthorKey, Failure> {
     if known(directory)?.is_none() && store_path(directory).exists() {
         return Err(gone());
@@ -22,7 +23,7 @@ pub(crate) fn known_or_made(directory: &Path) -> Result<AuthorKey, Failure> {
     identity::load_or_make(directory).map(|identity| identity.key()).map_err(refused)
 }
 
-/// What to say of a store without its node's key: a new one would be that of another node.
+/// Returns the failure for a store without an identity. A new key would make it a different node.
 pub(super) fn gone() -> Failure {
     Failure::new(Exit::NotFound, "no-identity", "the data directory has a store but no identity.pem").next(
         "restore identity.pem from a backup; otherwise `starling up` creates a new identity, which \
@@ -30,7 +31,7 @@ pub(super) fn gone() -> Failure {
     )
 }
 
-/// libp2p's name for a key.
+/// Returns the libp2p peer ID of a key.
 pub(crate) fn peer_id(key: &AuthorKey) -> String {
     starling_node::network::address::peer_id_text(key)
 }

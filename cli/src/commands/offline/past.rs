@@ -1,4 +1,4 @@
-//! `history`, `blame`, `quarantine` and `forks` of a stopped node.
+//! `history`, `blame`, `quarantine` and `forks` on a stopped node.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,7 +17,7 @@ use crate::commands::quarantine::{self, QuarantineArgs};
 use crate::failure::{Failure, Outcome};
 use crate::output::Output;
 
-/// `starling history` on a stopped node. What its members call themselves only a running node knows.
+/// `starling history` on a stopped node. Names announced in heartbeats are available only on a running node.
 pub(crate) fn history(global: &Global, directory: &Path, args: &HistoryArgs, out: &mut Output) -> Outcome {
     let node = open(directory)?;
     let space = node.space(global.space.as_deref())?;

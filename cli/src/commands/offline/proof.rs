@@ -1,4 +1,4 @@
-//! `starling verify --proof`: a proof of a fork, checked without node or network.
+//! `starling verify --proof`: checks a fork proof without a node or network.
 
 use std::fs::File;
 use std::io::Read;
@@ -32,7 +32,7 @@ pub(super) fn verify(path: &Path, out: &mut Output) -> Outcome {
 
 fn read(path: &Path) -> std::io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    // One byte more than a proof may have tells that it has too many.
+    // Read one byte past the limit, so that an oversized proof is rejected.
     File::open(path)?.take(FORK_PROOF_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
     Ok(bytes)
 }

@@ -1,4 +1,4 @@
-//! `get`, `ls` and `status` of a stopped node.
+//! `get`, `ls` and `status` on a stopped node.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -22,22 +22,22 @@ use crate::commands::status;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Output, hint, note};
 
-/// What a stopped node's directory says. The shape is that of a running node's status as far as it goes.
+/// The status of a stopped node. Shared fields have the same form as in a running node's status.
 #[derive(Serialize)]
 pub(crate) struct StoppedStatus {
-    /// Always false: tells it from a running node's.
+    /// Always false. Distinguishes this from a running node's status.
     pub(crate) running: bool,
     /// Version of this program.
     pub(crate) version: &'static str,
     /// Public key, hex; absent before the first start.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) key: Option<String>,
-    /// libp2p's name for the key.
+    /// The libp2p peer ID of the key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) peer_id: Option<String>,
-    /// The spaces it holds.
+    /// The spaces in the store.
     pub(crate) spaces: Vec<Space>,
-    /// Figures of the store.
+    /// The store's size and position.
     pub(crate) store: StoreStatus,
 }
 
@@ -102,7 +102,7 @@ pub(crate) fn status(directory: &Path, out: &mut Output) -> Outcome {
 
 pub(super) fn open(directory: &Path) -> Result<StoppedNode, Failure> {
     let node = StoppedNode::open(directory)?;
-    // Scripts are told, too: what the store holds may be old.
+    // Print this for scripts too, because the data may be stale.
     note("the node is not running; reading from its store");
     Ok(node)
 }

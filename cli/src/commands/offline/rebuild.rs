@@ -1,4 +1,4 @@
-//! A store whose pages are damaged, left behind for a new one of what can be read.
+//! Salvages a store with corrupt pages by copying its readable rows into a new file.
 
 use std::fs::{self, File};
 use std::io;
@@ -12,17 +12,17 @@ use super::{give_to_owner, new_store_id, store_path};
 use crate::failure::Failure;
 use crate::output::at_work;
 
-/// A store that took a damaged one's place.
+/// The result of rebuilding a store.
 pub(super) struct Rebuilt {
     pub(super) copied: Copied,
-    /// The name under which the old one is kept.
+    /// The path at which the damaged file is kept.
     pub(super) kept: PathBuf,
 }
 
-/// What `verify` says of a store whose pages are damaged: that, and what else can be seen.
+/// Verifies a store with corrupt pages. The report has the page damage and any findings in the readable rows.
 pub(super) fn look(directory: &Path, why: &str) -> Report {
     let read = RedbStore::read_damaged(&store_path(directory)).and_then(|salvage| salvage.rows()).ok();
-    // What cannot be read at all is told by the pages alone.
+    // If no rows are readable, report only the page damage.
     let mut report = read.and_then(|rows| verify(rows.as_ref(), None).ok()).unwrap_or_default();
     let what = format!("the store file is damaged: {why}");
     report.wrong += 1;
@@ -30,7 +30,7 @@ pub(super) fn look(directory: &Path, why: &str) -> Report {
     report
 }
 
-/// Copies what can be read into a new store, which takes the old one's name.
+/// Copies the readable rows into a new store, which replaces the old one.
 pub(super) fn rebuild(directory: &Path) -> Result<Rebuilt, Failure> {
     let _working = at_work("copying readable data");
     let (old, new) = (store_path(directory), directory.join("store.redb.rebuilding"));
@@ -41,20 +41,21 @@ pub(super) fn rebuild(directory: &Path) -> Result<Rebuilt, Failure> {
     };
     let from = RedbStore::read_damaged(&old).map_err(|error| hopeless(&error))?;
     match fs::remove_file(&new) {
-        // What an interrupted repair left behind was never used by anybody.
+        // A file left by an interrupted repair was never used, so it is safe to remove.
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(not_made(&new, &error)),
         _ => {}
     }
-    // Another store to whoever kept a position in the old one: commits behind the damage are gone, and their
-    // numbers will be used again.
+    // Use a new store ID to invalidate old watch positions: commits after the damage are lost, and their numbers will
+    // be reused.
     let mut to = RedbStore::open(&new, StoreOptions::create(new_store_id()?))
         .map_err(|error| Failure::failed("cannot create a new store").caused_by(&error))?;
     let copied =
         from.copy_into(&mut to).map_err(|error| Failure::failed("cannot copy the data").caused_by(&error))?;
-    // The old one stays locked until it has another name, or a node that starts just now would go on writing it.
+    // Keep the old store locked until it is replaced, or a node starting now would keep writing to it.
     drop(to);
     let kept = directory.join(format!("store.redb.damaged-{}", jiff::Timestamp::now().as_millisecond()));
-    // The name is never without a store: a start in between would make an empty one.
+    // Link, then rename, so that the path always holds a store. Otherwise a node starting in between would create an
+    // empty one.
     give_to_owner(&new, &old, &old)
         .and_then(|()| fs::hard_link(&old, &kept))
         .and_then(|()| fs::rename(&new, &old))

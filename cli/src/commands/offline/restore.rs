@@ -1,10 +1,11 @@
-//! `starling restore`: a backup becomes a data directory.
+//! `starling restore`: creates a data directory from a backup.
 //!
-//! Promises: the data directory appears whole or not at all, and everything in the backup was checked
-//! before. One that is there, and empty but for a configuration, stays, for it may be a mount point, a link, or all
-//! that this user may write: it is filled from within, and the store comes last. The store gets a new id, so that
-//! positions of before answer 410, and every node makes a new incarnation when it starts, so that no sequence number
-//! is used twice.
+//! The whole backup is validated first, and the directory appears completely or not at all. An existing directory that
+//! is empty except for a configuration file is kept, because it may be a mount point, a link or the only place this
+//! user can write. It is filled from a staging directory inside it, with the store moved last.
+//!
+//! The store gets a new ID, so old watch positions return 410. Sequence numbers are never reused, because every start
+//! creates a new incarnation.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
@@ -32,10 +33,10 @@ use crate::connect::data_directory;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Output, at_work, note};
 
-/// How the name ends under which a data directory is made; all of the name where that is inside the directory.
+/// Suffix of the staging directory's name, or its whole name if it is inside the data directory.
 const UNFINISHED: &str = ".restoring";
 
-/// What a new file system holds at its root.
+/// The directory at the root of a new file system.
 const LOST_AND_FOUND: &str = "lost+found";
 
 /// Bytes read from a backup at a time.
@@ -58,9 +59,9 @@ pub(crate) struct RestoreArgs {
 pub(crate) fn run(global: &Global, args: &RestoreArgs, out: &mut Output) -> Outcome {
     let directory = data_directory(global)?;
     must_be_empty(&directory)?;
-    // A place where nothing can be written is told of before the backup is read, which may take long.
+    // Report an unwritable location before reading the backup, which may take a long time.
     let unfinished = Unfinished::make(&directory)?;
-    // All of it is read once before any row is written.
+    // Validate the whole backup before writing any row.
     let (header, identity) = check(&args.file)?;
     let (rows, damage) = fill(&args.file, &unfinished.path)?;
     if let Some(pem) = &identity {
@@ -95,7 +96,8 @@ pub(crate) fn run(global: &Global, args: &RestoreArgs, out: &mut Output) -> Outc
 fn must_be_empty(directory: &Path) -> Result<(), Failure> {
     let counts = |entry: io::Result<fs::DirEntry>| {
         let name = entry.map(|entry| entry.file_name()).unwrap_or_default();
-        // What an interrupted restore left behind was never used by anybody; a configuration may come before the node.
+        // Ignore an interrupted restore's staging directory, which was never used, and a configuration file installed
+        // in advance.
         name != UNFINISHED && name != LOST_AND_FOUND && name != CONFIG_FILE
     };
     match fs::read_dir(directory).map(|mut entries| !entries.any(counts)) {
@@ -108,7 +110,7 @@ fn must_be_empty(directory: &Path) -> Result<(), Failure> {
     }
 }
 
-/// Reads all of a backup, giving each part to `each`.
+/// Reads a whole backup and passes each part to `each`.
 fn read(path: &Path, mut each: impl FnMut(Part) -> Result<(), Failure>) -> Result<(), Failure> {
     let unreadable = |error: &io::Error| {
         Failure::usage(format!("cannot read the backup {}", path.display())).caused_by(error)
@@ -132,7 +134,7 @@ fn read(path: &Path, mut each: impl FnMut(Part) -> Result<(), Failure>) -> Resul
     }
 }
 
-/// Checks the whole file; gives what it says of itself, and the identity if it holds one.
+/// Validates the whole backup. Returns its header and its identity, if it has one.
 fn check(path: &Path) -> Result<(Header, Option<String>), Failure> {
     let (mut header, mut identity) = (None, None);
     read(path, |part| {
@@ -159,17 +161,17 @@ fn check(path: &Path) -> Result<(Header, Option<String>), Failure> {
     Ok((header, identity))
 }
 
-/// What was wrong with the rows of a backup, which was made of a damaged store.
+/// Damage found in a backup that was taken from a damaged store.
 struct Damage {
     found: Report,
-    /// What was moved out of the store, where it was put at first.
+    /// The file of rows that the repair set aside, as a path in the staging directory.
     aside: Option<PathBuf>,
-    /// What is found after the repair.
+    /// The findings that remain after the repair.
     left: Report,
 }
 
 impl Damage {
-    /// Tells it as `verify --repair` does; `own` is the key of the backup's node.
+    /// Reports the damage as `verify --repair` does. `own` is the key of the backup's node.
     fn tell(&self, directory: &Path, own: AuthorKey, out: &mut Output) -> Outcome {
         note("the backup was taken from a damaged store");
         let aside = self.aside.as_deref().and_then(Path::file_name);
@@ -182,8 +184,7 @@ impl Damage {
     }
 }
 
-/// Writes the rows into a new store and makes them agree with their history; gives their number, and what was
-/// wrong with them.
+/// Writes the rows into a new store and repairs it. Returns the row count and any damage found.
 fn fill(path: &Path, directory: &Path) -> Result<(u64, Option<Damage>), Failure> {
     let mut store = RedbStore::open(&store_path(directory), StoreOptions::create(new_store_id()?))
         .map_err(|error| Failure::failed("cannot create the store").caused_by(&error))?;
@@ -215,15 +216,15 @@ fn write_identity(directory: &Path, pem: &str) -> io::Result<()> {
     file.sync_all()
 }
 
-/// What is to become the data directory, until it is whole.
+/// The staging directory of a restore.
 struct Unfinished {
     path: PathBuf,
-    /// The directory of that path, locked as long as it is being filled.
+    /// The open directory, locked while it is being filled.
     held: File,
 }
 
 impl Unfinished {
-    /// Makes it beside the directory that was asked for, or within where that is there.
+    /// Creates the staging directory next to `directory`, or inside it if it exists.
     fn make(directory: &Path) -> Result<Self, Failure> {
         let name = directory.file_name().map_or_else(|| "data".into(), |name| name.to_string_lossy());
         let beside = parent(directory).join(format!(".{name}{UNFINISHED}"));
@@ -231,7 +232,8 @@ impl Unfinished {
             return Self::take(beside, directory);
         }
         if beside.exists() {
-            // It holds keys, and goes as soon as it is taken. One that this user may not take stands in nobody's way.
+            // A stale staging directory holds keys, so remove it by locking and dropping it. One that this user cannot
+            // access does not block the restore.
             match Self::take(beside, directory) {
                 Err(failure) if failure.exit() == Exit::TryLater => return Err(failure),
                 left => drop(left),
@@ -240,7 +242,7 @@ impl Unfinished {
         Self::take(directory.join(UNFINISHED), directory)
     }
 
-    /// Takes a path for itself, without what an interrupted restore left there: that was never used by anybody.
+    /// Creates and locks the directory, and removes any files left by an interrupted restore.
     fn take(path: PathBuf, directory: &Path) -> Result<Self, Failure> {
         let failed = |error: io::Error| not_made(directory, &error);
         DirBuilder::new().recursive(true).mode(0o700).create(&path).map_err(failed)?;
@@ -248,7 +250,7 @@ impl Unfinished {
         match held.try_lock() {
             Ok(()) if is_at(&held, &path) => {}
             Err(TryLockError::Error(error)) => return Err(failed(error)),
-            // Another one fills it, or did until this moment.
+            // Another restore holds the lock, or has just moved or removed the directory.
             _ => {
                 let what = "another restore into this data directory is running";
                 return Err(Failure::new(Exit::TryLater, "already-restoring", what)
@@ -261,10 +263,10 @@ impl Unfinished {
         Ok(taken)
     }
 
-    /// Gives it its name, or what it holds to the directory around it.
+    /// Renames the staging directory to `directory`, or moves its files up if it is inside `directory`.
     fn publish(self, directory: &Path) -> Result<(), Failure> {
         let done = if self.path.starts_with(directory) {
-            // A node may have been started there meanwhile.
+            // A node may have started there in the meantime.
             must_be_empty(directory)?;
             move_up(&self.path, directory)
         } else {
@@ -277,7 +279,7 @@ impl Unfinished {
     }
 }
 
-/// Removes the files of a directory, whatever has its path by now.
+/// Removes the files in an open directory. Uses the handle, because the path may refer to another directory by now.
 fn empty(held: &File) -> io::Result<()> {
     for entry in Dir::read_from(held)? {
         let entry = entry?;
@@ -288,8 +290,8 @@ fn empty(held: &File) -> io::Result<()> {
     Ok(())
 }
 
-/// Moves files into the directory around theirs, all or none, the store last: what is interrupted leaves no store
-/// that lacks its identity.
+/// Moves all files from `from` into its parent `to`, and rolls back on error. The store moves last, so that an
+/// interruption never leaves a store without its identity.
 fn move_up(from: &Path, to: &Path) -> io::Result<()> {
     let names = fs::read_dir(from)?.map(|entry| entry.map(|entry| entry.file_name()));
     let mut names = names.collect::<io::Result<Vec<_>>>()?;
@@ -311,14 +313,14 @@ fn move_up(from: &Path, to: &Path) -> io::Result<()> {
     done
 }
 
-/// The directory in which a path lies.
+/// Returns a path's parent directory, or `.` if it has none.
 fn parent(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 impl Drop for Unfinished {
     fn drop(&mut self) {
-        // After a finished restore it is empty, or has another name; then what has this one is another restore's.
+        // After a success the directory is empty or renamed. If renamed, the path may belong to another restore.
         if is_at(&self.held, &self.path) {
             let _ = fs::remove_dir_all(&self.path);
         }
@@ -358,7 +360,7 @@ mod tests {
         for name in [IDENTITY_FILE, STORE_FILE] {
             fs::write(from.path().join(name), "").unwrap();
         }
-        // No file takes the place of a directory.
+        // A file does not replace a directory.
         fs::create_dir(to.path().join(STORE_FILE)).unwrap();
         assert!(move_up(from.path(), to.path()).is_err());
         assert!(from.path().join(IDENTITY_FILE).exists() && !to.path().join(IDENTITY_FILE).exists());

@@ -1,4 +1,4 @@
-//! `starling id rotate`
+//! `starling id rotate`: replaces a stopped node's key.
 //!
 //! The new key is synced first, then all successions are committed at once, then the key files are swapped. After an
 //! interruption at any point, running the command again finishes the same rotation.
@@ -29,7 +29,7 @@ use crate::connect::Session;
 use crate::failure::Failure;
 use crate::output::{hint, note};
 
-/// The new key until the successions are committed.
+/// Holds the new key until the successions are committed.
 const NEXT_FILE: &str = "identity.pem.next";
 
 /// Replace this node's key, keeping its rights and data. The node must be stopped.
@@ -70,7 +70,7 @@ pub(crate) fn run(global: &Global, args: &RotateArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The rows that pass the old key's rights on in every space, and what to tell the user.
+/// Returns the rows that transfer the old key's rights in every space, and notes for the user.
 fn successions(
     reader: &Reader,
     old: &Identity,
@@ -118,7 +118,7 @@ fn outdated(store: &dyn StoreRead, index: SpaceIndex, charter: &Charter) -> Vec<
     charter.nodes().filter_map(|member| name_if_outdated(member.key)).collect()
 }
 
-/// Writes [`NEXT_FILE`] whole or not at all.
+/// Writes [`NEXT_FILE`] atomically.
 fn write_key(key: &Identity, directory: &Path) -> io::Result<()> {
     let (partial, current) = (directory.join("identity.pem.partial"), directory.join(IDENTITY_FILE));
     // If a leftover cannot be removed, creating the file reports it.

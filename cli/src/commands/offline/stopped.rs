@@ -1,4 +1,4 @@
-//! A stopped node: its store, opened for reading.
+//! Read access to a stopped node's store.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -18,12 +18,12 @@ use crate::failure::Failure;
 
 /// A stopped node's store.
 pub(super) struct StoppedNode {
-    /// Reads its documents.
+    /// The document reader.
     pub(super) reader: Reader,
-    /// Where its store stands.
+    /// The position of the last commit.
     pub(super) position: String,
     spaces: BTreeMap<SpaceId, String>,
-    // Readers work as long as the store is open.
+    // Keeps the store open for the reader.
     _store: RedbStore,
 }
 
@@ -40,7 +40,7 @@ impl StoppedNode {
         Ok(Self { reader, position, spaces, _store: store })
     }
 
-    /// The space that a running node would find for `wanted`, or the only one.
+    /// Resolves `wanted` as a running node would. Without it, returns the only space.
     pub(super) fn space(&self, wanted: Option<&str>) -> Result<SpaceId, Failure> {
         if let Some(wanted) = wanted {
             return Ok(read::find_space(&self.spaces, wanted)?);
@@ -57,7 +57,7 @@ impl StoppedNode {
         }
     }
 
-    /// Its spaces, as its member `own` would report them.
+    /// Summarises each space from the point of view of the member `own`.
     pub(super) fn reports(&self, own: Option<AuthorKey>) -> Result<Vec<Space>, Failure> {
         self.spaces.keys().map(|id| Ok(read::space_summary(&self.reader, *id, own)?)).collect()
     }
@@ -69,7 +69,7 @@ impl From<ServiceError> for Failure {
     }
 }
 
-/// A time as RFC 3339; absent where the calendar does not reach.
+/// Formats a time as RFC 3339. Returns `None` if it is out of range.
 pub(super) fn time(time: WallTime) -> Option<String> {
     jiff::Timestamp::from_millisecond(time.0).ok().map(|time| format!("{time:.3}"))
 }

@@ -1,4 +1,4 @@
-//! `starling verify`: on a running node, or on the data directory of a stopped one.
+//! `starling verify`: checks and repairs the store of a running or stopped node.
 
 use std::path::{Path, PathBuf};
 
@@ -19,7 +19,7 @@ use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Output, at_work, note};
 
-/// When other nodes give back what a stopped one lost.
+/// The note on recovering lost changes, for a stopped node.
 pub(super) const ASKED_LATER: &str = "after the next start, lost changes are fetched from other nodes";
 
 /// Check the store's signatures, rows and indexes against its history.
@@ -57,10 +57,10 @@ pub(crate) async fn run(global: &Global, args: &VerifyArgs, out: &mut Output) ->
 
 fn stopped_node(global: &Global, args: &VerifyArgs, failure: Failure, out: &mut Output) -> Outcome {
     let directory = directory_or_own(global, failure)?;
-    // A key that cannot be read only means that nobody's losses are called own.
+    // Without a readable key, losses are just not attributed to this node.
     let own = id::known(&directory).ok().flatten();
     let mut store = match RedbStore::open(&store_path(&directory), StoreOptions::existing()) {
-        // A sector that cannot be read is damage, too; what lies elsewhere can be saved.
+        // An unreadable sector counts as damage too: the rest of the file can be salvaged.
         Err(OpenError::Corrupt { why, .. } | OpenError::Io { why, .. }) if !args.repair => {
             print(&verified(&rebuild::look(&directory, &why), own), out)?;
             note("`starling verify --repair` copies the readable data to a new store and keeps the old file");
@@ -108,13 +108,13 @@ pub(super) fn open(directory: &Path) -> Result<RedbStore, Failure> {
     })
 }
 
-/// Mends what can be; gives what was found, and where what was moved aside is kept.
+/// Repairs the store. Returns the findings and the file of rows that were set aside, if any.
 pub(super) fn repair(store: &mut RedbStore, directory: &Path) -> Result<(Report, Option<PathBuf>), Failure> {
     let _working = at_work("repairing");
     let mut aside = AsideFile::in_directory(directory);
     let reader = store.reader();
     let mended = starling_crdt::verify::repair(reader.as_ref(), &mut |wrong| {
-        // What is removed from the store is durable elsewhere first.
+        // Make the rows durable in the aside file before removing them from the store.
         aside.keep(&wrong.mend.aside)?;
         store.commit(&wrong.mend.batch)
     });
@@ -125,7 +125,7 @@ pub(super) fn repair(store: &mut RedbStore, directory: &Path) -> Result<(Report,
     Ok((report, aside.path().map(Path::to_owned)))
 }
 
-/// Tells what was mended; `asked` says when other nodes give back what was lost.
+/// Reports the repairs. `asked` is the note on when lost changes will be fetched from other nodes.
 pub(super) fn say_repaired(repaired: &Repaired, asked: &str, out: &mut Output) -> std::io::Result<()> {
     if out.is_json() {
         return out.json_line(repaired);
@@ -146,7 +146,7 @@ pub(super) fn say_repaired(repaired: &Repaired, asked: &str, out: &mut Output) -
     Ok(())
 }
 
-/// Tells what is wrong, and what was looked at.
+/// Prints the findings and the totals checked.
 pub(super) fn print(found: &Verified, out: &mut Output) -> std::io::Result<()> {
     if out.is_json() {
         return out.json_line(found);
@@ -172,7 +172,7 @@ fn line(out: &mut Output, verb: &str, finding: &Finding) -> std::io::Result<()> 
     let doc = finding.doc.as_deref().map_or(String::new(), |doc| format!("{doc}: "));
     let remedy = match finding.code.as_str() {
         _ if finding.mendable => "",
-        // A page of the file, of which only a stopped node can make a new one.
+        // A corrupt page needs a new store file, which requires a stopped node.
         "unreadable" => " (stop the node, then repeat with --repair)",
         _ => " (cannot be repaired: restore a backup, or join again with a ticket)",
     };

@@ -1,7 +1,7 @@
-//! The picture of `top`.
+//! Renders the `top` dashboard from the data in `state`.
 //!
-//! Promises: what others wrote is escaped before it is drawn; without colour everything is still told by
-//! words and emphasis; a small terminal shows one pane at a time. Leaves out what is shown: see `state`.
+//! Untrusted text is escaped. Colour is optional: words and emphasis carry the same information. A small terminal shows
+//! one pane at a time.
 
 use std::borrow::Cow;
 
@@ -18,16 +18,16 @@ use super::state::{Line, Open, Pane, State};
 use crate::commands::{age, bytes, counted};
 use crate::escape;
 
-/// From this size on all panes are shown at once.
+/// Minimum terminal size (columns, rows) for showing all panes at once.
 const ALL_PANES: (u16, u16) = (72, 18);
 
-/// Columns from which on the mesh has room for bytes.
+/// Minimum width of the peers pane for showing byte counts.
 const MESH_WITH_BYTES: u16 = 52;
 
-/// Lines that the border and heading of a table take.
+/// Lines used by a table's border and header.
 const TABLE_FRAME_LINES: u16 = 3;
 
-/// Colours, where they are wanted.
+/// Styles, with or without colour.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Palette {
     pub(super) colour: bool,
@@ -80,12 +80,12 @@ pub(super) fn draw(frame: &mut Frame<'_>, state: &State, palette: Palette) {
     frame.render_widget(Paragraph::new(keys(state)).style(Palette::dim()), foot);
 }
 
-/// Text of others, fit for a terminal.
+/// Escapes untrusted text for the terminal.
 fn safe(text: &str) -> String {
     escape::one_line(text).into_owned()
 }
 
-/// The node in one line: of what does not fit, whole parts are left out.
+/// Builds the header line. Parts that do not fit are omitted, not truncated.
 fn header(state: &State, width: u16) -> Paragraph<'_> {
     let bold = Style::new().add_modifier(Modifier::BOLD);
     let Some(status) = &state.status else {
@@ -129,7 +129,7 @@ fn keys(state: &State) -> &'static str {
 fn all(frame: &mut Frame<'_>, area: Rect, state: &State, palette: Palette) {
     let [left, right] = Layout::horizontal([Constraint::Fill(3), Constraint::Fill(2)]).areas(area);
     let [throughput, others] = Layout::vertical([Constraint::Fill(2), Constraint::Fill(3)]).areas(right);
-    // A large fleet takes room from the documents.
+    // The members pane grows with the fleet, at the expense of the documents pane.
     let wanted = u16::try_from(state.members.len()).unwrap_or(u16::MAX).saturating_add(TABLE_FRAME_LINES);
     let height = wanted.min(area.height - area.height / 4).max(throughput.height);
     let [members, documents] = Layout::vertical([Constraint::Length(height), Constraint::Min(0)]).areas(left);
@@ -172,7 +172,7 @@ struct Grid {
 }
 
 impl Grid {
-    /// Draws it, with the chosen row where the pane is chosen.
+    /// Draws the table, highlighting the selected row if the pane has focus.
     fn draw(self, frame: &mut Frame<'_>, area: Rect, state: &State) {
         let chosen = (state.pane == self.which && !self.rows.is_empty()).then_some(state.row);
         let (names, widths): (Vec<_>, Vec<_>) = self.columns.into_iter().unzip();
@@ -229,7 +229,7 @@ fn members(frame: &mut Frame<'_>, area: Rect, state: &State, palette: Palette) {
     Grid { which: Pane::Members, title, columns, rows }.draw(frame, area, state);
 }
 
-/// How far a member was behind this node when it was last heard.
+/// Describes a member's lag behind this node, as of its last report.
 fn lag(member: &Member, held: Option<u64>) -> Cow<'static, str> {
     match (member.in_sync, member.changes, held) {
         _ if member.state == MemberState::Own => "".into(),

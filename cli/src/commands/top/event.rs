@@ -1,7 +1,6 @@
-//! What happens to `top`: answers of the node, changes, keys, time.
+//! The inputs of `top`: API responses, document changes, key presses and clock ticks.
 //!
-//! Promises: events hold all that the picture depends on, and have a JSON form, so that a recorded
-//! afternoon can be played again. Leaves out where they come from.
+//! Events fully determine the display. They serialise to JSON, so that a session can be recorded and replayed.
 
 use std::collections::BTreeMap;
 
@@ -12,13 +11,13 @@ use starling_api::past::HistoryPage;
 use starling_api::peer::PeerList;
 use starling_api::status::Status;
 
-/// One thing that happened.
+/// One input to the dashboard's state.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "kebab-case")]
 pub(super) enum Event {
-    /// Time passed: milliseconds since the start.
+    /// A clock tick, in milliseconds since the start.
     Tick { now_ms: u64 },
-    /// The node said how it is.
+    /// The node's status.
     Status { status: Box<Status> },
     /// The members of the space.
     Members { list: MemberList },
@@ -28,19 +27,19 @@ pub(super) enum Event {
     Figures { figures: Figures },
     /// A document changed.
     Change { change: WatchEvent },
-    /// The history that was asked for.
+    /// The requested history.
     History { doc: String, page: HistoryPage },
-    /// The history that was asked for cannot be had.
+    /// The history request failed.
     NoHistory { doc: String, why: String },
-    /// The node does not answer.
+    /// The node is not responding.
     Lost { why: String },
-    /// The node answers again.
+    /// The node is responding again.
     Back,
-    /// Somebody pressed a key.
+    /// A key was pressed.
     Key { key: Key },
 }
 
-/// A key that means something.
+/// An action bound to a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Key {
@@ -57,28 +56,28 @@ pub(super) enum Key {
     Close,
 }
 
-/// Counters of a node, of which only differences mean anything.
+/// A node's cumulative counters. Only differences between samples are meaningful.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Figures {
-    /// Writes acknowledged here.
+    /// Writes acknowledged by this node.
     pub(super) writes: u64,
-    /// Changes of others taken in.
+    /// Deltas admitted from other nodes.
     pub(super) admitted: u64,
     /// Bytes over all connections, in and out.
     pub(super) received_bytes: u64,
     pub(super) sent_bytes: u64,
-    /// What peers did wrong, by kind, and deltas refused, by reason.
+    /// Protocol violations by kind, and rejected deltas by reason.
     #[serde(default)]
     pub(super) offences: BTreeMap<String, u64>,
 }
 
 impl Figures {
-    /// Reads the text of `/metrics`; what is not there counts as zero.
+    /// Parses the text of `/metrics`. Missing counters are zero.
     pub(super) fn read(text: &str) -> Self {
         let mut figures = Self::default();
         for line in text.lines().filter(|line| !line.starts_with('#')) {
             let Some((name, value)) = line.rsplit_once(' ') else { continue };
-            // Counters are whole numbers, whatever form they are written in.
+            // Counters are integers, but may be formatted as floats.
             let Ok(value) = value.parse::<f64>() else { continue };
             let value = value.max(0.0) as u64;
             let (name, labels) = name.split_once('{').unwrap_or((name, ""));

@@ -1,7 +1,6 @@
-//! What the node tells `top`: asked every second, watched, and asked for a history when one is open.
+//! Produces the events of `top`: polls the node every second, watches for changes and fetches the open history.
 //!
-//! Promises: a node that does not answer is told of, and so is its return; it is tried for ever with
-//! pauses that grow. Leaves out what is made of it.
+//! Outages and recoveries are reported as events. An unreachable node is retried indefinitely, with backoff.
 
 use std::time::Duration;
 
@@ -15,22 +14,22 @@ use tokio::sync::{mpsc, watch};
 use super::event::{Event, Figures};
 use crate::backoff::{Growth, random};
 
-/// Time between two questions.
+/// Polling interval.
 const ASK_PERIOD: Duration = Duration::from_secs(1);
 
 /// Time between two requests to members whose lag is unknown.
 const REFRESH_PERIOD: Duration = Duration::from_secs(10);
 
-/// Pauses while the node does not answer.
+/// Backoff while the node is not responding.
 const RETRY: Growth = Growth { first: Duration::from_millis(200), most: Duration::from_secs(5) };
 
-/// Changes of one document that are shown; the rest is for `starling history`.
+/// Maximum changes shown for a document. `starling history` lists the rest.
 const HISTORY_ITEMS: u32 = 200;
 
-/// The document whose history is wanted, and how new.
+/// The document whose history is open, and a counter that triggers a refetch.
 pub(super) type Wanted = Option<(String, u64)>;
 
-/// Asks and listens; ends only with its caller.
+/// Runs all feeds until the future is dropped.
 pub(super) async fn run(
     client: &Client,
     space: &str,
@@ -46,7 +45,7 @@ pub(super) async fn run(
 }
 
 async fn tell(to: &mpsc::Sender<Event>, event: Event) {
-    // Nobody listens any more when the picture is gone, and with it this.
+    // The receiver closes only when `top` exits.
     let _ = to.send(event).await;
 }
 
@@ -80,19 +79,19 @@ async fn once(client: &Client, space: &str, to: &mpsc::Sender<Event>) -> Result<
     Ok(())
 }
 
-/// Has the node ask its members what they hold, because heartbeats are minutes apart in a large fleet.
+/// Makes the node query its members' state, because heartbeats are minutes apart in a large fleet.
 async fn refresh_lag(client: &Client, space: &str) {
     let is_unknown = |member: &Member| member.state == MemberState::Alive && member.in_sync.is_none();
     loop {
         if client.members(space).await.is_ok_and(|list| list.items.iter().any(is_unknown)) {
-            // Answers update the lag even if they come after the timeout, and `ask` reports a failing node.
+            // Responses update the lag even after the timeout, and `ask` reports a failing node.
             let _ = client.wait(space, &Wait { doc: None, nodes: Nodes::All, timeout_ms: 200 }).await;
         }
         tokio::time::sleep(REFRESH_PERIOD).await;
     }
 }
 
-/// Passes changes on; what happens while the node is away is not made up for.
+/// Forwards document changes. Changes during an outage are not replayed.
 async fn listen(client: &Client, space: &str, to: &mpsc::Sender<Event>) {
     let mut failures = 0;
     loop {
@@ -108,7 +107,7 @@ async fn listen(client: &Client, space: &str, to: &mpsc::Sender<Event>) {
     }
 }
 
-/// Asks for the history of the document that is open, again when it changed, at most once a second.
+/// Fetches the open document's history, and refetches it after a change, at most once a second.
 async fn look(client: &Client, space: &str, to: &mpsc::Sender<Event>, mut wanted: watch::Receiver<Wanted>) {
     let query = HistoryQuery { limit: Some(HISTORY_ITEMS), ..HistoryQuery::default() };
     while wanted.changed().await.is_ok() {

@@ -1,4 +1,4 @@
-//! The order and summary of members, for a fleet that does not fit on the screen.
+//! Sorts and summarises members, so that problems stay visible when the fleet does not fit on the screen.
 
 use starling_api::member::{Member, MemberState};
 
@@ -23,7 +23,7 @@ fn natural(name: &str) -> Vec<(usize, Vec<u8>)> {
     runs.map(|run| (if run[0].is_ascii_digit() { run.len() } else { usize::MAX }, run.to_vec())).collect()
 }
 
-/// Such as `50 members, 2 away, 1 suspect`.
+/// Summarises the members, as in `50 members, 2 away, 1 suspect`.
 pub(super) fn summary(members: &[Member]) -> String {
     let mut text = counted(members.len() as u64, "member");
     for state in TROUBLE {

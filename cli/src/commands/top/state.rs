@@ -1,7 +1,7 @@
-//! What `top` shows, as a function of what happened.
+//! The dashboard's state, as a function of events.
 //!
-//! Promises: [`State::after`] depends on nothing but the state and the event, so recorded events always
-//! give the same picture; everything kept is bounded. Leaves out drawing and the node.
+//! [`State::after`] is pure, so recorded events always produce the same display. All accumulated data is bounded.
+//! Drawing is in `draw`, and I/O in `feed`.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,25 +13,25 @@ use starling_api::status::Status;
 use super::event::{Event, Figures, Key};
 use crate::commands::history;
 
-/// Documents whose warmth is known. When there are more, the coldest is forgotten.
+/// Maximum documents tracked. The least active is evicted first.
 const HOT_MAX: usize = 256;
 
-/// Offences shown; older ones are in the node's log.
+/// Maximum protocol violations shown. Older ones are in the node's log.
 const OFFENCES_MAX: usize = 64;
 
-/// Samples of throughput, one a second: as wide as any terminal's pane.
+/// Throughput samples kept, one per second: enough for the widest pane.
 const SAMPLES_MAX: usize = 240;
 
-/// After so many milliseconds without change a document is half as hot.
+/// Half-life of a document's activity score.
 const HALF_LIFE_MS: f64 = 10_000.0;
 
-/// Below this a document is cold and is forgotten: one change, a minute ago.
+/// Activity score below which a document is dropped. A single change decays to this in a minute.
 const COLD: f64 = 0.015;
 
 /// Rows that a page key moves.
 const PAGE_ROWS: usize = 10;
 
-/// The parts of the picture that can be chosen.
+/// A selectable pane.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum Pane {
     #[default]
@@ -51,7 +51,7 @@ impl Pane {
     }
 }
 
-/// How much a document changes.
+/// A document's recent write activity.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Heat {
     pub(super) changes: u64,
@@ -61,7 +61,7 @@ pub(super) struct Heat {
     pub(super) deleted: bool,
 }
 
-/// What peers did wrong, when it was first seen here.
+/// Protocol violations of one kind, with the time at which `top` observed them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Offence {
     pub(super) at_ms: u64,
@@ -69,7 +69,7 @@ pub(super) struct Offence {
     pub(super) count: u64,
 }
 
-/// Figures by second.
+/// Per-second rates.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(super) struct Rates {
     pub(super) written: f64,
@@ -82,44 +82,44 @@ pub(super) struct Rates {
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Open {
     pub(super) doc: String,
-    /// Rises with each change that was told: the history is then asked for again.
+    /// Incremented on each change to the document, to trigger a refetch.
     pub(super) version: u64,
-    /// Nothing until it arrived.
+    /// `None` until the history arrives.
     pub(super) lines: Option<Vec<Line>>,
     pub(super) why_not: Option<String>,
     /// The first line shown.
     pub(super) top: usize,
-    /// Whether there are changes older than the last line.
+    /// True if there are changes older than the last line.
     pub(super) more: bool,
 }
 
 /// One line of a history.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Line {
-    /// Which change, by whom, when by its author's claim.
+    /// A change's hash, author and claimed time.
     Change { change: String, by: String, time: String },
-    /// What it did.
+    /// One edit in the change.
     Deed(String),
 }
 
-/// Everything shown.
+/// All the data on the dashboard.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct State {
     pub(super) now_ms: u64,
-    /// The space, by id.
+    /// The space's ID.
     pub(super) space: String,
     pub(super) status: Option<Box<Status>>,
     pub(super) members: Vec<Member>,
     pub(super) peers: Vec<Peer>,
     pub(super) rates: Rates,
-    /// Changes a second, oldest first.
+    /// Changes per second, oldest first.
     pub(super) past: VecDeque<u64>,
     pub(super) hot: BTreeMap<String, Heat>,
     pub(super) offences: VecDeque<Offence>,
-    /// Since when, and why, the node does not answer.
+    /// Start time and cause of the current outage.
     pub(super) lost: Option<(u64, String)>,
     pub(super) pane: Pane,
-    /// The row chosen in the pane.
+    /// The selected row in the pane.
     pub(super) row: usize,
     pub(super) open: Option<Open>,
     pub(super) ended: bool,
@@ -143,7 +143,7 @@ impl State {
             Event::Change { change } => self.heat(change.name, change.author, change.deleted),
             Event::History { doc, page } => self.show(&doc, page.items, page.next.is_some()),
             Event::NoHistory { doc, why } => self.cannot_show(&doc, why),
-            // The first reason is the one that tells.
+            // Keep the first error, which is the most informative.
             Event::Lost { why } => self.lost = self.lost.take().or(Some((self.now_ms, why))),
             Event::Back => self.lost = None,
             Event::Key { key } => self.press(key),
@@ -152,19 +152,19 @@ impl State {
         self
     }
 
-    /// The document whose history is wanted, and how new.
+    /// Returns the document whose history is open, and its refetch counter.
     pub(super) fn wanted(&self) -> Option<(String, u64)> {
         self.open.as_ref().map(|open| (open.doc.clone(), open.version))
     }
 
-    /// Documents that changed lately, the hottest first.
+    /// Returns recently changed documents, most active first.
     pub(super) fn hottest(&self) -> Vec<(&String, &Heat)> {
         let mut hot: Vec<_> = self.hot.iter().collect();
         hot.sort_by(|one, other| other.1.warmth.total_cmp(&one.1.warmth).then(one.0.cmp(other.0)));
         hot
     }
 
-    /// What a member calls itself; else the first digits of its key.
+    /// Returns a member's name, or the first digits of an unknown key.
     pub(super) fn name<'a>(&'a self, key: &'a str) -> &'a str {
         let named = self.members.iter().find(|member| member.key == key);
         named.map_or_else(|| key.get(..8).unwrap_or(key), |member| member.name.as_str())
@@ -201,7 +201,7 @@ impl State {
         (heat.last_ms, heat.author, heat.deleted) = (self.now_ms, author, deleted);
     }
 
-    /// Rates and offences from counters; those of a node that started anew begin again.
+    /// Derives rates and new violations from a counter sample. A counter reset by a restart gives a rate of zero.
     fn count(&mut self, figures: Figures) {
         let now_ms = self.now_ms;
         let Some((then_ms, before)) = self.figures.replace((now_ms, figures.clone())) else { return };

@@ -1,4 +1,4 @@
-//! Recorded events, played again: the state they lead to, and how it looks at three sizes.
+//! Replays recorded events, and checks the resulting state and its rendering at three sizes.
 
 use ratatui::Terminal;
 use ratatui::backend::TestBackend;

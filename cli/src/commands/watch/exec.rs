@@ -1,8 +1,8 @@
-//! `watch --exec`: one run of a command for each change.
+//! The event loop of `watch --exec`, which runs a command for each change.
 //!
-//! Promises: what `queue` and `hook` promise; a failure is told with its cause and what follows; a
-//! position is kept only when everything before it was handled; Ctrl-C and SIGTERM end the commands that
-//! run and keep what is done. Leaves out where changes come from.
+//! `follow` supplies the changes, `queue` schedules the runs and `hook` executes them. Each failure is reported with
+//! its cause and the next action. A position is saved only after all earlier changes are handled. Ctrl-C and SIGTERM
+//! stop the running commands and save the progress.
 
 use std::io;
 use std::pin::pin;
@@ -25,28 +25,28 @@ use crate::failure::{Failure, Outcome};
 use crate::output::{Output, note};
 use crate::signals::Signals;
 
-/// What became of a change, as `--output json` prints it.
+/// A change's result, as printed by `--output json`.
 #[derive(Serialize)]
 struct Handled<'a> {
     event: &'a Change,
     /// `done`, or `given-up`.
     outcome: &'static str,
     tries: u32,
-    /// Of the last try.
+    /// Duration of the last attempt.
     took_ms: u64,
-    /// Why the last try failed.
+    /// The error of the last attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     why: Option<String>,
 }
 
-/// One end of a command.
+/// A finished run.
 struct Done {
     run: Run,
     ending: Ending,
     took: Duration,
 }
 
-/// What the loop works with.
+/// The event loop's state.
 struct Work<'a> {
     queue: Queue,
     place: Option<Place>,
@@ -54,8 +54,8 @@ struct Work<'a> {
     bounds: Bounds,
 }
 
-/// Runs the command for each change until a signal, a refusal of the node, or a change that is given up
-/// although its position is kept.
+/// Runs the command for each change. Ends on a signal, on a permanent error from the node, or when a change exhausts
+/// its attempts under `--resume`.
 pub(super) async fn run(
     follower: Follower<'_>,
     place: Option<Place>,
@@ -85,7 +85,7 @@ pub(super) async fn run(
     };
     stop.send_replace(true);
     while let Some(done) = running.next().await {
-        // What was ended with the watch is not handled and begins anew with the next.
+        // A run that was stopped with the watch is not handled, so a resumed watch repeats it.
         if !matches!(done.ending, Ending::Stopped) && ended.is_ok() {
             work.end(done)?;
         }
@@ -110,8 +110,8 @@ impl Work<'_> {
         self.keep();
     }
 
-    /// Takes in the end of a command. A change that is given up ends the watch where its position is
-    /// kept: going on would pass it over for good.
+    /// Processes a finished run. With `--resume`, giving up on a change ends the watch, because continuing would skip
+    /// the change permanently.
     fn end(&mut self, done: Done) -> Result<(), Failure> {
         let (name, tries) = (&done.run.event.name, done.run.attempt);
         let verdict = match done.ending {

@@ -1,8 +1,7 @@
-//! The changes of a space, from a node that may go away and come back.
+//! Follows a space's change feed across node restarts.
 //!
-//! Promises: nothing is missed while the node's store is the same; a lost connection is said once, and
-//! so is its return; where the node's store is another one than the position's, that is said, and every
-//! document is told anew if so wished. What is told may be told twice. Leaves out what is done with it.
+//! Delivery is at least once: no change is missed while the node keeps the same store. Each disconnect and reconnect is
+//! logged once. If the store was replaced, the follower reports this and can resend every document.
 
 use std::time::Duration;
 
@@ -18,42 +17,42 @@ use crate::connect::Session;
 use crate::failure::Failure;
 use crate::output::note;
 
-/// Pauses between two tries to reach a node that went away.
+/// Backoff between reconnection attempts.
 const RETRY: Growth = Growth { first: Duration::from_millis(200), most: Duration::from_secs(5) };
 
-/// One thing told.
+/// An update for the consumer.
 #[derive(Debug)]
 pub(super) enum Told {
-    /// A document changed, or is told anew.
+    /// A document changed, or is being resent.
     Change(Change),
-    /// The current state has been told. Comes once, and only if that was asked for.
+    /// The initial state is complete. Sent once, and only with `--initial`.
     Synced(Position),
-    /// Everything up to this position was told.
+    /// All changes up to this position have been sent.
     Reached(Position),
 }
 
-/// What to do when the position is one of another store.
+/// The action to take when the position belongs to another store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum OtherStore {
-    /// End with the node's refusal.
+    /// Fail with the node's error.
     End,
-    /// Tell every document, the deleted ones too, and go on from there.
+    /// Resend every document, including deleted ones, then continue.
     TellAll,
 }
 
-/// A watch that comes back.
+/// A watch that reconnects.
 pub(super) struct Follower<'session> {
     session: &'session Session,
     space: String,
     query: FeedQuery,
     other_store: OtherStore,
     watch: Watch<'session>,
-    /// Everything is to be told before the watch goes on.
+    /// Set when every document must be resent before the watch continues.
     tell_all: bool,
 }
 
 impl<'session> Follower<'session> {
-    /// Begins to watch; a node that cannot be reached now is a failure.
+    /// Starts the watch. Fails without retrying if the node is unreachable.
     pub(super) async fn open(
         session: &'session Session,
         space: String,
@@ -70,7 +69,7 @@ impl<'session> Follower<'session> {
         Ok(Self { session, space, query, other_store, watch, tell_all })
     }
 
-    /// Tells until nobody listens or the node refuses for good.
+    /// Sends updates until the receiver closes or the node returns a permanent error.
     pub(super) async fn run(mut self, to: Sender<Told>) -> Result<(), Failure> {
         let (mut begins, mut marker_due) = (true, self.query.initial);
         loop {
@@ -114,7 +113,7 @@ impl<'session> Follower<'session> {
         }
     }
 
-    /// Tries until the node answers again, or refuses for good.
+    /// Reconnects with backoff until it succeeds or the error is permanent.
     async fn come_back(&mut self, mut error: ClientError) -> Result<(), Failure> {
         let mut failures = 0;
         loop {
@@ -149,7 +148,7 @@ impl<'session> Follower<'session> {
         }
     }
 
-    /// Tells of every document there is or was; false when nobody listens.
+    /// Sends every document, including deleted ones. Returns false if the receiver has closed.
     async fn list(&mut self, to: &Sender<Told>) -> Result<bool, Failure> {
         let Some(position) = self.watch.position().cloned() else { return Ok(true) };
         let space = self.session.client.space(&self.space).await?.id;
@@ -189,7 +188,7 @@ async fn watch<'session>(
     query: FeedQuery,
 ) -> Result<Watch<'session>, ClientError> {
     let mut watch = client.follow(space, query).await?;
-    // Whoever watches is told at once when the node goes away.
+    // Disable the client's own retries, so that a disconnect is reported immediately.
     watch.set_patience(Duration::ZERO);
     Ok(watch)
 }

@@ -1,8 +1,8 @@
-//! One run of the command of `watch --exec`.
+//! Runs the command of `watch --exec` once.
 //!
-//! Promises: the command learns of the change from its environment and standard input, never from a
-//! shell's reading of a name; it and what it started end after its time, or when the watch ends: asked
-//! first, then killed. Leaves out when it runs and what follows from its end.
+//! The change is passed in environment variables and on standard input, so a shell never parses a document name. On a
+//! timeout, or when the watch ends, the command's process group gets SIGTERM and then SIGKILL. Scheduling and retries
+//! are in `queue`.
 
 use std::ffi::OsString;
 use std::io;
@@ -19,40 +19,40 @@ use tokio::time::timeout;
 
 use super::queue::Run;
 
-/// How long a command that was asked to end may take.
+/// Grace period between SIGTERM and SIGKILL.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// Pause between two looks whether what the command started has ended, too.
+/// Polling interval while waiting for the process group to exit.
 const LOOK_PAUSE: Duration = Duration::from_millis(20);
 
-/// The command and what it is given besides the change.
+/// The command and its settings.
 pub(super) struct Hook {
-    /// For `sh -c`.
+    /// The script for `sh -c`.
     pub(super) command: String,
-    /// Longest time of one run.
+    /// Timeout of one run.
     pub(super) time_max: Duration,
-    /// The node the changes come from, so that the command can ask it.
+    /// The watched node's address, passed on so that the command can query it.
     pub(super) node: NodeAddress,
-    /// How to reach that node if it is remote.
+    /// Environment variables for reaching a remote node.
     pub(super) remote: Vec<(&'static str, OsString)>,
-    /// Where its standard output goes.
+    /// Creates the command's standard output.
     pub(super) stdout: fn() -> Stdio,
 }
 
-/// How a run ended.
+/// The outcome of a run.
 #[derive(Debug)]
 pub(super) enum Ending {
-    /// With exit code 0.
+    /// Exited with code 0.
     Succeeded,
-    /// With another exit code.
+    /// Exited with another code.
     Failed(i32),
-    /// By a signal that was not ours.
+    /// Killed by a signal that the watch did not send.
     Signalled(i32),
-    /// It took too long and was ended.
+    /// Killed after the timeout.
     TimedOut(Duration),
-    /// It could not be started.
+    /// Could not be started.
     NotStarted(io::Error),
-    /// The watch ended.
+    /// Killed because the watch ended.
     Stopped,
 }
 
@@ -72,16 +72,16 @@ impl std::fmt::Display for Ending {
 }
 
 impl Hook {
-    /// Runs the command for one change, until it ends or `stop` says true.
+    /// Runs the command for one change, until it exits, times out or `stop` becomes true.
     pub(super) async fn run(&self, run: &Run, stop: Receiver<bool>) -> Ending {
         let mut child = match self.spawn(run) {
             Ok(child) => child,
             Err(error) => return Ending::NotStarted(error),
         };
-        // A process that was not waited for keeps its number, so the group is the one meant.
+        // An unreaped child keeps its PID, so this is the right process group.
         let group = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
         let reaper = group.and_then(|group| spawn_reaper(group).ok());
-        // An event holds texts only, and such a thing always has a JSON form.
+        // Serialising an event cannot fail.
         let json = serde_json::to_string(&run.event).unwrap_or_default() + "\n";
         let stdin = child.stdin.take();
         let cause = tokio::select! {
@@ -109,7 +109,8 @@ impl Hook {
             };
         }
         command.envs(self.remote.iter().cloned());
-        // A group of its own: a signal reaches what the command started, too, and Ctrl-C only us.
+        // Use a separate process group, so that our signals reach the command's children and Ctrl-C reaches only the
+        // watch.
         command.process_group(0).kill_on_drop(true).stdin(Stdio::piped()).stdout((self.stdout)());
         command.spawn()
     }
@@ -129,7 +130,7 @@ fn spawn_reaper(group: Pid) -> io::Result<Child> {
         .spawn()
 }
 
-/// What the command finds in its environment; nothing means that the variable is not set.
+/// Returns the command's environment variables. `None` unsets a variable.
 fn variables(run: &Run, node: &NodeAddress) -> [(&'static str, Option<OsString>); 8] {
     let event = &run.event;
     [
@@ -144,7 +145,7 @@ fn variables(run: &Run, node: &NodeAddress) -> [(&'static str, Option<OsString>)
     ]
 }
 
-/// Feeds the command and waits for its end. One that does not read its input is no failure.
+/// Writes the command's input and waits for it to exit. The command need not read its input.
 async fn wait(child: &mut Child, stdin: Option<ChildStdin>, json: String) -> Ending {
     let feed = async move {
         if let Some(mut stdin) = stdin {
@@ -171,20 +172,20 @@ fn ending(status: io::Result<ExitStatus>) -> Ending {
 }
 
 async fn stopped(mut stop: Receiver<bool>) {
-    // Whoever could say so is there as long as a command runs.
+    // The sender outlives every run, so a closed channel is not a request to stop.
     if stop.wait_for(|stop| *stop).await.is_err() {
         std::future::pending::<()>().await;
     }
 }
 
-/// Ends the command and what it started: asked first, killed when the grace is over.
+/// Stops the process group with SIGTERM, then with SIGKILL after the grace period.
 async fn end(child: &mut Child, group: Option<Pid>) {
     let Some(group) = group else { return };
-    // A group that ended by itself needs no signal.
+    // The group may have exited already.
     let _ = kill_process_group(group, Signal::TERM);
     let gone = async {
         let _ = child.wait().await;
-        // A group lives as long as one of its processes, and so long its number is no other's.
+        // A group's ID cannot be reused while any of its processes is alive.
         while test_kill_process_group(group).is_ok() {
             tokio::time::sleep(LOOK_PAUSE).await;
         }

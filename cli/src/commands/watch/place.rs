@@ -1,8 +1,8 @@
-//! Where a watch with a name goes on: one small file for each name.
+//! The saved position of `watch --resume`, in one small file per name.
 //!
-//! Promises: the file is replaced whole or not at all; two watches of one name never run at once; a file
-//! that belongs to another space or prefix is refused, for its position says nothing about them. Leaves
-//! out when to keep a position: who handles changes knows.
+//! The file is replaced atomically. A lock prevents two watches with the same name from running at once. A file for
+//! another space or prefix is rejected, because its position does not apply. The caller decides when a position is safe
+//! to record.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write as _};
@@ -14,13 +14,13 @@ use starling_api::{ExitCode as Exit, Position};
 
 use crate::failure::Failure;
 
-/// Longest name, so that every file system takes the file.
+/// Maximum name length, short enough for any file system.
 const NAME_LENGTH_MAX: usize = 64;
 
-/// How long a position may wait to be saved while more is handled; a watch that is killed repeats that much.
+/// Maximum delay before a position is saved. A killed watch repeats the changes handled in this interval.
 const SAVE_PAUSE: Duration = Duration::from_millis(100);
 
-/// What the file holds, as JSON.
+/// The file's JSON content.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Kept {
@@ -31,16 +31,16 @@ struct Kept {
     position: Option<Position>,
 }
 
-/// The kept position of one name.
+/// The saved position of one named watch.
 pub(super) struct Place {
     path: PathBuf,
     kept: Kept,
     unsaved_since: Option<Instant>,
-    // Held as long as the watch lives.
+    // Held for the lifetime of the watch.
     _lock: File,
 }
 
-/// The name of a kept position, as the command line takes it.
+/// Validates the argument of `--resume`.
 pub(super) fn name(text: &str) -> Result<String, String> {
     let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     if text.is_empty() || text.len() > NAME_LENGTH_MAX || text.starts_with('.') || !text.chars().all(plain) {
@@ -52,8 +52,7 @@ pub(super) fn name(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
-/// The directory for what programs of this user keep between runs: the one given, else
-/// `$XDG_STATE_HOME/starling`, else `$HOME/.local/state/starling`.
+/// Returns the state directory: `given`, else `$XDG_STATE_HOME/starling`, else `$HOME/.local/state/starling`.
 pub(super) fn directory(given: Option<PathBuf>) -> Result<PathBuf, Failure> {
     let absolute = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let own = || {
@@ -68,7 +67,7 @@ pub(super) fn directory(given: Option<PathBuf>) -> Result<PathBuf, Failure> {
 }
 
 impl Place {
-    /// Opens, or begins, the position of that name.
+    /// Locks the name and loads its position, if one was saved.
     pub(super) fn open(
         directory: &Path,
         name: &str,
@@ -90,28 +89,28 @@ impl Place {
         Ok(Self { path, kept, unsaved_since: None, _lock: lock })
     }
 
-    /// The file.
+    /// Returns the file's path.
     pub(super) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Where to go on; nothing before the first position was kept.
+    /// Returns the position to resume after, if one has been recorded.
     pub(super) fn position(&self) -> Option<&Position> {
         self.kept.position.as_ref()
     }
 
-    /// When a position that waits must be saved; nothing while none waits.
+    /// Returns the deadline for the next save, or `None` if nothing is unsaved.
     pub(super) fn save_due(&self) -> Option<Instant> {
         self.unsaved_since.map(|since| since + SAVE_PAUSE)
     }
 
-    /// Takes a position before which everything is handled.
+    /// Records a position in memory. All changes up to it must have been handled.
     pub(super) fn keep(&mut self, position: Position) {
         self.unsaved_since.get_or_insert_with(Instant::now);
         self.kept.position = Some(position);
     }
 
-    /// Writes what was kept, if anything is new.
+    /// Writes the position to disk if it is unsaved.
     pub(super) fn save(&mut self) -> Result<(), Failure> {
         if self.unsaved_since.is_none() {
             return Ok(());
@@ -122,7 +121,7 @@ impl Place {
     }
 }
 
-/// A new file takes the place of the old one when it is whole.
+/// Replaces the file atomically.
 fn replace(path: &Path, kept: &Kept) -> io::Result<()> {
     let directory = path.parent().unwrap_or(Path::new("."));
     let mut file = tempfile::NamedTempFile::new_in(directory)?;

@@ -1,8 +1,8 @@
-//! What waits to be handled: which document may run next, and up to which position everything is done.
+//! The scheduler of `watch --exec`: picks the next document to run and tracks the completed position.
 //!
-//! Promises: of one document at most one command runs; what changes meanwhile is one more run with the
-//! last state; the document that has waited longest goes first; a position is given only when every
-//! change told before it was handled. Pure: time and random numbers are arguments.
+//! At most one command runs per document. Changes during a run are coalesced into one more run with the latest state.
+//! The document that has waited longest runs first. A position is released only after all earlier changes are handled.
+//! The queue is pure: time and random numbers are arguments.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroU32;
@@ -13,47 +13,46 @@ use starling_api::feed::Change;
 
 use crate::backoff::Growth;
 
-/// Documents that wait or run at once. When there are so many, the node is not read further: it keeps
-/// what comes.
+/// Maximum documents waiting or running. At the limit, reading pauses and the node holds further changes.
 const DOCUMENTS_MAX: usize = 1_024;
 
-/// Positions remembered until what stands before them is handled. When there are more, the newest takes
-/// the place of the one before it: a restart then repeats a little more.
+/// Maximum positions waiting for earlier changes to be handled. At the limit, a new one replaces the latest, so a
+/// restart repeats slightly more.
 const MARKS_MAX: usize = 4_096;
 
-/// Pauses after failures of one document's command.
+/// Backoff after a document's command fails.
 const RETRY: Growth = Growth { first: Duration::from_millis(400), most: Duration::from_secs(60) };
 
-/// How much happens at once, and how often.
+/// Concurrency and retry limits.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Bounds {
-    /// Commands that run at once.
+    /// Maximum concurrent commands.
     pub(super) jobs: usize,
-    /// Failures in a row after which a change is given up; without it never.
+    /// Consecutive failures after which a change is given up. `None` retries indefinitely.
     pub(super) tries: Option<NonZeroU32>,
 }
 
-/// One start of the command.
+/// One invocation of the command.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Run {
     /// The document's last change.
     pub(super) event: Change,
-    /// Which try this is, from one.
+    /// The attempt number, starting at 1.
     pub(super) attempt: u32,
 }
 
-/// What follows from the end of a command.
+/// The next action after a run ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verdict {
     /// The change is handled.
     Handled,
-    /// It is tried again after this pause.
+    /// Retry after this delay.
     Again(Duration),
-    /// It failed as often as it may.
+    /// The attempts are exhausted.
     GivenUp,
 }
 
-/// Changes, numbered as they came. `oldest` is the first that a run covers.
+/// A document's coalesced changes. Changes are numbered on arrival, and `oldest` is the first that this covers.
 #[derive(Debug)]
 struct Work {
     event: Change,
@@ -73,14 +72,14 @@ impl Entry {
         [&self.running, &self.waiting].into_iter().flatten().map(|work| work.oldest).min()
     }
 
-    /// When it may start, counted by what has waited longest; nothing while it runs.
+    /// Returns the number of the oldest waiting change, or `None` if the document is running or backing off.
     fn ready(&self, now: Instant) -> Option<u64> {
         let due = self.not_before.is_none_or(|at| at <= now);
         self.waiting.as_ref().filter(|_| due && self.running.is_none()).map(|work| work.oldest)
     }
 }
 
-/// What waits and what runs.
+/// The waiting and running work, by document.
 #[derive(Debug)]
 pub(super) struct Queue {
     bounds: Bounds,
@@ -95,12 +94,12 @@ impl Queue {
         Self { bounds, documents: BTreeMap::new(), marks: VecDeque::new(), told: 0, running: 0 }
     }
 
-    /// True while nothing more should be read.
+    /// Returns true if the caller should stop reading changes.
     pub(super) fn is_full(&self) -> bool {
         self.documents.len() >= DOCUMENTS_MAX
     }
 
-    /// Takes in a change: it joins what already waits of its document.
+    /// Adds a change, coalescing it with any waiting change to the same document.
     pub(super) fn push(&mut self, event: Change) {
         let number = self.told;
         self.told += 1;
@@ -109,7 +108,7 @@ impl Queue {
         entry.waiting = Some(Work { event, oldest });
     }
 
-    /// Notes that everything told so far stands before this position.
+    /// Records a position that covers all changes pushed so far.
     pub(super) fn reached(&mut self, position: Position) {
         if self.marks.len() == MARKS_MAX {
             self.marks.pop_back();
@@ -117,7 +116,7 @@ impl Queue {
         self.marks.push_back((self.told, position));
     }
 
-    /// The next command to start, if one may.
+    /// Returns the next run, if one is ready and a job slot is free.
     pub(super) fn start(&mut self, now: Instant) -> Option<Run> {
         if self.running >= self.bounds.jobs {
             return None;
@@ -131,18 +130,18 @@ impl Queue {
         Some(Run { event, attempt: entry.failures + 1 })
     }
 
-    /// When a document whose command failed may be tried again.
+    /// Returns the earliest retry time of any failed document.
     pub(super) fn next_wakeup(&self) -> Option<Instant> {
         self.documents.values().filter_map(|entry| entry.not_before).min()
     }
 
-    /// Takes in the success of a document's command.
+    /// Records a successful run.
     pub(super) fn succeeded(&mut self, document: &str) -> Verdict {
         self.end(document);
         Verdict::Handled
     }
 
-    /// Takes in a failure: the change waits again, as one with what came meanwhile.
+    /// Records a failed run. Unless its attempts are exhausted, the change is requeued and coalesced with newer ones.
     pub(super) fn failed(&mut self, document: &str, now: Instant, random: u64) -> Verdict {
         let Some(entry) = self.documents.get_mut(document) else { return Verdict::Handled };
         let failures = entry.failures + 1;
@@ -161,7 +160,7 @@ impl Queue {
         Verdict::Again(pause)
     }
 
-    /// The last position before which everything was handled, once each.
+    /// Returns the latest position up to which all changes are handled. Each position is returned at most once.
     pub(super) fn handled(&mut self) -> Option<Position> {
         let oldest = self.documents.values().filter_map(Entry::oldest).min().unwrap_or(self.told);
         let mut last = None;

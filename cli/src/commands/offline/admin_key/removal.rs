@@ -33,7 +33,7 @@ impl Removable {
     }
 }
 
-/// A name such as `a` or `db` must not stand for every key that starts so.
+/// Returns true if `text` is a prefix of `id`. Short names such as `a` or `db` must not match as key prefixes.
 fn is_prefix(text: &str, id: &str) -> bool {
     text.len() >= 4 && id.starts_with(&text.to_ascii_lowercase())
 }
