@@ -1,8 +1,8 @@
-//! Finding the node to talk to, and the space meant.
+//! Finds the node to connect to and selects the space.
 //!
-//! Promises: the search order of SURFACE; when no node answers, the failure names every place tried
-//! and why each failed. A data directory given explicitly is the only place tried, so that a command
-//! never reaches another node than the one meant. Leaves out: the requests themselves.
+//! Without `--node`, the API socket is tried in the user's data directory, then in `/run/starling` and
+//! `/var/lib/starling`. An explicit data directory is the only place tried, so a command never reaches the wrong node.
+//! If no node is found, the failure lists each socket and its error.
 
 use std::ffi::OsString;
 use std::io;
@@ -17,14 +17,14 @@ use crate::args::Global;
 use crate::failure::Failure;
 use crate::output::note;
 
-/// What opens a node's socket to whom it is closed.
+/// The hint for a user without permission to open the node's socket.
 pub(crate) const SOCKET_OPENED_BY: &str = "use sudo, or join the group set in the node's api_socket_group";
 
-/// A node to talk to, and the space the command line names.
+/// A client for one node, and the space given on the command line.
 pub(crate) struct Session {
-    /// The node.
+    /// The API client.
     pub(crate) client: Client,
-    /// Where it is.
+    /// The node's address.
     pub(crate) address: NodeAddress,
     space: Option<String>,
 }
@@ -39,7 +39,7 @@ impl Session {
         Ok(Self { address: client.address().clone(), client, space: global.space.clone() })
     }
 
-    /// The space the command means: the one named, or the only one the node has.
+    /// Returns the space given by `--space`, or the node's only space.
     pub(crate) async fn space(&self) -> Result<String, Failure> {
         if let Some(space) = &self.space {
             return Ok(space.clone());
@@ -102,7 +102,7 @@ pub(crate) fn remote_environment(global: &Global) -> Vec<(&'static str, OsString
     variables.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
 }
 
-/// The data directory: the one given, else the user's own.
+/// Returns `--data-dir`, or the user's default data directory.
 pub(crate) fn data_directory(global: &Global) -> Result<PathBuf, Failure> {
     let user = if rustix::process::geteuid().is_root() { User::Root } else { User::Ordinary };
     let own = || default_data_dir(user, |name| std::env::var_os(name));
@@ -125,7 +125,7 @@ fn candidates(global: &Global) -> Result<Vec<PathBuf>, Failure> {
     Ok(default_addresses(Some(&directory)).into_iter().filter_map(path).collect())
 }
 
-/// The first socket somebody listens on.
+/// Returns the first socket that accepts a connection.
 fn find_socket(sockets: &[PathBuf]) -> Result<PathBuf, Failure> {
     let mut refusals = Vec::new();
     for socket in sockets {
@@ -137,9 +137,9 @@ fn find_socket(sockets: &[PathBuf]) -> Result<PathBuf, Failure> {
     Err(none_found(&refusals))
 }
 
-/// What to say when no socket could be opened.
+/// Builds the failure for when no socket accepted a connection.
 fn none_found(refusals: &[(&Path, io::Error)]) -> Failure {
-    // Where one may not even look, a node may well run.
+    // A node may be running behind a socket that this user cannot access.
     let denied = refusals.iter().any(|(_, error)| error.kind() == io::ErrorKind::PermissionDenied);
     let failure = if denied {
         let own = "or start your own node with `starling up`, or select one with --data-dir";

@@ -22,7 +22,7 @@ use tokio::sync::Semaphore;
 
 use crate::failure::Failure;
 
-/// Further connections wait. An idle one is closed after 30 seconds.
+/// Maximum open connections. Further ones wait, and an idle one is closed after 30 seconds.
 const CONNECTIONS_MAX: usize = 64;
 /// Pause after a failed `accept`, such as for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -122,7 +122,7 @@ impl Site {
         if let Some((_, kind, text)) = FILES.iter().find(|(name, ..)| *name == file) {
             return response(StatusCode::OK, kind, *text);
         }
-        // The node's path travels as the query, where a browser does not resolve `..` in a document's name.
+        // The API path is passed in the query string, where a browser does not resolve `..` in a document's name.
         let Some(path) = request.uri().query().filter(|path| file == "api" && is_proxied(path)) else {
             return error(StatusCode::NOT_FOUND, "the console has no such page");
         };
@@ -138,7 +138,7 @@ impl Site {
         }
     }
 
-    /// The time taken does not depend on where a guess is wrong.
+    /// Checks the path's secret in constant time and returns the rest of the path.
     fn strip_secret<'a>(&self, path: &'a str) -> Option<&'a str> {
         let (root, rest) = path.split_at_checked(self.root.len())?;
         (root.bytes().zip(self.root.bytes()).fold(0, |differs, (a, b)| differs | (a ^ b)) == 0)
@@ -146,7 +146,7 @@ impl Site {
     }
 }
 
-/// Not every `GET` is harmless: a backup contains the spaces' keys.
+/// Returns true for the allowed routes. Not every `GET` is harmless: a backup contains the spaces' keys.
 fn is_proxied(target: &str) -> bool {
     let path = target.split_once('?').map_or(target, |(path, _)| path);
     match path.split('/').collect::<Vec<_>>()[..] {

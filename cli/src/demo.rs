@@ -1,8 +1,7 @@
-//! `starling demo`: five real nodes on this machine live through a partition and a crash.
+//! `starling demo`: runs five local nodes through a partition and a crash.
 //!
-//! Promises: the nodes are processes of this very program with directories and identities of their
-//! own; every claim printed was checked against them within its deadline; nothing is left behind,
-//! however the demo ends. Leaves out: anything simulated.
+//! Nothing is simulated: each node is a process of this program with its own directory and identity. Every printed
+//! claim is checked against the nodes within a deadline. The demo cleans up however it ends.
 
 mod acts;
 mod claim;
@@ -55,7 +54,7 @@ pub(crate) async fn play(options: Options, out: &mut Output) -> Outcome {
     Ok(exit)
 }
 
-/// A reader that went away is no failure of other commands, but here it left claims unchecked.
+/// Turns a closed pipe into a failure. Other commands treat it as success, but here it leaves claims unchecked.
 fn unfinished(failure: Failure) -> Failure {
     match failure.exit() {
         Exit::Done => Failure::reported(Exit::Failed),
@@ -98,7 +97,8 @@ async fn perform(world: &mut World, options: Options, out: &mut Output) -> Outco
     Ok(Exit::Done)
 }
 
-/// Waits for a line or the end of input. The runtime would wait for a read of its own even after Ctrl-C.
+/// Waits for a line or the end of input. Reads on a plain thread, because the runtime would wait for its own read even
+/// after Ctrl-C.
 async fn enter() {
     let (pressed, wait) = tokio::sync::oneshot::channel();
     std::thread::spawn(move || pressed.send(std::io::stdin().read_line(&mut String::new())));

@@ -1,4 +1,4 @@
-//! The list of commands, and how each one is run.
+//! The list of subcommands, and their dispatch.
 
 use std::future::Future;
 
@@ -11,7 +11,7 @@ use crate::commands;
 use crate::failure::{Failure, Outcome};
 use crate::output::Output;
 
-/// Builds the definition of the whole command line, for the commands that describe it.
+/// Builds the clap definition, for `completions` and `man`.
 type Definition = fn() -> clap::Command;
 
 /// The commands.
@@ -77,7 +77,7 @@ pub(crate) enum Command {
 pub(crate) fn run(global: &Global, command: Command, definition: Definition) -> Outcome {
     let mut out = Output::new(global.output);
     let exit = dispatch(global, command, definition, &mut out);
-    // What was printed before a failure is data too.
+    // Flush the output even after a failure.
     let flushed = out.flush();
     let exit = exit?;
     flushed?;
@@ -111,12 +111,12 @@ fn dispatch(global: &Global, command: Command, definition: Definition, out: &mut
         Command::Splice(args) => interruptible(commands::splice::run(global, args, out)),
         Command::Insert(args) => interruptible(commands::insert::run(global, args, out)),
         Command::Rm(args) => interruptible(commands::rm::run(global, args, out)),
-        // It ends its commands itself when it is interrupted.
+        // Handles interrupts itself, to stop its commands.
         Command::Watch(args) if args.runs_commands() => {
             runtime()?.block_on(commands::watch::run(global, args, out))
         }
         Command::Watch(args) => interruptible(commands::watch::run(global, args, out)),
-        // It removes its entry when it is interrupted.
+        // Handles interrupts itself, to remove its entry.
         Command::Register(args) => commands::register::run(global, args, &runtime()?),
         Command::Import(args) => interruptible(commands::import::run(global, args, out)),
         Command::Export(args) => interruptible(commands::export::run(global, args, out)),
@@ -124,7 +124,7 @@ fn dispatch(global: &Global, command: Command, definition: Definition, out: &mut
         Command::Bench(args) => commands::bench::run(global, &args, out),
         Command::Status(args) => interruptible(commands::status::run(global, args, out)),
         Command::Members(args) => interruptible(commands::members::run(global, args, out)),
-        // It gives the terminal back itself when it is interrupted.
+        // Handles interrupts itself, to restore the terminal.
         Command::Top(args) => runtime()?.block_on(commands::top::run(global, args, out)),
         Command::Ui(args) => interruptible(commands::ui::run(global, args, out)),
         Command::Doctor(args) => interruptible(commands::doctor::run(global, args, out)),
@@ -134,7 +134,7 @@ fn dispatch(global: &Global, command: Command, definition: Definition, out: &mut
         Command::Diff(args) => interruptible(commands::diff::run(global, args, out)),
         Command::Revert(args) => interruptible(commands::revert::run(global, args, out)),
         Command::Resolve(args) => interruptible(commands::resolve::run(global, args, out)),
-        // Ctrl-C is the editor's while one runs.
+        // Ctrl-C belongs to the editor while it runs.
         Command::Edit(args) => runtime()?.block_on(commands::edit::run(global, args, out)),
         Command::Conflicts(args) => interruptible(commands::conflicts::run(global, args, out)),
         Command::Compare(args) => interruptible(commands::compare::run(global, args, out)),
@@ -149,10 +149,10 @@ fn dispatch(global: &Global, command: Command, definition: Definition, out: &mut
     }
 }
 
-/// Runs a command that Ctrl-C ends at once, with the exit code of an interruption.
+/// Runs a command. Ctrl-C exits the process immediately with `Exit::Interrupted`.
 fn interruptible(command: impl Future<Output = Outcome>) -> Outcome {
-    // A thread of its own hears the signal even while the command blocks on reading its input. These
-    // commands hold nothing that an abrupt end would damage: the node does the durable work.
+    // A separate thread receives the signal even while the command blocks on its input. An abrupt exit damages nothing,
+    // because the node does the durable work.
     std::thread::spawn(|| {
         let heard = runtime().map(|runtime| runtime.block_on(tokio::signal::ctrl_c()));
         if matches!(heard, Ok(Ok(()))) {

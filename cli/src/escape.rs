@@ -1,8 +1,7 @@
-//! Keeps what others wrote from steering the terminal of the person who reads it.
+//! Escapes untrusted text for display on a terminal.
 //!
-//! Promises: text that went through here holds no control character and no character that reorders
-//! the line it stands in; other text passes unchanged. Leaves out: piped raw output, which a program
-//! reads and which must stay byte for byte.
+//! Control characters and bidirectional controls are escaped, and other text is unchanged. Piped raw output bypasses
+//! this module, because it must stay byte for byte.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
@@ -14,23 +13,23 @@ fn steers_a_terminal(c: char) -> bool {
         || matches!(c, '\u{200e}' | '\u{200f}' | '\u{061c}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// The text on one line: every such character becomes `\n`, `\t`, `\r` or `\u{…}`.
+/// Escapes text to one line. Unsafe characters become `\n`, `\t`, `\r` or `\u{…}`.
 pub(crate) fn one_line(text: &str) -> Cow<'_, str> {
     escaped(text, steers_a_terminal)
 }
 
-/// The text on one line for a program, to which an order of characters is no danger: only control characters are escaped,
-/// so that a name is still that name.
+/// Escapes only control characters, for piped lines. Bidirectional controls are harmless to programs, and keeping them
+/// preserves names.
 pub(crate) fn controls(text: &str) -> Cow<'_, str> {
     escaped(text, char::is_control)
 }
 
-/// The text with its line breaks and tabs kept: for pretty JSON and other text of several lines.
+/// Escapes multi-line text, keeping line breaks and tabs.
 pub(crate) fn lines(text: &str) -> Cow<'_, str> {
     escaped(text, |c| steers_a_terminal(c) && !matches!(c, '\n' | '\t'))
 }
 
-/// JSON text stays JSON: such characters can only stand inside strings, where `\uXXXX` means the same.
+/// Escapes JSON without changing its meaning. Unsafe characters occur only in strings, where `\uXXXX` is equivalent.
 pub(crate) fn json(text: &str) -> Cow<'_, str> {
     if !text.chars().any(|c| steers_a_terminal(c) && !matches!(c, '\n' | '\t' | '\r')) {
         return Cow::Borrowed(text);
@@ -38,7 +37,7 @@ pub(crate) fn json(text: &str) -> Cow<'_, str> {
     let mut safe = String::with_capacity(text.len() + 16);
     for c in text.chars() {
         if steers_a_terminal(c) && !matches!(c, '\n' | '\t' | '\r') {
-            // Every one of them lies in the basic plane, so four digits always do.
+            // All unsafe characters are in the Basic Multilingual Plane, so four digits suffice.
             let _ = write!(safe, "\\u{:04x}", u32::from(c));
         } else {
             safe.push(c);

@@ -1,8 +1,7 @@
-//! What a person or a script is told when a command does not succeed.
+//! The error type of all commands, and its text and JSON output.
 //!
-//! Promises: every failure says what happened, why, and what to do next where something can be done,
-//! and carries the exit code; a reader that closed the pipe ends the command quietly. Leaves out: logs,
-//! which only `up` writes.
+//! A failure has a message, its causes, an exit code and, where possible, a next step. A closed output pipe ends the
+//! command quietly. Logging is separate, and only `up` does it.
 
 use std::error::Error;
 use std::io::{self, Write};
@@ -14,7 +13,7 @@ use starling_api::{ExitCode as Exit, Problem};
 use crate::escape;
 use crate::output::Format;
 
-/// A command that did not do what was asked.
+/// A command's error.
 #[derive(Debug, Serialize)]
 pub(crate) struct Failure {
     #[serde(skip)]
@@ -31,11 +30,11 @@ pub(crate) struct Failure {
     quiet: bool,
 }
 
-/// How a command ends: with a code, or with a failure to report.
+/// A command's result: an exit code, or a failure to report.
 pub(crate) type Outcome = Result<Exit, Failure>;
 
 impl Failure {
-    /// A failure with its stable code (as in the HTTP API's problems) and what happened.
+    /// Creates a failure with a stable code, as in the HTTP API's problems, and a message.
     pub(crate) fn new(exit: Exit, code: &str, what: impl Into<String>) -> Self {
         Self {
             exit,
@@ -53,12 +52,12 @@ impl Failure {
         Self::new(Exit::Usage, "bad-usage", what)
     }
 
-    /// A plain failure of this process.
+    /// A general failure in this process.
     pub(crate) fn failed(what: impl Into<String>) -> Self {
         Self::new(Exit::Failed, "failed", what)
     }
 
-    /// A failure that was reported already, line by line: only its code is left to give.
+    /// A failure that prints nothing and only sets the exit code, because it was already reported.
     pub(crate) fn reported(exit: Exit) -> Self {
         Self { quiet: true, ..Self::new(exit, "reported", "") }
     }
@@ -69,7 +68,7 @@ impl Failure {
         self
     }
 
-    /// Adds an error and everything that caused it, one reason each.
+    /// Adds an error and its chain of sources, one reason each.
     pub(crate) fn caused_by(mut self, error: &dyn Error) -> Self {
         let mut cause = Some(error);
         while let Some(error) = cause {
@@ -82,23 +81,23 @@ impl Failure {
         self
     }
 
-    /// Says what to do next.
+    /// Sets the suggested next step.
     pub(crate) fn next(mut self, advice: impl Into<String>) -> Self {
         self.advice = Some(advice.into());
         self
     }
 
-    /// What happened and why, in one line.
+    /// Returns the message and its reasons on one line.
     pub(crate) fn told(&self) -> String {
         [std::slice::from_ref(&self.what), &self.why].concat().join(": ")
     }
 
-    /// The code the process ends with.
+    /// Returns the exit code.
     pub(crate) fn exit(&self) -> Exit {
         self.exit
     }
 
-    /// Writes the report: three kinds of line for people, one object for programs.
+    /// Writes the failure as `error`, `why` and `next` lines, or as one JSON object.
     pub(crate) fn write(&self, to: &mut impl Write, format: Format, colour: bool) -> io::Result<()> {
         if self.quiet {
             return Ok(());

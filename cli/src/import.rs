@@ -35,12 +35,12 @@ pub(crate) use strict::strict_json;
 /// Largest file or NDJSON line that is read. It is held in memory whole.
 pub(crate) const TEXT_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Where something came from, for messages.
+/// A location in the input, for messages.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Origin {
     /// The file, or `-` for standard input.
     pub(crate) file: PathBuf,
-    /// The line it starts at, counted from 1, where the format has lines.
+    /// The starting line, counted from 1, if the format has lines.
     pub(crate) line: Option<usize>,
 }
 
@@ -77,7 +77,7 @@ pub(crate) struct Record {
     pub(crate) body: Value,
     /// The size of the text it was read from.
     pub(crate) size: Size,
-    /// Where it came from.
+    /// Its location in the input.
     pub(crate) origin: Origin,
 }
 
@@ -85,9 +85,9 @@ pub(crate) struct Record {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{origin}: {why}")]
 pub(crate) struct Fault {
-    /// Where.
+    /// The location.
     pub(crate) origin: Origin,
-    /// Why, and what to do.
+    /// The reason, and advice if there is any.
     pub(crate) why: String,
 }
 
@@ -98,9 +98,9 @@ pub(crate) enum Item {
     Record(Record),
     /// A record that is not written, because a later one in its file has the same name.
     Superseded(Record),
-    /// Something that was read, but perhaps not as its author meant it.
+    /// Input that was read, but perhaps not as its author intended.
     Warning(Fault),
-    /// Something that could not be read.
+    /// Input that could not be read.
     Refused(Fault),
 }
 
@@ -109,7 +109,7 @@ type Items<'a> = Box<dyn Iterator<Item = Item> + 'a>;
 /// The JSON text of one record, not yet measured or parsed.
 struct Part {
     text: String,
-    /// Its name, where that does not come from its content.
+    /// The name, unless it comes from the content.
     name: Option<String>,
     origin: Origin,
     warning: Option<Fault>,

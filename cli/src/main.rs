@@ -1,8 +1,7 @@
-//! `starling`: run a node, and talk to one.
+//! The `starling` program: runs a node, and is a client for one.
 //!
-//! Promises: what SURFACE says of commands, output and exit codes. Only `commands/up.rs` and
-//! `commands/offline/` know the node and the core; everything else talks to a running node through
-//! `starling-api`, as any other program would.
+//! Only `commands/up.rs` and `commands/offline/` import the node and the store. They and `import/` also use the core.
+//! All other commands call a running node through `starling-api`, as any other program would.
 
 mod args;
 mod backoff;
@@ -27,24 +26,24 @@ use std::thread::{self, JoinHandle};
 use mimalloc::MiMalloc;
 use starling_api::ExitCode as Exit;
 
-/// A node and a simulation allocate much and small; see `docs/performance.md`.
+/// Nodes and simulations make many small allocations; see `docs/performance.md`.
 #[global_allocator]
 static GLOBAL: MiMalloc = MiMalloc;
 
-/// Stack of the thread that runs the command, in bytes: as much as a node gives its own. Of a stopped node the command
-/// itself builds the documents, and a hostile history lets automerge go just as deep there.
+/// Stack size of the command thread, the same as for a node's threads. Offline commands build documents themselves, and
+/// a hostile history can make Automerge recurse just as deeply.
 const STACK_BYTES: usize = 64 * 1024 * 1024;
 
-/// What a program ends with whose main thread panicked.
+/// Rust's exit code for a panic on the main thread.
 const PANICKED: u8 = 101;
 
 fn main() -> ExitCode {
     let command = thread::Builder::new().name("command".to_owned()).stack_size(STACK_BYTES).spawn(run);
     match command.map(JoinHandle::join) {
         Ok(Ok(exit)) => exit,
-        // It has said why.
+        // The panic hook has printed the message.
         Ok(Err(_)) => PANICKED.into(),
-        // Without such a thread this one will do, for everything but a hostile history.
+        // If the thread cannot be spawned, the main stack is enough for anything but a hostile history.
         Err(_) => run(),
     }
 }
@@ -53,7 +52,7 @@ fn run() -> ExitCode {
     let cli = match command_line::parse() {
         Ok(cli) => cli,
         Err(error) => {
-            // Help and version are no failures; a closed pipe while printing them is none either.
+            // Clap returns help and version as errors with exit code 0. A closed pipe while printing is ignored.
             let _ = error.print();
             if let Some(variable) = command_line::variable_at_fault(&error) {
                 output::note(&format!("the value comes from {variable}"));
@@ -65,7 +64,7 @@ fn run() -> ExitCode {
     match dispatch::run(&cli.global, cli.command, command_line::command) {
         Ok(exit) => exit.into(),
         Err(failure) => {
-            // Nobody is left to tell when stderr is closed.
+            // There is nowhere to report a closed stderr.
             let _ = failure.write(&mut io::stderr().lock(), format, output::stderr_colour());
             failure.exit().into()
         }

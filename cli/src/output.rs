@@ -1,8 +1,7 @@
-//! Where a command's data goes: a table for people, plain lines for pipes, JSON for programs.
+//! Command output: tables on a terminal, plain lines in a pipe, or JSON.
 //!
-//! Promises: on a terminal nothing from a document or a peer reaches it unescaped; piped tables are
-//! lines of tab-separated cells without a header, each still one line; JSON is what the HTTP API
-//! would say, absent means absent. Leaves out: failures, which go to stderr (see `failure`).
+//! On a terminal, all text from documents and peers is escaped. Piped tables have one tab-separated line per row and no
+//! header. JSON has the HTTP API's form and omits absent values. Failures go to stderr; see `failure`.
 
 use std::borrow::Cow;
 use std::io::{self, BufWriter, IsTerminal, Stdout, Write};
@@ -16,10 +15,10 @@ use serde::Serialize;
 use crate::escape;
 use crate::wrap::wrapped;
 
-/// How much of a key or hash a person is shown.
+/// Digits of a key or hash shown on a terminal.
 const ID_DIGITS: usize = 12;
 
-/// The shape of what is printed.
+/// The values of `--output`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub(crate) enum Format {
     /// Tables on a terminal, plain tab-separated lines without a header in a pipe.
@@ -29,16 +28,16 @@ pub(crate) enum Format {
     Json,
 }
 
-/// A colour with a meaning of its own.
+/// A text colour.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Colour {
-    /// What is new.
+    /// Added or current content.
     Green,
-    /// What is gone.
+    /// Removed or lost content.
     Red,
-    /// A name to find one's place by.
+    /// Identifiers and warnings.
     Yellow,
-    /// What matters less.
+    /// Secondary details.
     Dim,
 }
 
@@ -53,13 +52,13 @@ impl Colour {
     }
 }
 
-/// Columns that a line may fill where the terminal does not say.
+/// Default width if the terminal reports none.
 const COLUMNS: usize = 80;
 
-/// Fewest columns that anything is fitted into.
+/// Minimum width used for layout.
 const COLUMNS_MIN: usize = 20;
 
-/// Between two signs of life: what a person takes for going on.
+/// Refresh interval of the activity indicator.
 const SIGN_OF_LIFE_PAUSE: Duration = Duration::from_secs(1);
 
 /// True when `NO_COLOR` (no-color.org) asks for plain text.
@@ -67,7 +66,7 @@ fn colour_refused() -> bool {
     std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty())
 }
 
-/// True when stderr is a terminal that wants colour.
+/// True when stderr is a terminal and colour is enabled.
 pub(crate) fn stderr_colour() -> bool {
     io::stderr().is_terminal() && !colour_refused()
 }
@@ -92,7 +91,7 @@ impl Output {
         self.format == Format::Json
     }
 
-    /// True when a person looks.
+    /// True when standard output is a terminal.
     pub(crate) fn is_terminal(&self) -> bool {
         self.terminal
     }
@@ -102,13 +101,12 @@ impl Output {
         if self.is_terminal() { terminal } else { piped }
     }
 
-    /// True when colour is wanted.
+    /// True when colour is enabled.
     pub(crate) fn is_coloured(&self) -> bool {
         self.colour
     }
 
-    /// A key or hash as this reader wants it: its first digits on a terminal, which every command
-    /// accepts in its place as long as they are unique; whole in a pipe.
+    /// Abbreviates a key or hash on a terminal; commands accept unique prefixes. Returns it whole in a pipe.
     pub(crate) fn id(&self, id: &str) -> String {
         let digits = if self.terminal { ID_DIGITS } else { id.len() };
         id.chars().take(digits).collect()
@@ -128,7 +126,7 @@ impl Output {
         self.flush()
     }
 
-    /// Text that is JSON already, and a line break.
+    /// Prints serialised JSON and a line break.
     pub(crate) fn json_text(&mut self, text: &str) -> io::Result<()> {
         if self.terminal {
             writeln!(self.out, "{}", escape::json(text))
@@ -137,25 +135,24 @@ impl Output {
         }
     }
 
-    /// A part of JSON that is put together piece by piece, so that it need not be held whole.
+    /// Prints a fragment of JSON, so that large output can be streamed.
     pub(crate) fn raw(&mut self, json: &str) -> io::Result<()> {
         let json = if self.terminal { escape::json(json) } else { json.into() };
         write!(self.out, "{json}")
     }
 
-    /// How text is brought on one line for this reader.
+    /// Returns the single-line escaping function for this output.
     fn one_line(&self) -> fn(&str) -> Cow<'_, str> {
         if self.terminal { escape::one_line } else { escape::controls }
     }
 
-    /// One line of text made here, holding names from elsewhere: always escaped to one line.
+    /// Prints one line. It is always escaped, because it may contain untrusted names.
     pub(crate) fn line(&mut self, text: &str) -> io::Result<()> {
         let text = self.one_line()(text);
         writeln!(self.out, "{text}")
     }
 
-    /// One line in pieces, each in its colour where colour is wanted: on a terminal cut to its width, so
-    /// that a line stays one; whole in a pipe.
+    /// Prints one line from coloured pieces. On a terminal it is truncated to the width.
     pub(crate) fn pieces(&mut self, pieces: &[(Option<Colour>, &str)]) -> io::Result<()> {
         let mut left = if self.terminal { self.columns() } else { usize::MAX };
         for (colour, text) in pieces {
@@ -175,8 +172,7 @@ impl Output {
         writeln!(self.out)
     }
 
-    /// Text behind a head, broken to the terminal's width with its further lines below its first; one line
-    /// in a pipe. Nothing is cut off.
+    /// Prints a label and text without truncation: wrapped with a hanging indent on a terminal, one line in a pipe.
     pub(crate) fn prose(
         &mut self,
         head: (Option<Colour>, &str),
@@ -209,8 +205,7 @@ impl Output {
         }
     }
 
-    /// Rows under a header: a table on a terminal, tab-separated lines in a pipe. Without a header they are such
-    /// lines everywhere.
+    /// Prints rows as a table on a terminal, or as tab-separated lines in a pipe or if `header` is empty.
     pub(crate) fn rows(
         &mut self,
         header: &[&str],
@@ -219,8 +214,8 @@ impl Output {
         self.rows_sparing(header, rows, &[])
     }
 
-    /// The same. In a terminal too narrow for all columns those of `spare` are left out, the first named
-    /// first, and it says so; where that is not enough, each row becomes a block of lines.
+    /// Like `rows`, but drops the columns in `spare`, in order, until the table fits the terminal, and names them. If
+    /// it still does not fit, each row becomes a block of lines.
     pub(crate) fn rows_sparing(
         &mut self,
         header: &[&str],
@@ -274,7 +269,7 @@ impl Output {
         table.lines().map(|line| line.trim_end().to_owned()).collect()
     }
 
-    /// One row as lines of their own, under its first cell; empty cells are left out.
+    /// Prints a row as a block: the first cell, then one line per non-empty cell.
     fn block(&mut self, header: &[&str], row: &[String]) -> io::Result<()> {
         let width = header.iter().map(|name| name.chars().count()).max().unwrap_or(0);
         for (number, (name, cell)) in header.iter().zip(row).enumerate() {
@@ -287,7 +282,7 @@ impl Output {
         Ok(())
     }
 
-    /// Names and values of one thing, one a line; absent values are left out.
+    /// Prints one name and value per line, skipping absent values.
     pub(crate) fn fields<'a>(
         &mut self,
         fields: impl IntoIterator<Item = (&'a str, Option<String>)>,
@@ -305,46 +300,46 @@ impl Output {
         Ok(())
     }
 
-    /// Hands everything written so far to the reader.
+    /// Flushes standard output.
     pub(crate) fn flush(&mut self) -> io::Result<()> {
         self.out.flush()
     }
 }
 
-/// What is printed of work that goes on although nobody reads it any more, as with `| head`.
+/// Defers output errors, so that work continues after the reader closes the pipe, as with `| head`.
 #[derive(Debug, Default)]
 pub(crate) struct Printed {
     failed: Option<io::Error>,
 }
 
 impl Printed {
-    /// Prints unless that failed before.
+    /// Prints unless an earlier call failed.
     pub(crate) fn print(&mut self, print: impl FnOnce() -> io::Result<()>) {
         if self.failed.is_none() {
             self.failed = print().err();
         }
     }
 
-    /// Why not all was printed, if so: to be told when the work is done.
+    /// Returns the first output error, if any. Call it when the work is done.
     pub(crate) fn end(self) -> io::Result<()> {
         self.failed.map_or(Ok(()), Err)
     }
 }
 
-/// Says something beside the data, on stderr.
+/// Prints a message on stderr.
 pub(crate) fn note(text: &str) {
-    // A closed stderr leaves nobody to tell.
+    // There is nowhere to report a closed stderr.
     let _ = writeln!(io::stderr(), "{}", escape::one_line(text));
 }
 
-/// Says something beside the data when a person looks at stderr, and nothing in a script.
+/// Prints a message on stderr if that is a terminal.
 pub(crate) fn hint(text: &str) {
     if io::stderr().is_terminal() {
         note(text);
     }
 }
 
-/// A sign of life on stderr until it is dropped, for work that does not tell how far it is: invisible unless
+/// Shows a label and the elapsed time on stderr until dropped, for work without measurable progress. Hidden unless
 /// stderr is a terminal.
 pub(crate) fn at_work(label: &'static str) -> ProgressBar {
     let bar = progress(None, label).with_finish(ProgressFinish::AndClear);

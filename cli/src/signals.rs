@@ -1,4 +1,4 @@
-//! The signals that end a long-running command which has to clean up.
+//! SIGINT and SIGTERM handling for long-running commands that must clean up.
 
 use std::io;
 

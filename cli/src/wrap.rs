@@ -1,8 +1,8 @@
-//! Prose in lines that fit a terminal.
+//! Word wrapping for terminal output.
 
 use crate::escape;
 
-/// Text in lines of at most so many characters, broken between words where one fits; at least one line.
+/// Escapes text and wraps it to `columns` characters, between words if possible. Returns at least one line.
 pub(crate) fn wrapped(text: &str, columns: usize) -> Vec<String> {
     let text = escape::one_line(text);
     let columns = columns.max(1);
@@ -21,7 +21,7 @@ pub(crate) fn wrapped(text: &str, columns: usize) -> Vec<String> {
                 lines.push(String::new());
                 continue;
             }
-            // A word longer than a line, such as a key, is cut.
+            // Split a word that is longer than a line, such as a key.
             let rest = word.split_off(columns);
             line.extend(word);
             lines.push(String::new());

@@ -1,4 +1,4 @@
-//! What every command that writes one document prints, and how it ends.
+//! Output, confirmation and exit codes shared by the write commands.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Output, note};
 
-/// How long other nodes are waited for unless the command line says.
+/// Default of `--timeout`.
 const CONFIRM_TIME_DEFAULT: Duration = Duration::from_secs(5);
 
 impl From<WriteArgs> for WriteOptions {
@@ -34,7 +34,7 @@ impl From<ConfirmArgs> for Option<Confirm> {
     }
 }
 
-/// Does one operation in a document of the space that is meant.
+/// Applies one operation to a document in the selected space.
 pub(crate) async fn operate(
     global: &Global,
     document: &str,
@@ -46,8 +46,7 @@ pub(crate) async fn operate(
     Ok(session.client.operate(&space, document, operation, &args.into()).await?)
 }
 
-/// Prints the heads after the write (alone in a pipe, with a word of what happened on a terminal), and
-/// ends as the confirmation asked for says.
+/// Prints a write's new heads, with a status on a terminal. Fails if the requested confirmation was not reached.
 pub(crate) fn end(out: &mut Output, document: &str, written: &Written) -> Outcome {
     print(out, document, written)?;
     match &written.confirmed {
@@ -109,11 +108,11 @@ fn too_few(confirmed: &Confirmed) -> Failure {
     failure.because(format!("confirmed by: {}", names(&confirmed.holders)))
 }
 
-/// What becomes of something that too few hold.
+/// The hint after an unconfirmed write.
 const SPREADS: &str = "check `starling members`; the data is durable on this node and will replicate when the others are \
      reachable";
 
-/// That too few others hold something, and why.
+/// Returns the failure for too few confirmations, naming the missing and away members.
 pub(crate) fn unconfirmed(what: String, missing: &[Holder], not_waited_for: &[Holder]) -> Failure {
     let mut failure = Failure::new(Exit::Unconfirmed, "unconfirmed", what);
     for (why, holders) in [("missing", missing), ("away, not waited for", not_waited_for)] {
@@ -127,8 +126,7 @@ pub(crate) fn unconfirmed(what: String, missing: &[Holder], not_waited_for: &[Ho
     failure.next(SPREADS)
 }
 
-/// Waits until others hold the whole space as this node does: what the commands do that write many
-/// documents.
+/// Waits until other nodes have all of this node's changes in the space. Used by commands that write many documents.
 pub(crate) async fn confirm_all(session: &Session, space: &str, args: ConfirmArgs) -> Result<(), Failure> {
     let Some(Confirm { nodes, timeout }) = args.into() else { return Ok(()) };
     // The route counts this node too.
@@ -159,7 +157,7 @@ pub(crate) async fn confirm_all(session: &Session, space: &str, args: ConfirmArg
     }))
 }
 
-/// Names, comma separated.
+/// Joins the holders' names with commas.
 pub(crate) fn names(holders: &[Holder]) -> String {
     if holders.is_empty() {
         return "nobody".to_owned();

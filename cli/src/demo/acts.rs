@@ -1,4 +1,4 @@
-//! The story: acts in order, each a list of claims.
+//! The demo's script: a sequence of acts, each a list of claims.
 
 mod crash;
 mod cut;
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use super::claim::{Act, Claim};
 
-/// Documents the story writes on top of the registry, besides those of the load.
+/// Documents that both sides of the partition edit.
 pub(super) const PLAN: &str = "demo/plan";
 pub(super) const VISITS: &str = "demo/visits";
 pub(super) const STOCK: &str = "demo/stock";
@@ -157,7 +157,7 @@ pub(super) const ALL: &[Act] = &[
     },
 ];
 
-/// How many claims there are.
+/// Returns the total number of claims.
 pub(super) fn count() -> usize {
     ALL.iter().map(|act| act.claims.len()).sum()
 }

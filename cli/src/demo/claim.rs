@@ -1,4 +1,4 @@
-//! A claim: one sentence, a deadline, and the check that makes it true or not.
+//! Demo claims: a sentence, a deadline and a check.
 
 use std::fmt;
 use std::future::Future;
@@ -10,50 +10,50 @@ use starling_api::client::ClientError;
 
 use super::world::World;
 
-/// What was seen that shows a claim.
+/// The observation that supports a claim, or the reason it failed.
 pub(super) type Evidence = Result<String, Refuted>;
 
-/// A check under way.
+/// A running check.
 pub(super) type Checking<'a> = Pin<Box<dyn Future<Output = Evidence> + 'a>>;
 
-/// A part of the story.
+/// One stage of the demo.
 pub(super) struct Act {
-    /// Its title.
+    /// The heading.
     pub(super) title: &'static str,
-    /// One sentence that says what happens and why it matters.
+    /// One sentence on what happens and why it matters.
     pub(super) sentence: &'static str,
-    /// What is claimed in it, in order.
+    /// The claims, in order.
     pub(super) claims: &'static [Claim],
 }
 
 /// One claim.
 pub(super) struct Claim {
-    /// Its stable name.
+    /// The stable name used in JSON output.
     pub(super) name: &'static str,
-    /// What is claimed, in words.
+    /// The sentence shown to the user.
     pub(super) says: &'static str,
-    /// How long the check may take.
+    /// The check's timeout.
     pub(super) within: Duration,
-    /// Does what the claim is about and looks whether it holds.
+    /// Performs the step and checks its result.
     pub(super) check: for<'a> fn(&'a mut World) -> Checking<'a>,
 }
 
-/// Why a claim does not hold.
+/// The reason a claim failed.
 #[derive(Debug)]
 pub(super) struct Refuted(String);
 
-/// A claim after its check. In JSON: `{claim, ok, took_ms, detail}`.
+/// The result of a check. In JSON: `{claim, ok, took_ms, detail}`.
 #[derive(Debug, Serialize)]
 pub(super) struct Checked {
     /// The claim's name.
     pub(super) claim: &'static str,
-    /// Whether it holds.
+    /// True if the claim holds.
     pub(super) ok: bool,
-    /// How long the check took.
+    /// Duration of the check.
     pub(super) took_ms: u64,
-    /// What was seen.
+    /// The observation, or the reason for the failure.
     pub(super) detail: String,
-    /// What is claimed, for people.
+    /// The claim's sentence, for text output.
     #[serde(skip)]
     pub(super) says: &'static str,
 }
@@ -78,7 +78,7 @@ impl Claim {
 }
 
 impl Refuted {
-    /// A claim that does not hold, and what was seen instead.
+    /// Creates a failure from the unexpected observation.
     pub(super) fn because(why: impl Into<String>) -> Self {
         Self(why.into())
     }

@@ -1,8 +1,7 @@
 //! The demo's nodes: processes of this program, each with its own directory and identity.
 //!
-//! Promises: no process and no directory outlives the demo. A node ends when the pipe at its standard
-//! input closes, which the operating system does even when the demo itself is killed. Leaves out: what
-//! the nodes are used for.
+//! The processes and directories are removed when the demo ends. A node exits when its standard input closes, so it
+//! stops even if the demo is killed.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -18,16 +17,16 @@ use tokio::process::{Child, Command};
 use super::claim::Refuted;
 use crate::output::note;
 
-/// The nodes' names. The first three stay together when the network is cut.
+/// The nodes' names. The first three form one side of the partition.
 pub(super) const NAMES: [&str; 5] = ["oslo", "lima", "cairo", "delhi", "perth"];
 
-/// How long a node may take to stop by itself before it is killed.
+/// Shutdown timeout, after which a node is killed.
 const STOP_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Pause between two looks at a node that starts.
+/// Polling interval while a node starts.
 const LOOK_PAUSE: Duration = Duration::from_millis(25);
 
-/// How much of a log's end is shown when a claim fails.
+/// Bytes of each log's tail that are shown when a claim fails.
 const LOG_END_BYTES: u64 = 1_500;
 
 /// All nodes of the demo.
@@ -39,25 +38,25 @@ pub(super) struct Cluster {
 
 /// One node.
 pub(super) struct DemoNode {
-    /// What it calls itself.
+    /// The node's name.
     pub(super) name: &'static str,
-    /// Talks to it.
+    /// The API client.
     pub(super) client: Client,
-    /// Its public key, known once it ran.
+    /// The public key, set once the node is ready.
     pub(super) key: String,
     directory: PathBuf,
     process: Option<Child>,
 }
 
 impl Cluster {
-    /// Directories for five nodes, none of which runs yet.
+    /// Prepares five nodes without starting them.
     pub(super) fn new() -> io::Result<Self> {
         let root = tempfile::Builder::new().prefix("starling-demo-").tempdir()?;
         let nodes = NAMES.iter().map(|name| DemoNode::new(root.path(), name)).collect();
         Ok(Self { root, nodes })
     }
 
-    /// Ends every node and removes everything, or keeps the directory and says where it is.
+    /// Stops every node and removes the directory. With `keep`, returns its path instead.
     pub(super) async fn end(mut self, keep: bool) -> io::Result<Option<PathBuf>> {
         for node in &mut self.nodes {
             node.ask_to_stop();
@@ -88,7 +87,7 @@ impl DemoNode {
         Self { name, client, key: String::new(), directory, process: None }
     }
 
-    /// Starts the process. It is not ready yet.
+    /// Starts the process without waiting for it to be ready.
     pub(super) fn start(&mut self) -> io::Result<()> {
         fs::create_dir_all(&self.directory)?;
         let log = File::options().create(true).append(true).open(self.log_path())?;
@@ -122,7 +121,7 @@ impl DemoNode {
         Ok(())
     }
 
-    /// Waits until the node serves, and learns its key.
+    /// Waits until the node is ready, and reads its key.
     pub(super) async fn ready(&mut self) -> Result<(), Refuted> {
         loop {
             let process = self
@@ -141,7 +140,7 @@ impl DemoNode {
         }
     }
 
-    /// Gives the process away, for the one who kills it: from now on the node counts as not running.
+    /// Takes the process so that the caller can kill it. The node then counts as not running.
     pub(super) fn take_process(&mut self) -> Result<Child, Refuted> {
         self.process.take().ok_or_else(|| Refuted::because(format!("{} is not running", self.name)))
     }
@@ -163,7 +162,7 @@ impl DemoNode {
         };
         if tokio::time::timeout(STOP_TIME_MAX, process.wait()).await.is_err() {
             note(&format!("{} did not stop within {} s and was killed", self.name, STOP_TIME_MAX.as_secs()));
-            // A process that is gone already needs no killing.
+            // The process may have exited already.
             let _ = process.kill().await;
         }
     }

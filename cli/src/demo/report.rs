@@ -1,4 +1,4 @@
-//! What the demo prints: acts and claims for people, one record a claim for programs.
+//! The demo's output: acts and claims as text, or one JSON record per claim.
 
 use std::io;
 use std::time::Instant;
@@ -21,12 +21,12 @@ impl<'a> Report<'a> {
         Self { out, started: Instant::now(), acts: 0, checked: 0 }
     }
 
-    /// How many claims were checked so far.
+    /// Returns the number of claims checked so far.
     pub(super) fn checked(&self) -> usize {
         self.checked
     }
 
-    /// The beginning of an act.
+    /// Prints an act's heading.
     pub(super) fn act(&mut self, act: &Act) -> io::Result<()> {
         self.acts += 1;
         if self.out.is_json() {
@@ -40,7 +40,7 @@ impl<'a> Report<'a> {
         self.out.flush()
     }
 
-    /// A claim that was checked. Evidence of several lines is indented.
+    /// Prints a check's result, with its details indented below.
     pub(super) fn claim(&mut self, checked: &Checked) -> io::Result<()> {
         self.checked += 1;
         if self.out.is_json() {
@@ -55,7 +55,7 @@ impl<'a> Report<'a> {
         self.out.flush()
     }
 
-    /// The end of a run in which every claim held.
+    /// Prints the summary of a successful run.
     pub(super) fn end(&mut self) -> io::Result<()> {
         if self.out.is_json() {
             return Ok(());

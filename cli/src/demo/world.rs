@@ -1,4 +1,4 @@
-//! What the story knows while it goes on, and the looks at the nodes that several acts share.
+//! The demo's state, and the node queries that several acts share.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -13,14 +13,14 @@ use super::claim::Refuted;
 use super::cluster::{Cluster, DemoNode};
 use crate::commands::pages::Pages;
 
-/// Pause between two looks at something that takes its time.
+/// Polling interval.
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
 
-/// One side of the cut, by the indices of its nodes.
+/// One side of the partition.
 pub(super) struct Side {
-    /// What it is called.
+    /// The side's name.
     pub(super) name: &'static str,
-    /// Its nodes.
+    /// The indices of its nodes.
     pub(super) nodes: &'static [usize],
 }
 
@@ -31,11 +31,11 @@ pub(super) const SIDES: [Side; 2] =
 /// The node that is killed.
 pub(super) const VICTIM: usize = 4;
 
-/// The state of the story.
+/// The state shared by all acts.
 pub(super) struct World {
     /// The nodes.
     pub(super) cluster: Cluster,
-    /// The space all of them share, once it was made.
+    /// The shared space's ID, once it is created.
     pub(super) space: String,
     /// Writes the killed node acknowledged: document and number written.
     pub(super) acknowledged: BTreeMap<String, u64>,
@@ -43,17 +43,17 @@ pub(super) struct World {
 }
 
 impl World {
-    /// The beginning.
+    /// Creates the initial state.
     pub(super) fn new(cluster: Cluster) -> Self {
         Self { cluster, space: String::new(), acknowledged: BTreeMap::new(), observed: String::new() }
     }
 
-    /// Remembers what was seen last, for a claim that passes its deadline.
+    /// Records the latest observation, which is reported if the claim times out.
     pub(super) fn observe(&mut self, seen: impl Into<String>) {
         self.observed = seen.into();
     }
 
-    /// What was seen last.
+    /// Returns the latest observation.
     pub(super) fn observed(&self) -> &str {
         &self.observed
     }
@@ -68,12 +68,12 @@ impl World {
         indices.iter().map(|index| self.node(*index).name).collect::<Vec<_>>().join(", ")
     }
 
-    /// The indices of the nodes that run.
+    /// Returns the indices of the running nodes.
     pub(super) fn running(&self) -> Vec<usize> {
         (0..self.cluster.nodes.len()).filter(|index| self.node(*index).runs()).collect()
     }
 
-    /// What a node calls itself, by its key.
+    /// Returns the name of the node with this key.
     pub(super) fn name_of(&self, key: &str) -> String {
         let known = self.cluster.nodes.iter().find(|node| node.key == key);
         known.map_or_else(|| key.to_owned(), |node| node.name.to_owned())
@@ -89,7 +89,7 @@ impl World {
         Ok(heads)
     }
 
-    /// Waits until these nodes list the same documents with the same heads, and says how many.
+    /// Waits until these nodes list the same documents with the same heads, and returns the count.
     pub(super) async fn equal_heads(&mut self, indices: &[usize], at_least: usize) -> Result<usize, Refuted> {
         loop {
             let mut all = Vec::new();
@@ -116,7 +116,7 @@ impl World {
         client.put(&self.space, name, value.to_string(), &Default::default()).await.map(drop)
     }
 
-    /// Does one operation on one node.
+    /// Applies one operation on one node.
     pub(super) async fn operate(
         &self,
         index: usize,
@@ -152,7 +152,7 @@ impl World {
         }
     }
 
-    /// A short pause before the next look.
+    /// Sleeps for the polling interval.
     pub(super) async fn pause(&self) {
         tokio::time::sleep(LOOK_PAUSE).await;
     }

@@ -69,7 +69,7 @@ pub(super) fn rows(text: String, key: &str, origin: Origin) -> Result<Parts<'sta
     })))
 }
 
-/// Whether a row has a cell such as `"Best" tea`.
+/// Returns true if a row has a cell such as `"Best" tea`, whose quotes the parser drops.
 fn drops_quotes(row: &str, separator: u8) -> bool {
     row.trim().split(char::from(separator)).any(|cell| {
         let quoted = cell.strip_prefix('"').and_then(|rest| rest.split_once('"'));
@@ -85,7 +85,7 @@ fn parser<T: AsRef<[u8]>>(text: T, separator: u8) -> Reader<Cursor<T>> {
 
 struct Header {
     separator: u8,
-    /// How many rows come before it.
+    /// Number of rows before the header.
     row: usize,
     cells: StringRecord,
     key_column: usize,
@@ -123,7 +123,7 @@ impl Header {
         if row.iter().skip(columns).any(|cell| !cell.trim().is_empty()) {
             return Err(mismatch("quote cells that contain the separator"));
         }
-        // Where the header has a space after the separator, it is layout in the rows too.
+        // If the header has a space after the separator, treat that space as padding in the rows too.
         let cell = |column: usize| {
             let cell = row.get(column).unwrap_or_default();
             if self.cells[column].starts_with(' ') { cell.trim_start() } else { cell }

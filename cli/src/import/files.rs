@@ -1,7 +1,7 @@
-//! Which files an import reads, in which format, and what their documents are called.
+//! Finds the files to import, and determines their formats and document names.
 //!
-//! A file named on the command line is read or refused. Directories are walked in name order, skipping hidden
-//! entries, other formats, and symbolic links other than those of a Kubernetes volume.
+//! A file named on the command line is read or refused. Directories are walked in name order, skipping hidden entries,
+//! other formats, and symbolic links other than those of a Kubernetes volume.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -60,7 +60,7 @@ impl FileFormat {
     }
 }
 
-/// Where a file was found.
+/// The place where a file was found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Place {
     /// On the command line.
@@ -78,8 +78,8 @@ pub(crate) struct Source {
     pub(super) path: PathBuf,
     pub(super) format: FileFormat,
     pub(super) place: Place,
-    /// What its document is called: the path below the directory that was named, or the file's own
-    /// name, without the extension, segments joined by `/`.
+    /// The document name: the path below the given directory, or the file name, without the extension. Segments are
+    /// joined by `/`.
     pub(super) stem: String,
 }
 
@@ -92,13 +92,13 @@ impl Source {
         Ok(Self { path: path.to_owned(), format, place, stem })
     }
 
-    /// The length of a regular file; none for a stream.
+    /// Returns the length of a regular file, or `None` for a stream.
     fn length(&self) -> Option<u64> {
         let metadata = self.path.metadata().ok()?;
         (metadata.is_file() && !is_standard_input(&self.path)).then_some(metadata.len())
     }
 
-    /// Whether it can be read twice.
+    /// Returns true for a regular file, which can be read twice.
     pub(super) fn is_file(&self) -> bool {
         self.length().is_some()
     }
@@ -141,10 +141,10 @@ impl Source {
     }
 }
 
-/// The files below the paths of a command line.
+/// The files under the paths given on the command line.
 #[derive(Debug, Default)]
 pub(crate) struct Sources {
-    /// What is to be read, in order.
+    /// The files to read, in order.
     pub(crate) found: Vec<Result<Source, Fault>>,
     /// Links, and files of other formats.
     pub(crate) skipped: Vec<PathBuf>,
@@ -195,7 +195,7 @@ impl Sources {
         self.format.or(FileFormat::of(path)).or(jsonc).ok_or_else(|| Origin::of(path).fault(why))
     }
 
-    /// The format of a file in a directory; none if it is skipped.
+    /// Returns the format of a file in a directory, or `None` to skip it.
     fn format_of_entry(&self, path: &Path, place: Place) -> Option<FileFormat> {
         use FileFormat::{Automerge, Consul, Csv, Etcd, Json, Kubernetes, Yaml};
         match (self.format, FileFormat::of(path)?) {
@@ -254,7 +254,7 @@ fn is_volume_link(directory: &Path, path: &Path) -> bool {
             (Ok(directory), Ok(target)) if target != directory && target.starts_with(&directory))
 }
 
-/// The name behind the path of an exported file. A `%` at the end of a directory continues a long name.
+/// Recovers a document name from an exported path. A `%` at the end of a directory continues a long name.
 fn unescape(stem: &str) -> String {
     percent_decode_str(&stem.replace("%/", "")).decode_utf8().map_or_else(|_| stem.to_owned(), Into::into)
 }

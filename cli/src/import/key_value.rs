@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::{Fault, Origin, Part, Parts, spans};
 
-/// How much of a JSON file is searched for the fields of a dump.
+/// Characters at the start of a JSON file that are searched for the fields of a dump.
 const SNIFF_CHARS: usize = 1_024;
 
 #[derive(Deserialize)]

@@ -40,7 +40,7 @@ impl Lines {
             text::decode(bytes).map(standard_json).map_err(|error| error.to_string())
         } else {
             let why = format!("too large: the line is longer than {} MiB", TEXT_BYTES_MAX >> 20);
-            // A line that is this much longer may never end.
+            // Stop after twice the limit, because the line may never end.
             if source.by_ref().take(TEXT_BYTES_MAX as u64).skip_until(b'\n')? == TEXT_BYTES_MAX {
                 return Err(io::Error::other(format!("{why}; the rest was not read")));
             }

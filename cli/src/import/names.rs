@@ -14,10 +14,10 @@ use super::{Item, Items};
 const WINDOW_ITEMS: usize = 500;
 const WINDOW_BYTES: usize = 4 * 1024 * 1024;
 
-/// Names remembered of a stream, which may be endless. Later names get no warning when they repeat.
+/// Maximum names tracked for a stream, which may be endless. Later names get no warning when they repeat.
 const STREAM_NAMES_MAX: usize = 1_000_000;
 
-/// Stands for a name or path in little memory. With 128 bits, none collide.
+/// A 128-bit hash of a name or path, to save memory. Collisions are negligible.
 type Fingerprint = [u64; 2];
 
 fn fingerprint(value: impl Hash) -> Fingerprint {
@@ -28,7 +28,7 @@ fn fingerprint(value: impl Hash) -> Fingerprint {
 /// The items of one source, with every record but the last of its name marked as superseded.
 pub(super) fn last_wins<'a>(source: &Source, read: impl Fn() -> Items<'a>) -> Items<'a> {
     let (mut rest, mut window, mut bytes) = (read().fuse(), Vec::new(), 0);
-    // One large record alone is no reason to read its file again.
+    // A single large record must not cause a second read of its file.
     let is_whole = loop {
         let Some(item) = rest.next() else { break true };
         let is_full = bytes > WINDOW_BYTES || window.len() + 1 == WINDOW_ITEMS;

@@ -21,7 +21,7 @@ const UNNAMED_LINE: &str =
 const SEVERAL_DOCUMENTS: &str =
     "the file has several documents: name them with --key-field, or use --format kubernetes for manifests";
 
-/// How documents are named, unless the format has names of its own.
+/// The rule for naming documents, unless the format has its own names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Naming {
     /// One document per file, named by its path without the extension.
@@ -35,14 +35,14 @@ pub(crate) enum Naming {
 /// Reads documents one at a time.
 #[derive(Debug, Clone)]
 pub(crate) struct Reader {
-    /// How they are named.
+    /// The naming rule.
     pub(crate) naming: Naming,
-    /// What every name starts with.
+    /// The prefix of every name.
     pub(crate) prefix: String,
 }
 
 impl Reader {
-    /// Everything in the sources, in order.
+    /// Returns the items of all sources, in order.
     pub(crate) fn read<'a>(&'a self, sources: &'a [Result<Source, Fault>]) -> Items<'a> {
         let items = sources.iter().flat_map(move |source| match source {
             Ok(source) => names::last_wins(source, move || self.read_source(source)),
@@ -106,7 +106,7 @@ impl Reader {
             Err(why) => Err(origin.at(number).fault(why)),
         });
         let mut lines = lines.peekable();
-        // An export that merely lies in a directory must not overwrite the documents it names.
+        // An export that is only found in a directory must not overwrite the documents it names.
         let has_names = matches!(self.naming, Naming::KeyField(_))
             || source.place == Place::Argument
                 && !matches!(lines.peek(), Some(Ok(first)) if !first.text.contains("\"op\""));
@@ -148,7 +148,7 @@ impl Reader {
         Ok(Record { name: format!("{}{name}", self.prefix), body, size, origin })
     }
 
-    /// What may be an export is allowed as many values as a node can hold.
+    /// Returns the limit on values. Input that may be an export gets the node's own limit.
     fn values_max(&self, source: &Source, text: &str) -> usize {
         let may_be_export = match source.format {
             FileFormat::Automerge => true,
@@ -159,7 +159,7 @@ impl Reader {
         if may_be_export { EXPORT_VALUES_MAX } else { FILE_VALUES_MAX }
     }
 
-    /// The name and content of the document that a record stands for.
+    /// Returns the document name and content of a record.
     fn name(&self, source: &Source, mut record: Value) -> Result<(String, Value), String> {
         let is_export_line = source.format == FileFormat::Ndjson
             && record["op"] == "put"

@@ -9,7 +9,7 @@ use starling_crdt::limits::CHANGE_OPS_MAX;
 
 use super::{Size, steps};
 
-/// Why every node would refuse the line, if it would.
+/// Returns an error if every node would reject the line.
 pub(crate) fn check(line: &BatchLine, size: Size) -> Result<(), String> {
     let has_dot_segment = DocumentName::new(line.doc()).is_ok_and(|name| name.has_dot_segment());
     if has_dot_segment && !matches!(line, BatchLine::Delete { .. }) {
@@ -21,7 +21,7 @@ pub(crate) fn check(line: &BatchLine, size: Size) -> Result<(), String> {
     }
     let text = serde_json::to_vec(line).map_err(|error| error.to_string())?;
     let (_, edit) = body::batch_line(&text).1.map_err(|error| error.to_string())?;
-    // What other edits cost depends on what the document holds.
+    // The cost of other edits depends on the document's content.
     let operations = match &edit {
         Edit::Insert { value, .. } => steps::Cost::of(value).operations,
         Edit::Splice { insert, delete, .. } => insert.chars().count().saturating_add(*delete),

@@ -5,19 +5,19 @@ use starling_crdt::limits::{CHANGE_BYTES_MAX, CHANGE_OPS_MAX, DOCUMENT_DEPTH_MAX
 
 use super::lenient::string_length;
 
-/// Most values in a document from an ordinary file. A larger one is almost always a list of records.
+/// Maximum values in a document from an ordinary file. A larger one is almost always a list of records.
 pub(super) const FILE_VALUES_MAX: usize = 500_000;
 
-/// Most values in a document from an export: what a node can hold.
+/// Maximum values in a document from an export, equal to the node's limit.
 pub(crate) const EXPORT_VALUES_MAX: usize = DOCUMENT_OPS_MAX as usize;
 
-/// Deepest nesting that is parsed. It leaves room for envelopes; the exact limit is checked on the document.
+/// Maximum nesting that is parsed. It allows for envelopes; the exact limit is checked on the document.
 pub(super) const NESTING_MAX: usize = 2 * DOCUMENT_DEPTH_MAX - 1;
 
 /// Longest JSON escape of one byte, as in `\u0000`.
 const ESCAPE_BYTES_MAX: usize = 6;
 
-/// How large a JSON value is.
+/// The size of a JSON value.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Size {
     /// Length of its text.
@@ -30,7 +30,7 @@ pub(crate) struct Size {
 }
 
 impl Size {
-    /// Measures a text, and stops with the reason as soon as it cannot be one document.
+    /// Measures JSON text. Fails as soon as it exceeds a limit for one document.
     pub(crate) fn measure(text: &str, values_max: usize) -> Result<Self, String> {
         let mut size = Self { bytes: text.len(), ..Self::default() };
         let (mut at, mut depth, mut previous, mut key) = (0, 0_usize, b' ', "");
@@ -76,7 +76,7 @@ impl Size {
         Ok(size)
     }
 
-    /// Whether writing the value may exceed a limit of one batch line.
+    /// Returns true if writing the value may exceed a limit of one batch line.
     pub(crate) fn is_large(&self) -> bool {
         self.bytes > CHANGE_BYTES_MAX / 4
             || self.values + self.characters > CHANGE_OPS_MAX as usize / 4
@@ -84,7 +84,7 @@ impl Size {
     }
 }
 
-/// How many characters a JSON string stands for. An escaped surrogate pair counts twice.
+/// Counts the characters in a JSON string. An escaped surrogate pair counts twice.
 fn characters(string: &str) -> usize {
     let (mut rest, mut count) = (string.chars(), 0_usize);
     while let Some(character) = rest.next() {

@@ -91,7 +91,7 @@ impl Scanner {
         Some(Self { at: text.len() - rest.len(), breaks: 0, counted: 0 })
     }
 
-    /// The next key or value; none at the closing bracket.
+    /// Returns the next key or value, or `None` at the closing bracket.
     fn value<'a>(&mut self, text: &'a str) -> Option<&'a str> {
         let rest = text[self.at..].trim_start_matches([' ', '\t', '\r', '\n', ',', ':']);
         let mut values = serde_json::Deserializer::from_str(rest).into_iter::<IgnoredAny>();

@@ -10,11 +10,11 @@ use starling_crdt::limits::{CHANGE_BYTES_MAX, CHANGE_OPS_MAX, DOCUMENT_DEPTH_MAX
 
 use super::{Size, rules};
 
-/// Limits of one step. They leave room for the encoding of each operation.
+/// Limits of one step, with headroom for the encoding of each operation.
 const STEP_OPERATIONS_MAX: usize = CHANGE_OPS_MAX as usize / 4;
 const STEP_BYTES_MAX: usize = CHANGE_BYTES_MAX / 2;
 
-/// Longest string with its key: a change, less its header. A string cannot be cut.
+/// Maximum size of a string and its key: one change minus its header. A string cannot be split.
 const SCALAR_BYTES_MAX: usize = CHANGE_BYTES_MAX - 160;
 
 /// Largest request body that a node reads: one change and its envelope.
@@ -45,7 +45,7 @@ pub(crate) fn plan(value: &Value) -> Result<Vec<Step>, Box<Problem>> {
         .map_err(|error| Problem::new(Code::BadJson, error.to_string()))?;
     let mut plan = Plan { steps: vec![Step::Put("{}".to_owned())], last: Cost::default() };
     plan.fill(&Pointer::root(), &value)?;
-    // A resolution gets the checks of a put, without a change being built.
+    // `Edit::Resolve` runs the checks of a put without building a change.
     rules::check_edit(&Edit::Resolve { pointer: Pointer::root(), value: Some(value) }).map_err(|error| {
         let code = if error == EditError::TooDeep { Code::DocumentTooDeep } else { Code::BadJson };
         Problem::new(code, error.to_string())
@@ -53,7 +53,7 @@ pub(crate) fn plan(value: &Value) -> Result<Vec<Step>, Box<Problem>> {
     Ok(plan.steps)
 }
 
-/// What writing a value takes, before any encoding.
+/// The cost of writing a value, before encoding.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Cost {
     pub(super) operations: usize,

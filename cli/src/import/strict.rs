@@ -1,8 +1,7 @@
-//! JSON as Starling means it.
+//! A strict JSON parser.
 //!
-//! Promises: a member that stands twice in one object and an integer beyond 64 bits are refused
-//! instead of silently changed, which is what a plain parser would do before the node could see them.
-//! Leaves out: special forms and the depth of documents, which the node judges.
+//! It rejects duplicate keys and integers beyond 64 bits, which an ordinary parser would silently alter before the node
+//! saw them. The node validates special forms and document depth.
 
 use std::fmt;
 
@@ -11,11 +10,11 @@ use serde_json::{Map, Value};
 
 use super::syntax::likely_cause;
 
-/// Why a text is no JSON to store, and the line it fails at, counted from 1.
+/// A parse error and its location.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{why}")]
 pub(crate) struct StrictError {
-    /// The line.
+    /// The line, counted from 1.
     pub(crate) line: usize,
     /// The reason.
     pub(crate) why: String,

@@ -11,7 +11,7 @@ const CAUSES: [(&str, &str); 7] = [
     ("<<<<<<<", "; resolve the merge conflict"),
 ];
 
-/// What to append to a syntax error at this line, counted from 1. It is empty if no cause is recognised.
+/// Returns a hint to append to a syntax error at `line` (counted from 1), or an empty string if no cause is recognised.
 pub(super) fn likely_cause(text: &str, line: usize) -> &'static str {
     if text.trim().is_empty() {
         return "; the input is empty";

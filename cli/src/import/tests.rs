@@ -1,4 +1,4 @@
-//! What comes out of files of every format, and what is said about bad ones.
+//! Tests of the records read from each format, and of the messages for bad input.
 
 use std::fs;
 use std::path::PathBuf;
@@ -20,7 +20,7 @@ impl Directory {
     }
 }
 
-/// Names and bodies of what was read; the messages of what was not.
+/// Returns the name and body of each record, and the warnings and errors.
 fn read(naming: Naming, prefix: &str, paths: &[PathBuf]) -> (Vec<(String, String)>, Vec<String>) {
     let reader = Reader { naming, prefix: prefix.to_owned() };
     let (mut records, mut faults) = (Vec::new(), Vec::new());

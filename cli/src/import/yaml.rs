@@ -17,13 +17,13 @@ pub(super) use scalar::Dialect;
 /// Bytes that the anchors and aliases of one file may copy.
 const COPIED_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// What remembering an anchor costs besides its value.
+/// Memory charged per anchor, in addition to its value.
 const ANCHOR_BYTES: usize = 256;
 
 /// Longest scalar that is converted: the longest `$text` that a document can hold, in any script.
 const SCALAR_BYTES_MAX: usize = 4 * super::EXPORT_VALUES_MAX;
 
-/// Different ambiguous values that are reported for one file.
+/// Maximum distinct ambiguous values reported per file.
 const WARNINGS_MAX: usize = 20;
 
 /// The documents of a file, except empty ones.
@@ -40,7 +40,7 @@ pub(super) fn documents(
         block_nesting_limit: NESTING_MAX,
         block_scalar_eof_without_line_feed: true,
     };
-    // Text copied from a web page parses with another structure than it shows.
+    // Text copied from a web page may have no-break spaces, and then parses differently from how it looks.
     let misleads = |line: &str| line.trim_ascii_start().starts_with('\u{a0}') || line.contains(":\u{a0}");
     if text.contains('\u{a0}')
         && let Some(line) = text.lines().position(misleads)
@@ -86,7 +86,7 @@ struct Converter<'a> {
     text: &'a str,
     parser: Parser<'a, StrInput<'a>>,
     dialect: Dialect,
-    /// Where the latest event starts.
+    /// The start of the latest event.
     at: Origin,
     /// The current document so far.
     json: String,

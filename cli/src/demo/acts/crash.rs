@@ -1,4 +1,4 @@
-//! Acts 5 and 7: a node is killed in the middle of writes, and comes back with all it acknowledged.
+//! Acts 5 and 7: a node is killed during writes, and restarts with every acknowledged write.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::demo::claim::{Checking, Refuted};
 use crate::demo::world::{VICTIM, World};
 
-/// Writers at once, so that the kill hits writes in every stage.
+/// Concurrent writers, so that the kill interrupts writes at every stage.
 const WRITERS: usize = 8;
 
 /// Writes that must have been acknowledged before the kill.
@@ -47,7 +47,7 @@ pub(super) fn killed(world: &mut World) -> Checking<'_> {
     })
 }
 
-/// Writes a document of its own again and again until the node is gone, and notes what was acknowledged.
+/// Writes new documents until a write fails, and records the acknowledged ones.
 async fn write_until_it_fails(
     world: &World,
     writer: usize,

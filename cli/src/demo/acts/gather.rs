@@ -1,4 +1,4 @@
-//! Act 1: nodes start, a space is made, four join.
+//! Act 1: five nodes start, one creates a space and four join it.
 
 use starling_api::space::{CreateInvite, JoinState, Role};
 
@@ -71,7 +71,7 @@ pub(super) fn four_joined(world: &mut World) -> Checking<'_> {
     })
 }
 
-/// The four learn each other's addresses from beacons: only the first node's stood in the ticket.
+/// The ticket has only the first node's address. The other four learn each other's from heartbeats.
 pub(super) fn all_connected(world: &mut World) -> Checking<'_> {
     Box::pin(async move {
         let others = world.cluster.nodes.len() - 1;

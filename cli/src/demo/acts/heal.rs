@@ -1,4 +1,4 @@
-//! Act 6: the blocks are lifted, and both sides' work comes together.
+//! Act 6: the partition heals, and the writes of both sides merge.
 
 use std::time::Instant;
 
@@ -30,7 +30,7 @@ pub(super) fn converged(world: &mut World) -> Checking<'_> {
     })
 }
 
-/// Lifts every block on every node that runs.
+/// Unblocks all peers on every running node.
 pub(super) async fn lift_blocks(world: &World) -> Result<(), ClientError> {
     for index in world.running() {
         let client = &world.node(index).client;

@@ -1,4 +1,4 @@
-//! Act 4: reads and writes on both sides while the network is cut.
+//! Act 4: both sides serve reads and writes during the partition.
 
 use std::time::{Duration, Instant};
 
@@ -42,7 +42,7 @@ struct Figures {
     slowest_read: Duration,
 }
 
-/// Writes a document and reads it back at the same node, again and again. The first failure ends it.
+/// Writes documents and reads each back on the same node. Stops at the first failure.
 async fn serve(world: &World, node: usize, figures: &mut Figures) -> Result<(), Refuted> {
     for number in 0..PER_NODE {
         let name = format!("load/{}/{number:03}", world.node(node).name);

@@ -1,4 +1,4 @@
-//! Act 2: the MIME type registry, imported at one node, held by all.
+//! Act 2: one node imports the MIME type registry, and it replicates to all.
 
 use serde_json::Value;
 use starling_api::document::BatchLine;
@@ -6,10 +6,10 @@ use starling_api::document::BatchLine;
 use crate::demo::claim::{Checking, Refuted};
 use crate::demo::world::World;
 
-/// `mime-db` 1.54.0, a record a line (see `data/README.md`).
+/// `mime-db` 1.54.0, one record per line (see `data/README.md`).
 const REGISTRY: &str = include_str!("../../../data/mime-db.ndjson");
 
-/// One document a record, named by its type.
+/// Returns one put per record, named by its type.
 pub(super) fn lines() -> Result<Vec<BatchLine>, Refuted> {
     let record = |line: &str| {
         let value: Value = serde_json::from_str(line).map_err(|error| Refuted::because(error.to_string()))?;

@@ -1,4 +1,4 @@
-//! Act 4: what the two sides write, and what each sees of it.
+//! Act 4: each side of the partition writes, and sees only its own writes.
 
 use serde_json::{Value, json};
 use starling_api::document::Operation;
@@ -8,15 +8,15 @@ use super::{PLAN, STOCK, VISITS};
 use crate::demo::claim::{Checking, Refuted};
 use crate::demo::world::{SIDES, World};
 
-/// What one side writes.
+/// The writes of one side.
 pub(super) struct Work {
     /// The node that writes.
     pub(super) node: usize,
-    /// The colour it gives the plan: both sides give another.
+    /// The plan's new colour, which conflicts with the other side's.
     pub(super) colour: &'static str,
-    /// What it adds to the counter, one write each.
+    /// Counter increments, one write each.
     pub(super) visits: &'static [i64],
-    /// The member of the stock that only this side changes, and to what.
+    /// The stock field that only this side changes, and its new value.
     pub(super) stock: (&'static str, i64),
 }
 
@@ -83,7 +83,7 @@ pub(super) fn absence_noticed(world: &mut World) -> Checking<'_> {
     })
 }
 
-/// Waits until one node sees none of the others as alive, and says how it sees them.
+/// Waits until `node` sees all of `others` as suspect or away, and describes their states.
 async fn absent_states(world: &mut World, node: usize, others: &[usize]) -> Result<String, Refuted> {
     loop {
         let members = world.node(node).client.members(&world.space).await?.items;

@@ -2,7 +2,7 @@
 
 use serde_json::{Number, Value};
 
-/// How values are read on which YAML 1.1 and 1.2 disagree.
+/// The rules for values on which YAML 1.1 and 1.2 disagree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::import) enum Dialect {
     /// The core schema of YAML 1.2, except that digits with a leading zero stay a string.
