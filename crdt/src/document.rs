@@ -1,15 +1,14 @@
-//! Documents: automerge behind one module.
+//! Documents: the wrapper around automerge.
 //!
-//! Promises: this is the only place in the crate that makes automerge values, always with an actor
-//! that the caller names; a [`Document`] is a function of the set of changes given to it, whatever
-//! their order and batches; no change, however hostile, panics, overflows the stack or leaves a
-//! document half changed; an edit is one automerge change within every limit of the protocol, or
-//! no change at all.
+//! This is the only module in the crate that creates automerge values, and it always uses an actor that the caller
+//! supplies. A [`Document`] is a function of its set of changes, regardless of their order and batching. No change,
+//! even a malicious one, can panic, overflow the stack or leave a document half updated. An edit produces either one
+//! automerge change within all protocol limits, or none.
 //!
-//! Leaves out: signatures, who may write, which changes are clean (`view`), and when a document is
-//! built or dropped. Isolated transactions are never used: they write as a foreign actor.
-//! `Automerge::new` and `fork` draw random actors; the former's is replaced before any use, the
-//! latter is not called.
+//! Signatures, write permissions, the choice of changes to build from (`view`), and when to build or evict a document
+//! are handled elsewhere. Isolated transactions are never used, because they write under a different actor.
+//! `Automerge::new` and `fork` generate random actors: the actor from `new` is replaced before use, and `fork` is never
+//! called.
 //!
 //! ```
 //! use starling_crdt::document::{Commit, Document, Edit, Json};
@@ -85,19 +84,19 @@ use room::Room;
 #[derive(Debug, Clone)]
 pub struct Document {
     automerge: Automerge,
-    /// What the validator knows of every change and operation in `automerge`.
+    /// Validation index of every change and operation in `automerge`.
     index: Index,
-    /// Set when automerge failed in the middle of a change: what it holds is unknown.
+    /// Set when automerge failed in the middle of a change, which leaves its state undefined.
     damaged: bool,
     room: Room,
-    /// Changes of its own that were collected from automerge, which takes the longer the more often a
-    /// counter in them was incremented.
+    /// Number of local changes read back from automerge. Reading one back takes longer the more often a counter in it
+    /// has been incremented.
     #[cfg(test)]
     collected: usize,
 }
 
 impl Document {
-    /// A document without changes.
+    /// Creates an empty document.
     pub fn new() -> Self {
         Self {
             automerge: bridge::empty(),
@@ -109,18 +108,18 @@ impl Document {
         }
     }
 
-    /// Hashes of the changes that no other change depends on, sorted. Empty for a document that
-    /// nobody has written yet.
+    /// Sorted hashes of the changes that no other change depends on. Empty if the document has no changes.
     pub fn heads(&self) -> Vec<ChangeHash> {
         self.index.heads()
     }
 
-    /// Whether the change is part of the document.
+    /// Returns true if the change is part of the document.
     pub fn contains(&self, change: &ChangeHash) -> bool {
         self.index.contains(change)
     }
 
-    /// Whether a new change can depend on this one. That holds for each actor's last change, even if it was trimmed.
+    /// Returns true if a new change can depend on `change`. This holds for each actor's last change, even a trimmed
+    /// one.
     pub(crate) fn can_follow(&self, change: &ChangeHash) -> bool {
         self.index.can_follow(change)
     }
@@ -139,7 +138,7 @@ impl Document {
         tips.map(|(actor, tip)| (actor, FrontierRecord { seq: tip.seq, hash: tip.hash })).collect()
     }
 
-    /// Each actor's last change in or below these. None if trimming may have dropped one.
+    /// Each actor's last change among `heads` and their ancestors. `None` if trimming may have dropped one.
     pub(crate) fn tips_below(&self, heads: &[ChangeHash]) -> Option<Frontier> {
         let index = &self.index;
         let clock = index.clock(heads.iter().map(|hash| index.node_of(hash)).collect::<Option<Vec<_>>>()?);
@@ -153,8 +152,8 @@ impl Document {
         index.base().is_none_or(|base| clock.includes(&base.horizon)).then_some(all)
     }
 
-    /// Whether every head is a deletion: at the given heads, or now. A document without changes is
-    /// not deleted but absent.
+    /// Returns true if every head is a deletion, using the heads `at` or else the current ones. A document without
+    /// changes is absent, not deleted.
     pub fn is_deleted(&self, at: Option<&[ChangeHash]>) -> bool {
         match at {
             Some(heads) => self.index.all_deletions(heads),
@@ -162,29 +161,29 @@ impl Document {
         }
     }
 
-    /// Maps, lists and texts ever made in the document, its root included. The cost of applying a
-    /// batch of changes grows with this.
+    /// Number of maps, lists and texts ever created in the document, including the root. The cost of applying a batch
+    /// of changes grows with this number.
     pub fn objects(&self) -> usize {
         self.index.objects()
     }
 
-    /// Estimated memory of the document, in bytes: for deciding which documents to keep built.
+    /// Estimated memory use in bytes, for deciding which documents to keep cached.
     pub fn approximate_bytes(&self) -> usize {
         self.index.approximate_bytes()
     }
 
-    /// Whether automerge failed inside an edit or on changes added later, so that the document must
-    /// be built anew from its changes. Until then reads and edits are refused.
+    /// Returns true if automerge failed during an edit or an incremental update. Reads and edits are rejected until the
+    /// document is rebuilt from its changes.
     pub fn is_damaged(&self) -> bool {
         self.damaged
     }
 
-    /// Whether local edits may take the history past its limits, as long as the live size is within them.
+    /// Sets whether local edits may take the history past the size limits, provided that the live size is within them.
     pub(crate) fn limit_live_size(&mut self, is_live: bool) {
         self.room.is_live = is_live;
     }
 
-    /// The document as an automerge file, which any automerge program reads.
+    /// Serialises the document as a standard automerge file.
     pub fn to_automerge_file(&self) -> Vec<u8> {
         self.automerge.save()
     }

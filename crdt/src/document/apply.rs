@@ -1,4 +1,4 @@
-//! Changes of others into a document: validated one by one, applied in one batch.
+//! Application of remote changes: each is validated separately, then they are applied in batches.
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -14,75 +14,74 @@ use crate::limits::{APPLY_BYTES_PER_OP, APPLY_OPS_MAX};
 /// Bytes before the hashed part of a change chunk: magic and checksum.
 const UNHASHED_BYTES: usize = 8;
 
-/// Version of the rules by which changes are kept out of documents, automerge's part included. Raised with each release in
-/// which one of them changed or a defect was mended, it has whatever earlier ones kept out judged anew.
+/// Version of the validation rules, including automerge's own. Raise it in any release that changes a rule or fixes a
+/// validation bug, so that changes quarantined by earlier releases are validated again.
 pub const RULES: u32 = 3;
 
-/// A change that a document was built without.
+/// A rejected change, which was left out when the document was built.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Poison {
-    /// The change.
+    /// Hash of the change.
     pub hash: ChangeHash,
-    /// Why it is left out.
+    /// Reason for the rejection.
     pub reason: PoisonReason,
 }
 
-/// Why a change is not part of its document. Every reason but [`PoisonReason::Fork`], [`PoisonReason::NoRoom`] and
-/// [`PoisonReason::Crash`] follows from the change and its causal past, so every node finds the same.
+/// Reason for rejecting a change. Every reason except [`PoisonReason::Fork`], [`PoisonReason::NoRoom`] and
+/// [`PoisonReason::Crash`] depends only on the change and its causal past, so all nodes agree on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum PoisonReason {
-    /// It stands on a change that is not part of the document.
+    /// The change depends on a change that is not part of the document.
     #[error("depends on change {0}, which is not part of the document")]
     Dependency(ChangeHash),
-    /// The bytes are no change that this protocol admits.
+    /// The bytes are not a valid change in this protocol.
     #[error("is not a valid change")]
     Malformed,
-    /// Its dependencies hold not exactly its actor's change before it.
+    /// The dependencies omit the actor's previous change, or include another change by that actor.
     #[error("does not follow its actor's previous change")]
     Sequence,
-    /// Its actor made another change with its sequence number. Which of the two came first decides
-    /// here, so forks must be cut before a document is built.
+    /// The actor made another change with the same sequence number. The result depends on arrival order, so forks must
+    /// be cut before a document is built.
     #[error("reuses the sequence number of another change by its actor")]
     Fork,
-    /// Its first operation counter is not one above the largest in its causal past.
+    /// The first operation counter is not one above the largest in the causal past.
     #[error("has operation counters that do not follow its dependencies")]
     StartOp,
-    /// It writes into something that is no object in its causal past.
+    /// The change writes to an object that is not in its causal past.
     #[error("writes to an object that is not in its causal past")]
     UnknownObject,
-    /// It refers to something that is no element of the list or text in its causal past.
+    /// The change refers to a list or text element that is not in its causal past.
     #[error("refers to an element that is not in its causal past")]
     UnknownElement,
-    /// A name used in a list or text, or an element used in a map.
+    /// A field name is used in a list or text, or an element ID in a map.
     #[error("uses the wrong kind of key for the object")]
     KeyKind,
-    /// A predecessor that is missing, repeated, or no earlier value at the same place in its
-    /// causal past.
+    /// A predecessor is missing or repeated, or is not a value at the same location in the causal past.
     #[error("has invalid predecessors")]
     Predecessor,
-    /// An increment of something that is no counter.
+    /// The change increments a value that is not a counter.
     #[error("increments a value that is not a counter")]
     NoCounter,
-    /// A counter that starts, or an increment that moves one, farther than the limits allow.
+    /// A counter's initial value or an increment is out of range.
     #[error("has a counter or increment out of range")]
     CounterRange,
-    /// Something other than one character inserted into a text.
+    /// The change writes something other than single characters to a text.
     #[error("writes something other than characters to a text")]
     NotText,
-    /// A number that is infinite or none, which JSON cannot say.
+    /// A number is infinite or NaN, which JSON cannot represent.
     #[error("contains a number that is not finite")]
     NotFinite,
     /// A mark, a table, or a value of an unknown type.
     #[error("contains a mark, a table or an unknown value type")]
     Unsupported,
-    /// Nested deeper than a document may be.
+    /// The change exceeds the maximum nesting depth.
     #[error("nested too deep")]
     TooDeep,
-    /// The document holds as much as a node builds of one. Which changes came first decides here.
+    /// The document has reached its size limit. The result depends on arrival order.
     #[error("would exceed the document's size limit")]
     NoRoom,
-    /// Automerge failed on a change that the validator accepts: a defect of this program, found on
-    /// this node alone, which then shows another document than others may.
+    /// Automerge failed on a change that the validator accepts. This is a bug in Starling. The failure is local, so
+    /// this node may show a different document from other nodes.
     #[error("is valid, but automerge failed on it; please report this bug")]
     Crash,
 }
@@ -111,34 +110,33 @@ impl PoisonReason {
         }
     }
 
-    /// Whether other nodes may judge otherwise, so that this one must be shown as diverged.
+    /// Returns true if other nodes may reach a different verdict, so this node must be reported as diverged.
     pub fn diverges(&self) -> bool {
         Self::code_diverges(self.code())
     }
 
-    /// The same of a reason of which only the code is known, as in the quarantine.
+    /// Like `diverges`, for a reason that is known only by its code, as stored in the quarantine.
     pub fn code_diverges(code: &str) -> bool {
         [Self::NoRoom, Self::Crash].iter().any(|reason| reason.code() == code)
     }
 }
 
 impl Document {
-    /// Applies `changes`, given in causal order, in batches. Changes already applied are skipped.
-    /// Those that are refused, and those that stand on them, are left out and returned; all others
-    /// are part of the document afterwards.
+    /// Applies `changes`, given in causal order, in batches. Changes already applied are skipped. Rejected changes and
+    /// their descendants are left out and returned; all others become part of the document.
     ///
-    /// The changes should have passed [`super::canonical`]: one that has not may be accepted with
-    /// bytes that automerge would write differently. Whatever they are, nothing panics.
+    /// The changes should have passed [`super::canonical`]. Otherwise a change may be accepted although automerge would
+    /// encode it differently. No input causes a panic.
     ///
-    /// Should automerge fail on a change that the validator accepts, which is a defect of this
-    /// program, then a document without changes finds it and goes on without it. A document that
-    /// already held some is damaged ([`Document::is_damaged`]), and finds it when it is built anew:
-    /// a copy to go back to would cost more than applying. A damaged document takes no changes.
+    /// If automerge fails on a change that the validator accepts (a bug), an initially empty document isolates that
+    /// change and continues without it. A non-empty document becomes damaged ([`Document::is_damaged`]) and isolates
+    /// the change when it is rebuilt, because a copy to roll back to would cost more than applying the changes. A
+    /// damaged document accepts no changes.
     pub fn apply(&mut self, changes: &[&[u8]]) -> Vec<Poison> {
         self.apply_by(changes, |automerge, part| automerge.apply_changes(part).is_ok())
     }
 
-    /// As [`Document::apply`]; `takes` has automerge take a part in, and tells whether it did.
+    /// Implements [`Document::apply`]. The closure passes one batch to automerge and returns true on success.
     fn apply_by(
         &mut self,
         changes: &[&[u8]],
@@ -164,7 +162,7 @@ impl Document {
         poison
     }
 
-    /// Applies changes to a document that holds none, and finds those on which automerge fails.
+    /// Applies changes to an empty document, isolating those on which automerge fails.
     fn apply_to_copies(&mut self, changes: &[&[u8]]) -> Vec<Poison> {
         let (mut poison, mut rest) = (Vec::new(), changes.iter());
         let parts = std::iter::from_fn(|| {
@@ -176,7 +174,8 @@ impl Document {
         poison
     }
 
-    /// Takes changes, with their operations in the index, until applying them costs as much; none when there are no more.
+    /// Validates and indexes changes until their total cost reaches `cost_max`, and returns them as one batch. The
+    /// batch is empty once the input is exhausted.
     fn next_part(
         &mut self,
         changes: &mut std::slice::Iter<'_, &[u8]>,
@@ -199,7 +198,7 @@ impl Document {
         part
     }
 
-    /// The change and what applying it costs, with its operations in the index; none when it is known already.
+    /// Validates and indexes a change, and returns it with the cost of applying it. `None` if it is already known.
     fn validate(&mut self, bytes: &[u8]) -> Result<Option<(Change, u64)>, Poison> {
         let Ok(chunk) = ChangeChunk::parse(bytes) else {
             let hash = Sha256::digest(bytes.get(UNHASHED_BYTES..).unwrap_or_default());
@@ -229,8 +228,8 @@ impl Document {
         }
     }
 
-    /// Applies changes to a document that holds none. Should automerge fail, then halving finds the
-    /// changes on which it does; they and all that stand on them are left out.
+    /// Applies batches to an empty document. If automerge fails, bisection finds the failing changes, which are left
+    /// out together with their descendants.
     fn apply_from_nothing(
         &mut self,
         parts: Vec<Vec<Change>>,
@@ -238,7 +237,7 @@ impl Document {
         applied: impl Fn(&Automerge, &[Change]) -> Option<Automerge>,
     ) {
         let mut dropped: BTreeSet<ChangeHash> = BTreeSet::new();
-        // Parts still to apply, the earliest on top.
+        // Stack of pending batches, earliest on top.
         let mut waiting: Vec<Vec<Change>> = parts.into_iter().rev().collect();
         while let Some(mut part) = waiting.pop() {
             part.retain(|change| {
@@ -273,21 +272,21 @@ impl Document {
         }
     }
 
-    /// Builds the index anew from the changes automerge holds.
+    /// Rebuilds the index from the changes in automerge.
     pub(super) fn rebuild_index(&mut self) {
         self.index = super::Index::new();
         for change in self.automerge.get_changes(&[]) {
             let bytes = change.raw_bytes();
             let chunk = ChangeChunk::parse(bytes).ok();
             let admitted = chunk.and_then(|chunk| validate::admit(&mut self.index, &chunk, bytes).ok());
-            // Each of them was admitted before, on the same past.
+            // Each change was already admitted once with the same causal past, so this should not fail.
             self.damaged |= admitted.is_none();
         }
     }
 }
 
-/// The document with the changes, or none when automerge fails. Works on a copy of the whole document, since a failure
-/// can leave anything behind.
+/// Returns the document with the changes applied, or `None` if automerge fails. Works on a full copy, because a failure
+/// leaves automerge in an undefined state.
 fn applied(automerge: &Automerge, changes: &[Change]) -> Option<Automerge> {
     catch_unwind(AssertUnwindSafe(|| {
         let mut next = automerge.clone();
@@ -323,7 +322,7 @@ mod tests {
         let mut document = Document::new();
         let changes: Vec<Change> =
             others.iter().map(|bytes| document.validate(bytes).expect("sound").expect("new").0).collect();
-        // The change that sets `c`, wherever it comes.
+        // The change that sets `c`; it fails in any batch.
         let failing = changes[4].hash();
         let mut poison = Vec::new();
         document.apply_from_nothing(vec![changes], &mut poison, |automerge, part| {

@@ -1,8 +1,8 @@
-//! Who wrote each value: its change and actor, and the values that lost against it.
+//! Blame: the change and actor that wrote each value, and the concurrent values that it hides.
 //!
-//! Promises: values come in order of the document, in pages whose work and weight are bounded; the
-//! answer follows from the heads read at. A counter's or a list's entry names who made it; a text's its last
-//! editor and the author of every stretch. Leaves out who authors are and when they wrote: changes say so.
+//! Values are returned in document order, in pages of bounded size and work. The result depends only on the heads being
+//! read. A counter or list is attributed to its creator. A text is attributed to its last editor, and each span of it
+//! to its author. Author identities and timestamps are not reported here; they come from the changes.
 
 use automerge::AutomergeError;
 
@@ -13,10 +13,10 @@ use super::pointer::Pointer;
 use super::read::{Entry, Node, ReadError, View};
 use crate::id::{Actor, ChangeHash};
 
-/// A stretch of a text that one change inserted.
+/// A span of a text that one change inserted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TextPart {
-    /// Its characters.
+    /// The inserted characters.
     pub text: String,
     /// The actor that inserted it.
     pub actor: Actor,
@@ -24,44 +24,44 @@ pub struct TextPart {
     pub change: ChangeHash,
 }
 
-/// A value without parts, or a container that is empty or contested, and who wrote it.
+/// Blame entry for a scalar, a text, or a container that is empty or has a conflict.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Blamed {
-    /// Where.
+    /// Location of the value.
     pub pointer: Pointer,
-    /// What is shown there; `value` is always present.
+    /// The visible value; `value` is always present.
     pub shown: ConflictValue,
-    /// What lost against it.
+    /// Concurrent values that lost to the visible one.
     pub hidden: Vec<ConflictValue>,
-    /// The stretches of a text that several changes wrote; otherwise empty.
+    /// The spans of a text written by several changes; otherwise empty.
     pub parts: Vec<TextPart>,
 }
 
-/// A part of the values below a place.
+/// One page of blame entries.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BlamePage {
-    /// In order of the document.
+    /// The entries, in document order.
     pub values: Vec<Blamed>,
-    /// How many values to skip for the next page; none at the end.
+    /// Number of entries to skip to get the next page; `None` on the last page.
     pub next: Option<usize>,
 }
 
-/// Which part of the values is wanted.
+/// Pagination parameters for blame.
 #[derive(Debug, Clone, Copy)]
 pub struct BlameRange {
-    /// Values to pass over.
+    /// Number of entries to skip.
     pub skip: usize,
-    /// Most values of the page.
+    /// Maximum number of entries in the page.
     pub limit: usize,
-    /// Bytes of values and their places after which the page ends.
+    /// Size limit in bytes. The page ends once its values and pointers reach this size.
     pub weight: usize,
 }
 
 impl Document {
-    /// Who wrote the values at and below `pointer`, now or as of the heads `at`.
+    /// Returns the authors of the values at and below `pointer`, as of the heads `at` or else the current ones.
     ///
     /// # Errors
-    /// [`ReadError`] when the heads are unknown or nothing is there.
+    /// [`ReadError`] if the heads are unknown or there is no value at `pointer`.
     pub fn blame(
         &self,
         pointer: &Pointer,
@@ -131,7 +131,7 @@ impl Walk<'_> {
     }
 
     fn visit(&mut self, entry: &Entry) -> Walked {
-        // Concurrent maps that read as one are told by their members.
+        // Concurrent maps that merge into one are reported field by field.
         let hidden = hidden(self.view, entry)?;
         let contested = !hidden.is_empty();
         let whole = match &entry.node {
@@ -146,7 +146,7 @@ impl Walk<'_> {
         if self.is_over() { Ok(()) } else { self.inside(&entry.node) }
     }
 
-    /// Whether the next value belongs to the page; ends the page when it is full.
+    /// Returns true if the next value belongs on the page. Ends the page once it is full.
     fn takes(&mut self) -> bool {
         if self.passed < self.range.skip {
             self.passed += 1;
@@ -183,7 +183,7 @@ impl Walk<'_> {
         Ok(Some(Blamed { pointer: self.place.clone(), shown, hidden, parts }))
     }
 
-    /// The stretches of a text by change; none when one change wrote all of it.
+    /// Splits a text into spans by change. Empty if one change wrote all of it.
     fn parts(&self, text: &[automerge::ObjId]) -> Result<Vec<TextPart>, AutomergeError> {
         let characters = self.view.text(text)?;
         let mut parts: Vec<TextPart> = Vec::new();

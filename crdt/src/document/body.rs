@@ -1,7 +1,7 @@
-//! What a person's JSON asks for: an operation on one document, a line of a batch, a patch, a whole document.
+//! Parsers for request bodies: a single-document operation, a batch line, a patch or a whole document.
 //!
-//! Promises: any bytes give an edit or the reason why not; nothing in them is passed over, so a member that is
-//! misspelt is a mistake and never ignored. Leaves out: whether the edit fits the document, which the edit finds.
+//! Any input yields an edit or an error. Unknown fields are errors, so a misspelt field is never ignored. An edit is
+//! checked against the document only when it is applied.
 
 use std::collections::BTreeMap;
 
@@ -12,68 +12,69 @@ use super::pointer::{Pointer, PointerError};
 use crate::id::{ChangeHash, DocumentName, IdError};
 use crate::limits::HEADS_NAMED_MAX;
 
-/// What an operation may do to one document; a line of a batch does more.
+/// Edit operations available on a single document. Batch lines support more.
 const OPERATIONS: [&str; 6] = ["increment", "set", "remove", "insert", "splice", "resolve"];
 
-/// Why a body asks for nothing that can be done.
+/// Error in a request body.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BodyError {
-    /// It is no JSON value a document can hold.
+    /// The body is not a JSON value that a document can hold.
     #[error(transparent)]
     Json(#[from] JsonError),
-    /// It is another value than an object with members that say what to do.
+    /// The body is not a JSON object describing an operation.
     #[error("expected a JSON object that describes an operation")]
     NotAnObject,
-    /// A whole document is something else than an object.
+    /// The root of a whole document is not an object.
     #[error("a document is a JSON object at its root")]
     RootNotObject,
-    /// A member that is needed is absent.
+    /// A required field is missing.
     #[error("the field {0:?} is missing")]
     Missing(&'static str),
-    /// A member is something else than it must be.
+    /// A field has the wrong type or is out of range.
     #[error("the field {member:?} is {wrong}")]
     Member {
-        /// Which.
+        /// Name of the field.
         member: &'static str,
-        /// What it is instead.
+        /// Description of the problem.
         wrong: &'static str,
     },
-    /// A member that nothing here asks for.
+    /// The operation does not define this field.
     #[error("the field {0:?} is unknown")]
     Unknown(String),
-    /// There is no such operation in a batch.
+    /// Unknown operation in a batch line.
     #[error("there is no operation {0:?}")]
     UnknownLine(String),
-    /// There is no such operation on one document.
+    /// Unknown single-document operation.
     #[error("there is no operation {0:?}; there are {known}, revert", known = OPERATIONS.join(", "))]
     UnknownOperation(String),
-    /// Heads that are no list of hashes, or too many.
+    /// The heads are not a list of hashes, or there are too many.
     #[error("the field {0:?} is not a list of up to {HEADS_NAMED_MAX} change hashes")]
     Heads(&'static str),
-    /// The document's name is none.
+    /// Invalid document name.
     #[error(transparent)]
     Name(IdError),
-    /// A pointer is none.
+    /// Invalid JSON Pointer.
     #[error(transparent)]
     Pointer(#[from] PointerError),
-    /// A JSON Patch is none.
+    /// Invalid JSON Patch.
     #[error(transparent)]
     Patch(#[from] PatchError),
 }
 
-/// What the body of an operation asks for.
+/// A parsed single-document operation.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Operation {
     /// An edit.
     Edit(Edit),
-    /// To make the document what it was: heads, beginnings of heads or a time, which the document knows.
+    /// Revert to an earlier version, given as heads, hash prefixes or a time. The target is resolved against the
+    /// document.
     Revert {
-        /// To what, as it was said.
+        /// The target version, as given in the request.
         to: String,
     },
 }
 
-/// Reads the body of an operation on one document.
+/// Parses the body of a single-document operation.
 ///
 /// # Errors
 /// [`BodyError`].
@@ -89,7 +90,7 @@ pub fn operation(body: &[u8]) -> Result<Operation, BodyError> {
     Ok(operation)
 }
 
-/// Reads a line of a batch. The name is given as far as it could be read, for the answer.
+/// Parses one line of a batch. If the document name can be read, it is returned even on error, for use in the response.
 pub fn batch_line(line: &[u8]) -> (Option<String>, Result<(DocumentName, Edit), BodyError>) {
     let mut named = None;
     let read = Json::parse(line).map_err(BodyError::from).and_then(Members::of).and_then(|mut members| {
@@ -104,7 +105,7 @@ pub fn batch_line(line: &[u8]) -> (Option<String>, Result<(DocumentName, Edit), 
     (named, read)
 }
 
-/// Reads a whole document.
+/// Parses a whole document.
 ///
 /// # Errors
 /// [`BodyError::Json`] and [`BodyError::RootNotObject`].
@@ -112,7 +113,7 @@ pub fn whole_document(body: &[u8]) -> Result<Json, BodyError> {
     object(Json::parse(body)?)
 }
 
-/// Reads a JSON Patch.
+/// Parses a JSON Patch.
 ///
 /// # Errors
 /// [`BodyError::Json`] and [`BodyError::Patch`].
@@ -120,7 +121,7 @@ pub fn json_patch(body: &[u8]) -> Result<Edit, BodyError> {
     Ok(Edit::Patch(Patch::of(Json::parse(body)?)?))
 }
 
-/// Reads a JSON Merge Patch to a whole document, which stays an object.
+/// Parses a JSON Merge Patch for a whole document, whose root must remain an object.
 ///
 /// # Errors
 /// [`BodyError::Json`] and [`BodyError::RootNotObject`].
@@ -136,7 +137,7 @@ fn merge(patch: Json) -> Result<Edit, BodyError> {
     Ok(Edit::Merge { pointer: Pointer::root(), patch: object(patch)? })
 }
 
-/// The members of an object that says what to do. Each is taken once; what stays is unknown.
+/// Fields of an operation object. Each is removed as it is read, so any that remain are unknown.
 struct Members(BTreeMap<String, Json>);
 
 impl Members {
@@ -174,7 +175,7 @@ impl Members {
         Ok(self.text("pointer")?.parse()?)
     }
 
-    /// Hashes, sorted and distinct; nothing where the member is absent.
+    /// Reads a list of hashes, sorted and deduplicated. `None` if the field is absent.
     fn heads(&mut self, member: &'static str) -> Result<Option<Vec<ChangeHash>>, BodyError> {
         let items = match self.0.remove(member) {
             None => return Ok(None),
@@ -192,12 +193,12 @@ impl Members {
         Ok(Some(heads))
     }
 
-    /// Whatever was not taken is a mistake: a member misspelt.
+    /// Rejects any field that was not read, such as a misspelt one.
     fn nothing_else(self) -> Result<(), BodyError> {
         self.0.into_keys().next().map_or(Ok(()), |member| Err(BodyError::Unknown(member)))
     }
 
-    /// The edit of an operation, by its name.
+    /// Builds the edit for the named operation.
     fn edit(&mut self, operation: &str) -> Result<Edit, BodyError> {
         Ok(match operation {
             "increment" => Edit::Increment { pointer: self.pointer()?, by: self.integer("by")? },
@@ -229,7 +230,7 @@ mod tests {
         text.parse().unwrap()
     }
 
-    /// What a line asks for, the document's name put before it.
+    /// Parses a batch line made of a document name and `members`.
     fn line(members: &str) -> Result<Edit, BodyError> {
         batch_line(format!(r#"{{"doc":"d",{members}}}"#).as_bytes()).1.map(|(_, edit)| edit)
     }

@@ -1,12 +1,12 @@
-//! Between automerge's types and ours.
+//! Conversions between automerge's types and Starling's.
 
 use automerge::{ActorId, Automerge, ObjId, ScalarValue, ScalarValueRef, TextEncoding};
 
 use super::json::Json;
 use crate::id::{Actor, ChangeHash};
 
-/// An automerge document without changes. Its actor is no one's, and every write names its own
-/// before it starts; positions in texts count code points.
+/// Creates an empty automerge document whose text positions count code points. The actor is a placeholder, which every
+/// write replaces before it starts.
 pub(super) fn empty() -> Automerge {
     let mut automerge = Automerge::new_with_encoding(TextEncoding::UnicodeCodePoint);
     automerge.set_actor(actor_id(Actor([0; 16])));
@@ -29,7 +29,7 @@ pub(super) fn automerge_hash(hash: &ChangeHash) -> automerge::ChangeHash {
     automerge::ChangeHash(hash.0)
 }
 
-/// Counter and actor of the operation that an object id names; none for the root.
+/// Counter and actor of the operation that an object ID refers to; `None` for the root.
 pub(super) fn op_id(id: &ObjId) -> Option<(u64, Actor)> {
     match id {
         ObjId::Root => None,
@@ -37,12 +37,12 @@ pub(super) fn op_id(id: &ObjId) -> Option<(u64, Actor)> {
     }
 }
 
-/// Automerge's name for an object; the place of the actor in it is a hint that may be wrong.
+/// Builds an automerge object ID. Its actor index is only a hint and may be wrong.
 pub(super) fn object_id((counter, actor): (u64, Actor)) -> ObjId {
     ObjId::Id(counter, actor_id(actor), 0)
 }
 
-/// The scalar that stands for a value without parts; none for lists, maps and texts.
+/// Converts a scalar value; `None` for lists, maps and texts.
 pub(super) fn scalar(json: &Json) -> Option<ScalarValue> {
     Some(match json {
         Json::Null => ScalarValue::Null,
@@ -68,7 +68,7 @@ pub(super) fn json(scalar: ScalarValueRef<'_>) -> Json {
         ScalarValueRef::Str(text) => Json::String(text.into_owned()),
         ScalarValueRef::Counter(number) => Json::Counter(number),
         ScalarValueRef::Timestamp(ms) => Json::Time(ms),
-        // The validator refuses values of unknown types; their bytes are the nearest thing to show.
+        // The validator rejects values of unknown types. Their raw bytes are the closest representation.
         ScalarValueRef::Bytes(bytes) | ScalarValueRef::Unknown { bytes, .. } => {
             Json::Bytes(bytes.into_owned())
         }

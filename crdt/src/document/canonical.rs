@@ -1,8 +1,8 @@
-//! Whether a change's bytes are exactly what automerge writes for what they say.
+//! Canonical encoding check: a change's bytes must be exactly those that automerge would produce.
 //!
-//! Two different byte strings that decode alike would have two hashes, and automerge, which
-//! re-encodes, would answer with the other one. So only the one encoding is admitted. The check
-//! also fixes the list of actors: an encoder lists exactly those that are used.
+//! Two encodings of the same change would have different hashes, and automerge re-encodes changes, so it would report a
+//! different hash from the one received. Only one encoding is therefore accepted. The check also pins the actor list,
+//! because the encoder lists exactly the actors that are used.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -10,25 +10,25 @@ use automerge::Change;
 
 use crate::chunk::{ChangeChunk, ChunkError};
 
-/// Why a change is not in the one form that is admitted.
+/// Reason why a change failed the canonical encoding check.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CanonicalError {
-    /// The pre-parser refuses the bytes.
+    /// The chunk parser rejected the bytes.
     #[error(transparent)]
     Chunk(#[from] ChunkError),
-    /// Automerge does not read the bytes.
+    /// Automerge cannot parse the bytes.
     #[error("automerge cannot parse the change: {0}")]
     Unreadable(String),
-    /// Writing what was read gives other bytes.
+    /// Re-encoding the change gives different bytes.
     #[error("the change is not encoded as automerge encodes it")]
     Different,
-    /// Automerge panicked, which no caller notices: the change is refused.
+    /// Automerge panicked. The panic is caught and the change is rejected.
     #[error("automerge failed on the change")]
     Crash,
 }
 
 impl CanonicalError {
-    /// A short, stable name for metrics, logs and the answer to the sender.
+    /// A short, stable name for metrics, logs and the response to the sender.
     pub fn code(&self) -> &'static str {
         match self {
             Self::Chunk(error) => error.code(),
@@ -49,9 +49,9 @@ pub fn canonical(bytes: &[u8]) -> Result<ChangeChunk, CanonicalError> {
     Ok(chunk)
 }
 
-/// Checks the same of a change that was parsed. Automerge is asked only about what our own reader is not sure of.
+/// Checks the encoding of an already parsed change. Calls automerge only if the chunk parser cannot prove it canonical.
 pub(crate) fn check_form(chunk: &ChangeChunk, bytes: &[u8]) -> Result<(), CanonicalError> {
-    // Where this is built to find defects, automerge is always asked, and has to agree.
+    // Debug builds always call automerge and assert that it agrees.
     let is_certain = chunk.is_certainly_canonical(bytes);
     if is_certain && !cfg!(debug_assertions) {
         return Ok(());

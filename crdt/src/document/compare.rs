@@ -1,8 +1,8 @@
-//! What differs between two values, place by place.
+//! Structural diff of two JSON values.
 //!
-//! Promises: the differences, taken in order as operations of a JSON Patch (RFC 6902), turn the first
-//! value into the second. What looks like a special form is one value, as it is to a pointer. Lists are
-//! told apart by Myers with the same cap as writes have.
+//! Applied in order as JSON Patch (RFC 6902) operations, the differences turn the first value into the second. An
+//! object that looks like a special form is treated as one value, as it is by pointers. Lists are compared with Myers'
+//! algorithm, with the same edit limit as for writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,18 +11,18 @@ use super::json::Json;
 use super::pointer::Pointer;
 use crate::limits::SEQUENCE_DIFF_EDITS_MAX;
 
-/// Bytes of a place past which what lies in it is told as one value: a place stands before each difference in it, and a
-/// few long names would be repeated a hundred thousand times.
+/// Pointer length in bytes beyond which a subtree is reported as one value. Every difference carries its full pointer,
+/// so a few long field names could otherwise be repeated a hundred thousand times.
 const PLACE_BYTES_MAX: usize = 1_024;
 
-/// One place that differs. At least one side is there.
+/// One difference between two values. At least one of `before` and `after` is present.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Difference {
-    /// Where, in the value as it is once all differences before this one were applied.
+    /// Location in the value, after all earlier differences have been applied.
     pub pointer: Pointer,
-    /// The value there before; none where there was nothing.
+    /// The old value; `None` for an addition.
     pub before: Option<Json>,
-    /// The value there afterwards; none where nothing is left.
+    /// The new value; `None` for a removal.
     pub after: Option<Json>,
 }
 
@@ -46,8 +46,8 @@ fn values(pointer: &Pointer, before: &Json, after: &Json, found: &mut Vec<Differ
     }
 }
 
-/// Whether the members of a map have places of their own. A sole member that begins with `$` may be
-/// spelt otherwise in JSON, so such a map is told as a whole.
+/// Returns true if the diff can descend into a map. A sole field starting with `$` may be escaped in JSON, so such a
+/// map is reported whole.
 fn entered(members: &BTreeMap<String, Json>) -> bool {
     members.len() != 1 || members.keys().all(|key| !key.starts_with('$'))
 }
@@ -76,7 +76,7 @@ fn elements(pointer: &Pointer, before: &[Json], after: &[Json], found: &mut Vec<
     for hunk in hunks(before, after, SEQUENCE_DIFF_EDITS_MAX) {
         let (old, new) = (&before[hunk.old], &after[hunk.new.clone()]);
         let both = old.len().min(new.len());
-        // Everything before the hunk is as it shall be, so its place is that in the new list.
+        // Everything before the hunk already matches, so positions are those of the new list.
         let place = |offset: usize| pointer.child((hunk.new.start + offset).to_string());
         for (offset, (old, new)) in old.iter().zip(new).enumerate() {
             values(&place(offset), old, new, found);

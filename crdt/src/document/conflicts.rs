@@ -1,8 +1,8 @@
-//! Places where concurrent writes left something that is not shown.
+//! Conflict reporting: locations where concurrent writes left a hidden value.
 //!
-//! Reported: values that lose against the one shown, edits whose target was removed, replaced or moved, and a deletion
-//! of the document that met edits. Equal values, and objects that read as one, are not conflicts. The first value of a
-//! conflict is always what a read shows at its pointer.
+//! A conflict is a value that lost to the visible one, an edit whose target was removed, replaced or moved, or a
+//! document deletion concurrent with edits. Equal values and objects that merge into one are not conflicts. The first
+//! value of a conflict is always the one that a read returns at its pointer.
 
 mod deletion;
 mod lost;
@@ -21,40 +21,40 @@ pub(super) use deletion::Revival;
 use lost::Lost;
 use sequence::Alternative;
 
-/// Bytes of whole documents (estimated) past which no further one is told, and bytes of values and their places past which
-/// those of further places are counted only. A value is told once more for each contested place around it, so that a change
-/// of a few hundred bytes could be told of in hundreds of megabytes.
+/// Size limit in estimated bytes, applied separately to listed document versions and to other values with their
+/// pointers. Beyond it, values are only counted. A value is repeated for each conflict that encloses it, so a change of
+/// a few hundred bytes could otherwise produce hundreds of megabytes of output.
 const TOLD_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// A place with more than one value.
+/// A location with more than one value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Conflict {
-    /// Where.
+    /// Location of the conflict.
     pub pointer: Pointer,
-    /// The values, the one that is shown first.
+    /// The values, starting with the visible one.
     pub values: Vec<ConflictValue>,
-    /// How many values there are beside these; at the last place that is told, those of all further places, too.
+    /// Number of values left out. In the last reported conflict, this includes the values of all later conflicts.
     pub omitted: usize,
 }
 
-/// One of several values at a place.
+/// One of the values in a conflict.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConflictValue {
-    /// The value; absent where the document or the member was deleted.
+    /// The value; `None` if the document or field was deleted.
     pub value: Option<Json>,
-    /// The actor that put it there.
+    /// The actor that wrote it.
     pub actor: Actor,
-    /// The change that put it there.
+    /// The change that wrote it.
     pub change: ChangeHash,
-    /// Counter of the operation that put it there; 0 for a whole document, list or text, and for a removal.
+    /// Counter of the operation that wrote it; 0 for a whole document, list or text, and for a removal.
     pub op: u64,
 }
 
 impl Document {
-    /// Every place with more than one value, in order of the document.
+    /// Returns all conflicts, in document order.
     ///
     /// # Errors
-    /// [`ReadError`] when automerge fails.
+    /// [`ReadError`] if automerge fails.
     pub fn conflicts(&self) -> Result<Vec<Conflict>, ReadError> {
         self.viewed(None, |view| {
             let revival = Revival::find(view.scope).map(|revival| revival.conflict(view)).transpose()?;
@@ -68,12 +68,12 @@ impl Document {
 
 type Walked = Result<(), Crashed>;
 
-/// A way through the document, and what was found on it.
+/// A traversal of the document that collects conflicts.
 struct Walk<'a> {
     view: &'a View<'a, automerge::Automerge>,
     place: Pointer,
     found: Vec<Conflict>,
-    /// What that takes (estimated).
+    /// Estimated size of `found`.
     bytes: usize,
 }
 
@@ -146,7 +146,7 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// Adds a hidden value, or counts it when the answer is full.
+    /// Adds a hidden value, or only counts it once the size limit is reached.
     fn add(
         &mut self,
         conflict: &mut Conflict,
@@ -165,8 +165,8 @@ impl Walk<'_> {
     }
 }
 
-/// The concurrent values at a place that differ from the one shown. Equal counters without a tag are still two: each
-/// may be an increment.
+/// Returns the concurrent values that differ from the visible one. Equal untagged counters are still distinct, because
+/// each may be an increment.
 pub(super) fn hidden(view: &View<'_, impl ReadDoc>, entry: &Entry) -> Result<Vec<ConflictValue>, Crashed> {
     let mut found = Vec::new();
     for (node, id) in &entry.rivals {

@@ -1,17 +1,17 @@
-//! What differs between two sequences: Myers' greedy algorithm ("An O(ND) Difference Algorithm and
-//! Its Variations", 1986) with a cap on the number of differences.
+//! Sequence diff: Myers' greedy algorithm ("An O(ND) Difference Algorithm and Its Variations", 1986), with a limit on
+//! the edit distance.
 
 use std::ops::Range;
 
-/// Elements `old` of the old sequence give way to elements `new` of the new one.
+/// Replaces the range `old` of the old sequence with the range `new` of the new one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Hunk {
     pub(super) old: Range<usize>,
     pub(super) new: Range<usize>,
 }
 
-/// The hunks that turn `old` into `new`, in order, none touching the next. Past `edits_max`
-/// insertions and deletions everything between the common beginning and end is one hunk.
+/// Returns the hunks that turn `old` into `new`, in order and non-adjacent. If that needs more than `edits_max`
+/// insertions and deletions, everything between the common prefix and suffix becomes one hunk.
 pub(super) fn hunks<T: PartialEq>(old: &[T], new: &[T], edits_max: usize) -> Vec<Hunk> {
     let start = old.iter().zip(new).take_while(|(a, b)| a == b).count();
     let (old_rest, new_rest) = (&old[start..], &new[start..]);
@@ -27,8 +27,8 @@ pub(super) fn hunks<T: PartialEq>(old: &[T], new: &[T], edits_max: usize) -> Vec
     middle.into_iter().map(|hunk| Hunk { old: shift(hunk.old), new: shift(hunk.new) }).collect()
 }
 
-/// How far each diagonal was reached with a number of edits: for `edits`, the diagonals `-edits`,
-/// `-edits + 2`, … `edits`, as places in the old sequence.
+/// Furthest position in the old sequence reached with a given number of edits, on each of the diagonals `-edits`,
+/// `-edits + 2`, … `edits`.
 type Reached = Vec<usize>;
 
 fn shortest<T: PartialEq>(old: &[T], new: &[T], edits_max: usize) -> Option<Vec<Hunk>> {
@@ -38,7 +38,7 @@ fn shortest<T: PartialEq>(old: &[T], new: &[T], edits_max: usize) -> Option<Vec<
         for lane in 0..=edits {
             let from = start_of(&trace, edits, lane);
             let mut x = from.filter(|x| *x <= old.len()).unwrap_or(usize::MAX);
-            // Off the grid: no path comes here.
+            // Off the grid, so unreachable.
             let Some(mut y) = y_of(x, edits, lane).filter(|y| *y <= new.len()) else {
                 reached.push(usize::MAX);
                 continue;
@@ -58,13 +58,13 @@ fn shortest<T: PartialEq>(old: &[T], new: &[T], edits_max: usize) -> Option<Vec<
     None
 }
 
-/// The place in the new sequence on a diagonal: x − (2 · lane − edits).
+/// Position in the new sequence on a diagonal: x − (2 · lane − edits).
 fn y_of(x: usize, edits: usize, lane: usize) -> Option<usize> {
     x.checked_add(edits)?.checked_sub(2 * lane)
 }
 
-/// Where the path of `edits` edits enters diagonal `lane`: from the one above by an insertion, or
-/// from the one below by a deletion, whichever got further.
+/// Position at which a path of `edits` edits enters diagonal `lane`: from the diagonal above by an insertion, or from
+/// the one below by a deletion, whichever reaches further.
 fn start_of(trace: &[Reached], edits: usize, lane: usize) -> Option<usize> {
     let Some(before) = edits.checked_sub(1).and_then(|edits| trace.get(edits)) else {
         return Some(0);

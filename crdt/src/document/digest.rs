@@ -27,7 +27,7 @@ pub(super) fn of_json(value: &Json) -> u64 {
     of_bytes(value.to_text().as_bytes())
 }
 
-/// What an operation writes. For a counter or an increment it is the amount itself.
+/// Digest of the value that an operation writes. For a counter or an increment, this is the amount itself.
 pub(super) fn of_action(action: Action<'_>) -> u64 {
     match action {
         Action::Increment(amount) | Action::Put(Scalar::Counter(amount)) => amount.cast_unsigned(),

@@ -1,4 +1,4 @@
-//! Local edits: each one automerge change, or none.
+//! Local edits. Each produces one automerge change, or none.
 
 mod commit;
 mod made;
@@ -24,25 +24,26 @@ use commit::{Finish, Start, hashes};
 pub(super) use made::{Made, admit, change_of, op_id};
 pub(super) use steps::patched;
 
-/// Most heads that one change merges: its actor's own last change may come on top.
+/// Maximum number of heads that one change merges. One dependency is reserved for the actor's own previous change.
 pub(super) const MERGED_HEADS_MAX: usize = CHANGE_DEPENDENCIES_MAX - 1;
 
-/// Most members that a deletion leaves for the next write to remove: they count against that write's limits.
+/// Maximum number of fields that a deletion leaves for the next write to remove. They count against that write's
+/// limits.
 const KEPT_MEMBERS_MAX: usize = 10_000;
 
-/// How a document is deleted.
+/// Method of deleting a document.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Deletion {
-    /// The change removes every member of the root. A concurrent edit brings back only what it wrote.
+    /// The change removes every root field. A concurrent edit brings back only the values that it wrote.
     Clear,
-    /// The change only marks the document as deleted, and creating it again removes the old members. A concurrent edit
-    /// brings back the whole document. Release 0.1.0 does not remove them, so every writer must be newer.
+    /// The change only marks the document as deleted, and recreating it removes the old fields. A concurrent edit
+    /// brings back the whole document. Release 0.1.0 does not remove the old fields, so every writer must be newer.
     Mark,
 }
 
 impl Deletion {
-    /// Whether an edit first removes all of the root's `members`.
+    /// Returns true if the edit must first remove all root fields. `members` counts them.
     pub(super) fn clears(self, edit: &Edit, is_deleted: bool, members: impl FnOnce() -> usize) -> bool {
         match edit {
             Edit::Remove => !is_deleted && (self == Self::Clear || members() > KEPT_MEMBERS_MAX),
@@ -51,88 +52,87 @@ impl Deletion {
     }
 }
 
-/// Who writes, and what the change says of itself.
+/// Author and metadata for a new change.
 #[derive(Debug, Clone, Copy)]
 pub struct Commit<'a> {
     /// The actor of the writing incarnation.
     pub actor: Actor,
     /// Wall-clock time, in seconds since 1970.
     pub time_seconds: i64,
-    /// A message, such as that of a re-issued change. Deletions have their own. It takes the place of the
-    /// tag by which equal concurrent writes count once; an empty one gives a change without a message.
+    /// Commit message, for example that of a reissued change. Deletions use a fixed message. A message replaces the tag
+    /// that makes equal concurrent writes count once; an empty string gives a change with no message.
     pub message: Option<&'a str>,
 }
 
-/// What to do with a document.
+/// An edit to a document.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Edit {
-    /// Makes the document `value`, as far as `value` differs from what the client read: the
-    /// document at `base`, or the present one. What others changed meanwhile stays.
+    /// Writes the differences between `value` and the version that the client read: the document at `base`, or else the
+    /// current one. Changes that others made since are preserved.
     Put {
         /// The whole document, an object.
         value: Json,
         /// Heads of the document the client read.
         base: Option<Vec<ChangeHash>>,
     },
-    /// Makes the value at `pointer` what is given. Its parent must exist; in a list the last step
-    /// is a position, or `-` to append.
+    /// Sets the value at `pointer`. The parent must exist. In a list, the last step is a position, or `-` to append.
     Set {
-        /// Where.
+        /// Location to write.
         pointer: Pointer,
-        /// The value there afterwards.
+        /// The new value.
         value: Json,
     },
-    /// Removes the value at `pointer`: a member, or an element of a list.
+    /// Removes the field or list element at `pointer`.
     Unset {
-        /// Where.
+        /// Location of the value.
         pointer: Pointer,
     },
     /// Inserts an element into a list, before the position that is the last step of `pointer`.
     Insert {
-        /// Where.
+        /// Location of the new element.
         pointer: Pointer,
         /// The new element.
         value: Json,
     },
     /// Replaces characters of a text. Positions count Unicode code points.
     Splice {
-        /// The text.
+        /// Location of the text.
         pointer: Pointer,
         /// Position of the first character replaced.
         at: usize,
-        /// How many characters are removed.
+        /// Number of characters to remove.
         delete: usize,
-        /// What takes their place.
+        /// Text to insert in their place.
         insert: String,
     },
     /// Applies a JSON Merge Patch (RFC 7396) to the value at `pointer`. A special form in it is one
     /// value.
     Merge {
-        /// Where; the document itself at the root.
+        /// Location to patch; the root pointer patches the whole document.
         pointer: Pointer,
         /// The patch.
         patch: Json,
     },
     /// Applies a JSON Patch (RFC 6902) to the document: all of its operations, or none.
     Patch(Patch),
-    /// Adds to a counter, which is created when nothing is there.
+    /// Adds to a counter, creating it if there is no value at `pointer`.
     Increment {
-        /// Where.
+        /// Location of the counter.
         pointer: Pointer,
-        /// By how much; may be negative.
+        /// Amount to add; may be negative.
         by: i64,
     },
-    /// Settles a conflict: one value in place of every value and lost edit at `pointer`. At the root it settles a
-    /// deletion that ran into edits, in favour of the edits.
+    /// Resolves a conflict by replacing all values and lost edits at `pointer` with one value. At the root, it resolves
+    /// a conflict between a deletion and edits in favour of the edits.
     Resolve {
-        /// Where.
+        /// Location of the conflict.
         pointer: Pointer,
-        /// The value that stands; without it, the one that is shown.
+        /// The value to keep; defaults to the visible one.
         value: Option<Json>,
     },
-    /// Makes the document what it was at earlier heads; deletes it, if it was deleted then.
+    /// Restores the document's value at earlier heads. Deletes the document if it was deleted at those heads.
     Revert {
-        /// The heads.
+        /// Heads of the version to restore.
         to: Vec<ChangeHash>,
     },
     /// Deletes the document; see [`Deletion`].
@@ -140,7 +140,7 @@ pub enum Edit {
 }
 
 impl Edit {
-    /// About how many bytes of memory it takes.
+    /// Estimated memory use in bytes.
     pub fn weight(&self) -> usize {
         match self {
             Self::Put { value, .. } | Self::Set { value, .. } | Self::Insert { value, .. } => value.weight(),
@@ -153,67 +153,67 @@ impl Edit {
     }
 }
 
-/// A change made here, to be signed and stored.
+/// A locally created change, to be signed and stored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LocalChange {
-    /// What it says of itself, its hash included.
+    /// Parsed metadata, including the hash.
     pub chunk: ChangeChunk,
     /// The uncompressed change chunk.
     pub bytes: Vec<u8>,
 }
 
-/// What an edit did.
+/// Result of an edit.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Edited {
-    /// The changes made, in causal order: none when nothing changed, otherwise one, after any merge
-    /// changes that were needed because the document had too many heads.
+    /// The new changes, in causal order. Empty if nothing changed. Otherwise there is one change, preceded by merge
+    /// changes if the document had too many heads.
     pub changes: Vec<LocalChange>,
-    /// Whether an increment created its counter.
+    /// True if an increment created its counter.
     pub created: bool,
 }
 
-/// Why an edit was not made. The document is as it was, unless the variant says otherwise.
+/// Reason why an edit failed. The document is unchanged unless the variant states otherwise.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EditError {
-    /// The root of a document is an object.
+    /// The root of a document must be an object.
     #[error("a document must be a JSON object")]
     RootNotObject,
-    /// What should hold the value does not exist.
+    /// The parent does not exist.
     #[error("the parent {0} does not exist; create it first")]
     MissingParent(Pointer),
-    /// What should hold the value is neither an object nor a list.
+    /// The parent is neither an object nor a list.
     #[error("{0} is neither an object nor a list")]
     NotAContainer(Pointer),
     /// A list has no such position.
     #[error("the list has no position {0}; use a smaller one, or `-` to append")]
     NoPosition(Pointer),
-    /// The value to increment is no counter.
+    /// The value to increment is not a counter.
     #[error("{0} is not a counter; create one with {{\"$counter\": 0}}")]
     NotACounter(Pointer),
-    /// Nothing is there to be changed or removed.
+    /// There is no value to change or remove.
     #[error("nothing at {0}")]
     NotFound(Pointer),
-    /// The value is no text.
+    /// The value is not a text.
     #[error("{0} is not a text; create one with {{\"$text\": \"\"}}")]
     NotAText(Pointer),
-    /// The value is no list.
+    /// The value is not a list.
     #[error("{0} is not a list")]
     NotAList(Pointer),
     /// A text has no such position.
     #[error("position out of range: the text at {pointer} has {length} characters")]
     TextTooShort {
-        /// The text.
+        /// Location of the text.
         pointer: Pointer,
         /// Its length in code points.
         length: usize,
     },
-    /// A patch tests for a value that is not there. Nothing was written.
+    /// A JSON Patch `test` failed. Nothing was written.
     #[error("the patch's test failed at {0}")]
     TestFailed(Pointer),
     /// A value cannot be moved into itself.
     #[error("{0} cannot be moved into itself")]
     IntoItself(Pointer),
-    /// A counter would start or move farther than allowed, or leave the range of 64 bits.
+    /// A counter's initial value or increment is out of range, or the result would overflow 64 bits.
     #[error(
         "out of range: a counter starts within ±{COUNTER_START_MAX}, moves by at most {COUNTER_STEP_MAX} at once, \
          and stays within 64 bits"
@@ -222,7 +222,7 @@ pub enum EditError {
     /// The value nests too deep.
     #[error("the document would have more than {DOCUMENT_DEPTH_MAX} levels below its root")]
     TooDeep,
-    /// The value holds a number that is infinite or none, which JSON cannot say.
+    /// The value contains an infinity or NaN, which JSON cannot represent.
     #[error("the number is not finite; store it as a string")]
     NotFinite,
     /// The change would exceed the limits of one change.
@@ -231,26 +231,26 @@ pub enum EditError {
     /// The message is too long.
     #[error("the message has {0} bytes; the limit is {CHANGE_MESSAGE_BYTES_MAX}")]
     MessageTooLong(usize),
-    /// The message belongs to deletions.
+    /// The message is reserved for deletions.
     #[error("the message {DELETION_MESSAGE:?} is reserved for deletions")]
     ReservedMessage,
     /// The document has no such change.
     #[error("the document has no change {0} to compare with; read it again")]
     UnknownBase(ChangeHash),
-    /// The document has used up its operation counters, or holds as much as a node builds of one. It can be deleted still.
+    /// The document has used up its operation counters or reached its size limit. It can still be deleted.
     #[error("the document's history has reached its size limit; copy its value to a new document")]
     Exhausted,
-    /// The document must be built anew from its changes.
+    /// The document must be rebuilt from its changes.
     #[error("internal error: automerge failed and the document must be rebuilt; try again")]
     Damaged,
-    /// Automerge failed or produced what the validator refuses: a defect of this program. The
-    /// document may have to be built anew ([`Document::is_damaged`]).
+    /// Automerge failed or produced a change that the validator rejects, which is a bug. The document may need to be
+    /// rebuilt ([`Document::is_damaged`]).
     #[error("internal error: automerge failed on the edit; please report this bug")]
     Crash,
 }
 
 impl EditError {
-    /// A short, stable name for answers and metrics.
+    /// A short, stable name for responses and metrics.
     pub fn code(&self) -> &'static str {
         match self {
             Self::RootNotObject => "root-not-object",
@@ -305,11 +305,11 @@ impl From<automerge::AutomergeError> for EditError {
 }
 
 impl Document {
-    /// Makes one edit as `commit.actor`, whose own last change, if it has one here, must be part of
-    /// the document.
+    /// Makes one edit as `commit.actor`. If that actor has written to the document before, its last change must be part
+    /// of the document.
     ///
     /// # Errors
-    /// [`EditError`] when the edit cannot be made.
+    /// [`EditError`] if the edit cannot be made.
     pub fn edit(&mut self, commit: Commit<'_>, edit: &Edit) -> Result<Edited, EditError> {
         self.edit_with(commit, edit, Deletion::Clear)
     }
@@ -339,7 +339,7 @@ impl Document {
             _ => None,
         };
         let is_deleted = self.is_deleted(None);
-        // The present is cheaper to read, when that is what the client read. A deleted document comes back whole.
+        // Ignore a base equal to the current heads, which are cheaper to read. A deleted document is recreated in full.
         let base = base.filter(|base| !is_deleted && !same_heads(base, &self.heads()));
         let start = Start {
             base,
@@ -367,7 +367,7 @@ impl Document {
 }
 
 impl Document {
-    /// The edit that makes the document what it was.
+    /// Translates a revert into the equivalent put or deletion.
     fn going_back(&self, to: &[ChangeHash]) -> Result<Edit, EditError> {
         self.known_heads(to)?;
         if self.is_deleted(Some(to)) {
@@ -377,15 +377,15 @@ impl Document {
     }
 }
 
-/// Whether the heads are those of the present document, which are sorted and distinct.
+/// Returns true if `heads` is the same set as `present`, which is sorted and distinct.
 fn same_heads(heads: &[ChangeHash], present: &[ChangeHash]) -> bool {
     heads.len() == present.len() && present.iter().all(|head| heads.contains(head))
 }
 
-/// The commit as it can be made, unless the edit is refused without looking at the document.
+/// Runs the checks that do not need the document, and returns the commit with its time clamped to the valid range.
 pub(super) fn checked<'c>(commit: Commit<'c>, edit: &Edit) -> Result<Commit<'c>, EditError> {
     check(commit, edit)?;
-    // A clock that is so far off is no reason to refuse a write.
+    // A badly wrong clock is not a reason to reject a write.
     let time_seconds = commit.time_seconds.clamp(-CHANGE_TIME_SECONDS_MAX, CHANGE_TIME_SECONDS_MAX);
     Ok(Commit { time_seconds, ..commit })
 }
@@ -423,7 +423,7 @@ fn check(commit: Commit<'_>, edit: &Edit) -> Result<(), EditError> {
     }
 }
 
-/// A value that is to stand at a place.
+/// Checks a value that is to be written at `place`.
 fn check_value(place: &Pointer, value: &Json) -> Result<(), EditError> {
     if place.is_root() && !matches!(value, Json::Map(_)) {
         return Err(EditError::RootNotObject);
@@ -434,7 +434,7 @@ fn check_value(place: &Pointer, value: &Json) -> Result<(), EditError> {
     if !value.counters_fit() {
         return Err(EditError::CounterOverflow);
     }
-    // The outermost container of the value lies as deep as the pointer has steps.
+    // The depth of the value's outermost container equals the pointer's number of steps.
     if (place.steps().len() + value.depth()).saturating_sub(1) > DOCUMENT_DEPTH_MAX {
         return Err(EditError::TooDeep);
     }

@@ -15,7 +15,7 @@ use super::read::{Entry, Node, View};
 use super::tag::Tag;
 use crate::limits::DOCUMENT_DEPTH_MAX;
 
-/// Why an automerge file has no value that a document can hold.
+/// Reason why an automerge file cannot be read as a document.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum AutomergeFileError {

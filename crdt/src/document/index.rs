@@ -1,9 +1,8 @@
-//! What the validator knows of a document: its changes as a graph, and for every operation the
-//! object and key it belongs to and what it does.
+//! Validation index: a document's change graph, and the object, key and effect of every operation.
 //!
-//! Promises: 32 bytes an operation; whether an operation lies in a change's causal past
-//! is answered from a clock; taking back the change that was being added leaves no trace but
-//! its actor's place. Leaves out the rules, which `validate` has, and the values, which automerge has.
+//! The index takes 32 bytes per operation. Vector clocks determine whether an operation is in a change's causal past.
+//! Rolling back a partly added change leaves only its actor's entry behind. The rules are in `validate`, and the values
+//! are in automerge.
 
 mod clocks;
 mod past;
@@ -22,32 +21,32 @@ use crate::history::{Counted, Held};
 use crate::id::{Actor, ChangeHash};
 use races::Races;
 
-/// Estimated bytes of an empty document, of a change and of an operation, in automerge and here,
-/// from the resident memory of documents of 1 to 20,000 changes and of up to 90,000 operations.
+/// Estimated memory in bytes of an empty document, a change and an operation, in automerge and the index together.
+/// Derived from the resident memory of documents with 1 to 20,000 changes and up to 90,000 operations.
 const DOCUMENT_BYTES: usize = 22 * 1024;
 const CHANGE_BYTES: usize = 360;
 pub(crate) const OP_BYTES: usize = 68;
-/// The same of the name of a member, beside its text.
+/// Estimated bytes per field name, excluding its text.
 const NAME_BYTES: usize = 48;
-/// The same of a retired actor.
+/// Estimated bytes per retired actor.
 const RETIRED_BYTES: usize = 128;
 
-/// An operation's place in [`Index::ops`].
+/// An operation's position in [`Index::ops`].
 pub(super) type OpRef = u32;
-/// An object's place in [`Index::objects`]; the root is 0.
+/// An object's position in [`Index::objects`]; the root is 0.
 pub(super) type ObjectRef = u32;
-/// A change's place in [`Index::nodes`].
+/// A change's position in [`Index::nodes`].
 pub(super) type NodeRef = u32;
-/// An actor's place in [`Index::runs`].
+/// An actor's position in [`Index::runs`].
 pub(super) type ActorRef = u32;
 
-/// Stands for no operation or key, and sorts after all of them.
+/// Sentinel for a missing operation or key. Sorts after all real ones.
 pub(super) const NONE: u32 = u32::MAX;
 
 /// The root object.
 pub(super) const ROOT: ObjectRef = 0;
 
-/// What kind of object a make operation makes.
+/// Kind of object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, minicbor::Encode, minicbor::Decode)]
 #[cbor(index_only)]
 pub(super) enum Kind {
@@ -59,7 +58,7 @@ pub(super) enum Kind {
     Text,
 }
 
-/// What an operation does at its key.
+/// Effect of an operation at its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Effect {
     Scalar,
@@ -70,14 +69,14 @@ pub(super) enum Effect {
 }
 
 impl Effect {
-    /// Whether the operation puts a value there, which others may name as predecessor.
+    /// Returns true if the operation writes a value, which later operations may list as a predecessor.
     pub(super) fn is_value(self) -> bool {
         matches!(self, Self::Scalar | Self::Counter | Self::Make)
     }
 }
 
-/// Where in its object an operation acts. In a map an interned name, in a list or text the
-/// operation that inserted the element.
+/// An indexed operation. In a map, `key` is an interned field name. In a list or text, it is the operation that
+/// inserted the element.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Op {
     pub(super) object: ObjectRef,
@@ -85,7 +84,8 @@ pub(super) struct Op {
     pub(super) effect: Effect,
     pub(super) insert: bool,
     pub(super) change: NodeRef,
-    /// The element that an insertion follows, or the value that another operation found before its change; or [`NONE`].
+    /// For an insertion, the element that it follows. Otherwise the value at the key before this operation's change.
+    /// [`NONE`] if there is none.
     pub(super) link: OpRef,
     /// The same actor's previous operation at this place, or [`NONE`].
     pub(super) previous: OpRef,
@@ -97,11 +97,11 @@ pub(super) struct Op {
 pub(super) struct Object {
     pub(super) kind: Kind,
     pub(super) depth: u8,
-    /// The operation that made it; [`NONE`] for the root.
+    /// The operation that created the object; [`NONE`] for the root.
     pub(super) maker: OpRef,
 }
 
-/// The operations of one change: consecutive counters, consecutive places.
+/// The operations of one change, which have consecutive counters and consecutive positions in the index.
 #[derive(Debug, Clone, Copy)]
 struct Run {
     start: u32,
@@ -120,10 +120,10 @@ pub(super) struct Node {
     /// Largest operation counter of the change, or one less than its first when it has none.
     max_op: u32,
     deletion: bool,
-    /// Seconds since 1970, as its author claims.
+    /// Seconds since 1970, as claimed by the author.
     time: i64,
-    /// One above the highest step among its dependencies: an order in which every change comes after
-    /// what it rests on, the same on every node.
+    /// Depth in the graph: one more than the largest `step` among the dependencies. It is the same on every node and
+    /// orders each change after its ancestors.
     step: u32,
     dependencies: Box<[NodeRef]>,
 }
@@ -141,17 +141,17 @@ pub(super) struct Tip {
     pub(super) hash: ChangeHash,
 }
 
-/// Per actor the largest sequence number in a causal past; zero where there is none.
+/// Vector clock: each actor's highest sequence number in a causal past, or zero.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Clock(Vec<u32>);
 
 impl Clock {
-    /// What both clocks cover.
+    /// Intersection of two clocks (element-wise minimum).
     pub(super) fn meet(self, other: Self) -> Self {
         Self(self.0.into_iter().zip(other.0).map(|(mine, theirs)| mine.min(theirs)).collect())
     }
 
-    /// Whether it covers everything that the other one does.
+    /// Returns true if this clock covers everything that `other` covers.
     pub(super) fn includes(&self, other: &Self) -> bool {
         other.0.iter().enumerate().all(|(actor, seq)| *seq <= self.0.get(actor).copied().unwrap_or(0))
     }
@@ -161,7 +161,7 @@ impl Clock {
         if self.0.len() <= place {
             self.0.resize(place + 1, 0);
         }
-        // An actor has no more changes than the document, and those are numbered in 32 bits.
+        // The cast is safe: an actor has no more changes than the document, whose changes are numbered in 32 bits.
         self.0[place] = self.0[place].max(seq as u32);
     }
 
@@ -175,7 +175,7 @@ impl Clock {
     }
 }
 
-/// What a change says of itself, for the graph.
+/// Metadata of a change to add to the graph.
 pub(super) struct NewChange<'a> {
     pub(super) hash: ChangeHash,
     pub(super) actor: Actor,
@@ -188,7 +188,7 @@ pub(super) struct NewChange<'a> {
     pub(super) bytes: u32,
 }
 
-/// Where the index stood before a change, to go back to.
+/// Rollback point, taken before a change is added.
 #[derive(Clone, Copy)]
 pub(super) struct Mark {
     ops: usize,
@@ -205,22 +205,22 @@ pub(super) struct Index {
     ops: Vec<Op>,
     names: BTreeMap<Arc<str>, u32>,
     spellings: Vec<Arc<str>>,
-    /// The values that the newest change names as predecessors, each with the operation that does.
+    /// The newest change's predecessor references, as (value, referring operation) pairs.
     new_targets: Vec<(OpRef, OpRef)>,
     races: Races,
     base: Option<Box<trimmed::Base>>,
     name_bytes: usize,
     objects: Vec<Object>,
-    /// The object each make operation made.
+    /// The object that each make operation created.
     made: BTreeMap<OpRef, ObjectRef>,
     nodes: Vec<Node>,
     by_hash: BTreeMap<ChangeHash, NodeRef>,
     heads: BTreeMap<ChangeHash, NodeRef>,
     clocks: BTreeMap<NodeRef, Clock>,
-    /// Those of the clocks that are kept because the way to them was long, the oldest first.
+    /// Changes whose clocks were cached to shorten a long traversal, oldest first.
     far_clocks: VecDeque<NodeRef>,
     held: Held,
-    /// The same without what a snapshot dropped.
+    /// Like `held`, but excluding everything that a snapshot dropped.
     working: Held,
 }
 
@@ -274,7 +274,7 @@ impl Index {
         self.objects.len()
     }
 
-    /// What the document holds of what is bounded.
+    /// Totals of the whole history, for the size limits.
     pub(super) fn held(&self) -> &Held {
         &self.held
     }
@@ -283,7 +283,7 @@ impl Index {
         &self.working
     }
 
-    /// Names of members that ever were in the document.
+    /// Number of distinct field names ever used in the document.
     pub(super) fn names(&self) -> usize {
         self.names.len()
     }
@@ -292,7 +292,7 @@ impl Index {
         DOCUMENT_BYTES + self.changes_bytes() + self.working.graph_bytes() as usize
     }
 
-    /// Estimated bytes of the changes, in automerge and here.
+    /// Estimated memory of the changes in bytes, in automerge and the index together.
     pub(super) fn changes_bytes(&self) -> usize {
         let clocks = self.clocks.len() * self.runs.len() * size_of::<u32>();
         let graph = self.nodes.len() * CHANGE_BYTES + clocks;
@@ -305,7 +305,7 @@ impl Index {
             + self.base().map_or(0, |base| base.retired.len()) * RETIRED_BYTES
     }
 
-    /// Whether there are heads and each of them is a known deletion.
+    /// Returns true if `heads` is not empty and each head is a known deletion.
     pub(super) fn all_deletions(&self, heads: &[ChangeHash]) -> bool {
         let deletion = |hash| self.by_hash.get(hash).is_some_and(|node| self.nodes[*node as usize].deletion);
         !heads.is_empty() && heads.iter().all(deletion)
@@ -316,7 +316,7 @@ impl Index {
         self.by_hash.get(change).map(|node| self.nodes[*node as usize].max_op)
     }
 
-    /// The sequence numbers of those of the given changes that an actor made.
+    /// Sequence numbers of the changes in `changes` that `actor` made.
     pub(super) fn own_seqs(&self, actor: Actor, changes: &[ChangeHash]) -> Vec<u64> {
         let place = |hash| match self.node_of(hash) {
             Some(change) => Some((self.actor_of(change), self.node(change).seq)),
@@ -354,7 +354,7 @@ impl Index {
         &self.nodes[change as usize]
     }
 
-    /// Orders changes the same way on every node, each after its causal past.
+    /// Sort key that orders changes identically on every node, each after its causal past.
     pub(super) fn rank(&self, change: NodeRef) -> (u32, Actor) {
         (self.node(change).step, self.actor_of(change))
     }
@@ -363,7 +363,7 @@ impl Index {
         !self.heads.is_empty() && self.heads.values().all(|head| self.node(*head).deletion)
     }
 
-    /// Whether the document was absent or deleted for the author of a change.
+    /// Returns true if the document was absent or deleted in the change's causal past.
     pub(super) fn creates(&self, change: NodeRef) -> bool {
         if let Some(creates) = self.base().and_then(|base| base.creates.get(change as usize)) {
             return *creates;
@@ -378,7 +378,7 @@ impl Index {
         others.into_iter().all(|other| self.covers(&deleted, other))
     }
 
-    /// The actor's place, given one if it has none yet.
+    /// Returns the actor's position, assigning one if necessary.
     pub(super) fn enter_actor(&mut self, actor: Actor) -> ActorRef {
         let next = self.runs.len() as ActorRef;
         let place = *self.actors.entry(actor).or_insert(next);
@@ -393,7 +393,7 @@ impl Index {
         self.actors.get(&actor).copied()
     }
 
-    /// The operation of a change already in the graph.
+    /// Looks up an operation of a change that is already in the graph.
     pub(super) fn find(&self, actor: ActorRef, counter: u32) -> Option<OpRef> {
         let runs = self.runs.get(actor as usize)?;
         let after = runs.partition_point(|run| run.start <= counter);
@@ -427,12 +427,12 @@ impl Index {
         (u64::from(kept.unwrap_or_else(|| node.start_op + (op - node.first_op))), self.actor_of(change))
     }
 
-    /// The key of a member's name.
+    /// Looks up the interned key of a field name.
     pub(super) fn key(&self, name: &str) -> Option<u32> {
         self.names.get(name).copied()
     }
 
-    /// The name of a member's key.
+    /// The field name of an interned key.
     pub(super) fn name(&self, key: u32) -> &str {
         &self.spellings[key as usize]
     }
@@ -449,13 +449,13 @@ impl Index {
         place
     }
 
-    /// Where a change begins to be added.
+    /// Starts adding a change and returns the rollback point.
     pub(super) fn mark(&mut self) -> Mark {
         self.new_targets.clear();
         Mark { ops: self.ops.len(), objects: self.objects.len(), names: self.names.len() }
     }
 
-    /// Takes back every operation, object and name since `mark`, the last one made.
+    /// Removes every operation, object and name added since `mark`, which must be the latest mark.
     pub(super) fn reset(&mut self, mark: Mark) {
         for name in self.spellings.split_off(mark.names) {
             self.names.remove(&name);
@@ -466,17 +466,17 @@ impl Index {
         drop(self.made.split_off(&(mark.ops as OpRef)));
     }
 
-    /// The place the next operation gets.
+    /// Position of the next operation to be added.
     pub(super) fn next_op(&self) -> OpRef {
         self.ops.len() as OpRef
     }
 
-    /// Each value that the newest change names as a predecessor, with the operation that does.
+    /// The newest change's predecessor references, as (value, referring operation) pairs.
     pub(super) fn last_targets(&self) -> &[(OpRef, OpRef)] {
         &self.new_targets
     }
 
-    /// Notes that the next operation names a value as a predecessor.
+    /// Records that the next operation has `value` as a predecessor.
     pub(super) fn push_target(&mut self, value: OpRef) {
         self.new_targets.push((value, self.next_op()));
     }

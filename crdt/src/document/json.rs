@@ -1,13 +1,12 @@
-//! JSON as documents hold it: exact integers, and four special forms for values that JSON lacks.
+//! The JSON value model of documents: exact integers, and four special forms for types that JSON lacks.
 //!
-//! Promises: [`Json::parse`] and [`Json::to_text`] are inverse to each other, for every value a
-//! document can hold; a text with duplicate members, with a number that would lose digits, or
-//! nested too deep is refused with the place where it goes wrong.
+//! [`Json::parse`] and [`Json::to_text`] round-trip every value that a document can hold. Input with duplicate fields,
+//! a number that would lose digits, or excessive nesting is rejected with the position of the error.
 //!
-//! Special forms are objects with one member: `{"$counter": 3}`, `{"$text": "…"}`,
-//! `{"$bytes": "base64"}`, `{"$time": "RFC 3339"}`. An object that only looks like one is written
-//! with one more `$`: `{"$$counter": 3}` stands for the plain object `{"$counter": 3}`, and so on
-//! for any number of `$`. Every other member that starts with `$` is plain.
+//! Special forms are objects with one field: `{"$counter": 3}`, `{"$text": "…"}`, `{"$bytes": "base64"}`, `{"$time":
+//! "RFC 3339"}`. A plain object that looks like a special form is escaped with an extra `$`: `{"$$counter": 3}`
+//! represents the plain object `{"$counter": 3}`, and likewise for any number of `$`. Other field names that start with
+//! `$` have no special meaning.
 
 mod forms;
 mod parse;
@@ -33,7 +32,7 @@ pub enum Json {
     Unsigned(u64),
     /// Any other number; always finite.
     Float(f64),
-    /// A text that is replaced as a whole.
+    /// A string that is replaced as a whole.
     String(String),
     /// A counter: concurrent increments add up. `{"$counter": 3}`.
     Counter(i64),
@@ -45,15 +44,15 @@ pub enum Json {
     Time(i64),
     /// An array.
     List(Vec<Json>),
-    /// An object that is no special form.
+    /// An object that is not a special form.
     Map(BTreeMap<String, Json>),
 }
 
 impl Json {
-    /// Reads one JSON value, special forms included.
+    /// Parses one JSON value, including special forms.
     ///
     /// # Errors
-    /// [`JsonError`] with the line and column where the text is no such value.
+    /// [`JsonError`] with the line and column of the problem.
     pub fn parse(text: impl AsRef<[u8]>) -> Result<Self, JsonError> {
         parse::parse(text.as_ref())
     }
@@ -68,8 +67,7 @@ impl Json {
         write::pretty(self)
     }
 
-    /// How many containers lie inside each other: 0 for a value without parts, 1 for a list, a map
-    /// or a text that holds no further one.
+    /// Nesting depth: 0 for a scalar, 1 for a text or for a list or map that contains only scalars.
     pub fn depth(&self) -> usize {
         match self {
             Self::List(items) => 1 + items.iter().map(Self::depth).max().unwrap_or(0),
@@ -79,7 +77,7 @@ impl Json {
         }
     }
 
-    /// About how many bytes of memory it takes.
+    /// Estimated memory use in bytes.
     pub fn weight(&self) -> usize {
         let own = std::mem::size_of::<Self>();
         match self {
@@ -93,7 +91,7 @@ impl Json {
         }
     }
 
-    /// Whether every number is finite: always so for a parsed value, and for one a document holds.
+    /// Returns true if every number is finite. Always true for a parsed value or one read from a document.
     pub fn is_finite(&self) -> bool {
         match self {
             Self::Float(number) => number.is_finite(),
@@ -103,7 +101,7 @@ impl Json {
         }
     }
 
-    /// Whether every counter may start at its value.
+    /// Returns true if every counter has a valid initial value.
     pub(super) fn counters_fit(&self) -> bool {
         match self {
             Self::Counter(number) => number.unsigned_abs() <= COUNTER_START_MAX.unsigned_abs(),
@@ -113,13 +111,13 @@ impl Json {
         }
     }
 
-    /// A whole number, in the variant it belongs to.
+    /// Returns `Integer` if the number fits an `i64`, otherwise `Unsigned`.
     pub fn unsigned(number: u64) -> Self {
         i64::try_from(number).map_or(Self::Unsigned(number), Self::Integer)
     }
 }
 
-/// Equal values are those a document need not change to become each other.
+/// Two values are equal if replacing one with the other would not change a document.
 impl PartialEq for Json {
     fn eq(&self, other: &Self) -> bool {
         match (self, other) {
@@ -129,7 +127,7 @@ impl PartialEq for Json {
             | (Self::Counter(a), Self::Counter(b))
             | (Self::Time(a), Self::Time(b)) => a == b,
             (Self::Unsigned(a), Self::Unsigned(b)) => a == b,
-            // Automerge takes equal numbers for one value; what is not finite must still equal itself.
+            // Automerge treats numerically equal floats as one value. Comparing bits makes NaN equal to itself.
             (Self::Float(a), Self::Float(b)) => a == b || a.to_bits() == b.to_bits(),
             (Self::String(a), Self::String(b)) | (Self::Text(a), Self::Text(b)) => a == b,
             (Self::Bytes(a), Self::Bytes(b)) => a == b,

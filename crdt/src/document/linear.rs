@@ -1,4 +1,5 @@
-//! Reads a small document without concurrent changes straight from them, at a fraction of the cost of building it.
+//! Fast read path for small documents with a linear history. It computes the value directly from the changes, at a
+//! fraction of the cost of building the document.
 
 use std::collections::BTreeMap;
 
@@ -7,13 +8,13 @@ use super::json::Json;
 use super::validate;
 use crate::chunk::{Action, ChangeChunk, Key, Operation, Scalar};
 
-/// Most operations, since finding a key or an element takes as long as its object is.
+/// Maximum number of operations, because key and element lookups are linear in the size of their object.
 const OPS_MAX: u64 = 4_096;
 
-/// What one operation made. Its place in the list of all is the operation's counter; the root is at 0.
+/// The value that one operation created. Values are indexed by operation counter, with the root at 0.
 struct Made<'a> {
     value: Json,
-    /// Each live member or element, with the counter of its value.
+    /// Each live field or element, with the counter of its value.
     parts: Vec<(Part<'a>, u64)>,
 }
 
@@ -23,7 +24,7 @@ enum Part<'a> {
     Element(u64),
 }
 
-/// The value after these changes. None unless they are valid, each has seen all earlier ones, and none deletes it.
+/// Returns the value after these changes. `None` unless they are valid, form a linear history and include no deletion.
 pub(crate) fn linear_value<'a>(changes: impl Iterator<Item = (&'a ChangeChunk, &'a [u8])>) -> Option<Json> {
     let (mut index, mut made) =
         (Index::new(), vec![Made { value: Json::Map(BTreeMap::new()), parts: Vec::new() }]);
@@ -41,7 +42,7 @@ pub(crate) fn linear_value<'a>(changes: impl Iterator<Item = (&'a ChangeChunk, &
     Some(assemble(&mut made, 0))
 }
 
-/// None unless the operation names exactly the value that is at its place.
+/// Applies one operation. Returns `None` unless its predecessors are exactly the current value at its place.
 fn apply<'a>(made: &mut [Made<'a>], op: &Operation<'a, '_>, start_op: u64) -> Option<()> {
     let counter = made.len() as u64;
     let parts = &mut made.get_mut(op.object.map_or(0, |id| id.counter) as usize)?.parts;

@@ -1,4 +1,4 @@
-//! The merge rules: what is shown where concurrent writes meet.
+//! The merge rules, which decide the visible result of concurrent writes.
 //!
 //! Automerge decides which operations are live. These rules decide, on top of that, which of them are *copies*: equal
 //! values written concurrently by declarative changes. Copies are shown once, and a later edit of one applies to all.
@@ -23,12 +23,12 @@ pub(super) use layout::{Element, Layout, Spot, Survey};
 /// Clocks cached during one read. When the cache is full it is emptied.
 const CLOCKS_MAX: usize = 4_096;
 
-/// The history that one read or edit sees, with what was worked out about it so far.
+/// The history visible to one read or edit, with cached clocks and layouts.
 pub(super) struct Scope<'a> {
     pub(super) index: &'a Index,
-    /// The heads read at; none for the present.
+    /// The heads being read; `None` for the current version.
     pub(super) heads: Option<Vec<automerge::ChangeHash>>,
-    /// Whether the document reads as empty, whatever its root still holds.
+    /// True if the document reads as empty, regardless of the fields left in its root.
     pub(super) is_deleted: bool,
     limit: Option<Clock>,
     clocks: RefCell<BTreeMap<NodeRef, Rc<Clock>>>,
@@ -36,7 +36,7 @@ pub(super) struct Scope<'a> {
 }
 
 impl<'a> Scope<'a> {
-    /// Of the present, or of earlier heads, which must be known.
+    /// Creates a scope for the heads `at`, which must be known, or else for the current version.
     pub(super) fn new(index: &'a Index, at: Option<&[ChangeHash]>) -> Self {
         let alias =
             |hash| index.base().map_or(Some(bridge::automerge_hash(hash)), |base| base.aliases.of(hash));
@@ -50,7 +50,7 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// Of the document as one change left it.
+    /// Returns the scope of the document as of `change`.
     pub(super) fn after(&self, change: NodeRef) -> Self {
         Self::new(self.index, Some(&[self.index.node(change).hash]))
     }
@@ -59,7 +59,7 @@ impl<'a> Scope<'a> {
         self.limit.as_ref().is_none_or(|limit| self.index.covers(limit, change))
     }
 
-    /// Covers a change and its causal past.
+    /// Returns the clock of a change and its causal past.
     pub(super) fn clock(&self, change: NodeRef) -> Rc<Clock> {
         let mut clocks = self.clocks.borrow_mut();
         if let Some(known) = clocks.get(&change) {
@@ -73,7 +73,7 @@ impl<'a> Scope<'a> {
         clock
     }
 
-    /// Whether `other` is `change` or in its causal past.
+    /// Returns true if `other` is `change` or is in its causal past.
     pub(super) fn knows(&self, change: NodeRef, other: NodeRef) -> bool {
         // Changes are numbered in a causal order.
         other <= change
@@ -81,7 +81,7 @@ impl<'a> Scope<'a> {
                 || self.index.covers(&self.clock(change), other))
     }
 
-    /// Those of the changes that none of the others has seen.
+    /// Returns the changes that are not in the causal past of any other change in the set.
     pub(super) fn latest(&self, changes: BTreeSet<NodeRef>) -> Vec<NodeRef> {
         let mut latest: Vec<NodeRef> = Vec::new();
         for change in changes.into_iter().rev() {
@@ -92,7 +92,7 @@ impl<'a> Scope<'a> {
         latest
     }
 
-    /// Whether the author of an operation had seen another one.
+    /// Returns true if `other` is `op` or causally precedes it.
     pub(super) fn saw(&self, op: OpRef, other: OpRef) -> bool {
         other <= op && self.knows(self.change(op), self.change(other))
     }
@@ -109,7 +109,7 @@ impl<'a> Scope<'a> {
         self.index.node(self.change(op)).intent
     }
 
-    /// Whether an operation states a value, so that it can have copies.
+    /// Returns true if an operation is declarative, and so can have copies.
     pub(super) fn is_declared(&self, op: OpRef) -> bool {
         match self.intent(op) {
             Intent::Set => true,
@@ -118,7 +118,7 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// Whether an operation is in the change that created its object.
+    /// Returns true if an operation is in the change that created its object.
     pub(super) fn is_initial(&self, op: OpRef) -> bool {
         match self.index.op(op).object {
             ROOT => self.index.creates(self.change(op)),
@@ -126,12 +126,12 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// The operation with this id; none for one of the open transaction.
+    /// The operation with this ID; `None` if it belongs to the open transaction.
     pub(super) fn op(&self, id: &ObjId) -> Option<OpRef> {
         self.index.op_named(bridge::op_id(id)?)
     }
 
-    /// The object with this id; none for one of the open transaction.
+    /// The object with this ID; `None` if it was created in the open transaction.
     pub(super) fn object(&self, id: &ObjId) -> Option<ObjectRef> {
         if *id == ObjId::Root { Some(ROOT) } else { self.index.made(self.op(id)?) }
     }
@@ -146,7 +146,7 @@ impl<'a> Scope<'a> {
         self.index.edits(value).filter_map(move |edits| edits[..included(edits)].last().copied())
     }
 
-    /// Whether somebody who knew all these changes made the settlement.
+    /// Returns true if a change that had seen all of `changes` carries the settlement.
     pub(super) fn is_settled(&self, settlement: Settlement, changes: &[NodeRef]) -> bool {
         let knows_all = |settler| changes.iter().all(|change| self.knows(settler, *change));
         self.index.settled_by(settlement).any(|settler| self.includes(settler) && knows_all(settler))

@@ -1,7 +1,7 @@
-//! JSON Patch (RFC 6902): what a patch says, read from its JSON form.
+//! JSON Patch (RFC 6902) types and parser.
 //!
-//! Promises: a patch that was read has known operations, pointers that are pointers, and at most
-//! [`PATCH_STEPS_MAX`] steps. Leaves out: applying it, which an edit does.
+//! A parsed patch has only known operations, valid pointers and at most [`PATCH_STEPS_MAX`] steps. Patches are applied
+//! in `edit`.
 
 use std::collections::BTreeMap;
 
@@ -12,86 +12,86 @@ use crate::limits::PATCH_STEPS_MAX;
 /// One operation of a patch.
 #[derive(Debug, Clone, PartialEq)]
 pub enum PatchStep {
-    /// Puts a value into a map, in place of what is there, or inserts it into a list.
+    /// Sets a map field, replacing any existing value, or inserts into a list.
     Add {
-        /// Where.
+        /// Target location.
         path: Pointer,
         /// The value.
         value: Json,
     },
-    /// Removes a value, which must be there.
+    /// Removes a value, which must exist.
     Remove {
-        /// Where.
+        /// Target location.
         path: Pointer,
     },
-    /// Puts a value in place of another, which must be there.
+    /// Replaces a value, which must exist.
     Replace {
-        /// Where.
+        /// Target location.
         path: Pointer,
         /// The value.
         value: Json,
     },
     /// Removes a value and adds it elsewhere.
     Move {
-        /// Where it is.
+        /// Source location.
         from: Pointer,
-        /// Where it goes.
+        /// Target location.
         path: Pointer,
     },
     /// Adds a copy of a value elsewhere.
     Copy {
-        /// Where it is.
+        /// Source location.
         from: Pointer,
-        /// Where the copy goes.
+        /// Target location.
         path: Pointer,
     },
-    /// The patch holds only if this value is there.
+    /// Fails the patch unless `path` holds this value.
     Test {
-        /// Where.
+        /// Location to test.
         path: Pointer,
         /// The value expected.
         value: Json,
     },
 }
 
-/// A JSON Patch: its steps are done in order, all or none.
+/// A JSON Patch. Its steps are applied in order and atomically.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Patch(Vec<PatchStep>);
 
-/// Why a JSON value is no patch.
+/// Reason why a JSON value is not a valid patch.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PatchError {
     /// The patch is not an array.
     #[error("a JSON Patch is an array of operations")]
     NotAList,
-    /// More steps than one patch may have.
+    /// The patch has too many steps.
     #[error("the patch has {0} operations; the limit is {PATCH_STEPS_MAX}")]
     TooManySteps(usize),
     /// One operation is not an object.
     #[error("operation {0} is not an object")]
     NotAnObject(usize),
-    /// A member that the operation needs is absent or no string.
+    /// A required field is missing or is not a string.
     #[error("operation {step} lacks the field {member:?}, or it is not a string")]
     Missing {
-        /// Place of the operation in the patch, from 0.
+        /// Zero-based index of the operation in the patch.
         step: usize,
-        /// The member.
+        /// Name of the field.
         member: &'static str,
     },
     /// There is no such operation.
     #[error("operation {step} is {op:?}, but must be add, remove, replace, move, copy or test")]
     UnknownOperation {
-        /// Place of the operation in the patch, from 0.
+        /// Zero-based index of the operation in the patch.
         step: usize,
-        /// What it says.
+        /// The unknown operation name.
         op: String,
     },
-    /// A path is no JSON Pointer.
+    /// A path is not a valid JSON Pointer.
     #[error("operation {step}: {error}")]
     Pointer {
-        /// Place of the operation in the patch, from 0.
+        /// Zero-based index of the operation in the patch.
         step: usize,
-        /// What is wrong with it.
+        /// The parse error.
         error: PointerError,
     },
 }
@@ -108,11 +108,11 @@ impl Patch {
         }
     }
 
-    /// Reads a patch from its JSON form. Members an operation does not define are ignored, as the
-    /// RFC asks (section 4).
+    /// Parses a patch from its JSON form. Fields that an operation does not define are ignored, as the RFC requires
+    /// (section 4).
     ///
     /// # Errors
-    /// [`PatchError`] that names the operation by its place, from 0.
+    /// [`PatchError`] with the zero-based index of the invalid operation.
     pub fn of(value: Json) -> Result<Self, PatchError> {
         let Json::List(items) = value else {
             return Err(PatchError::NotAList);
@@ -128,7 +128,7 @@ impl Patch {
             .map(Self)
     }
 
-    /// About how many bytes of memory it takes.
+    /// Estimated memory use in bytes.
     pub fn weight(&self) -> usize {
         let pointer = |pointer: &Pointer| pointer.steps().iter().map(|step| 24 + step.len()).sum::<usize>();
         let of_step = |step: &PatchStep| match step {

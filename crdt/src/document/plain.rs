@@ -1,11 +1,11 @@
-//! A document that is edited without automerge: what its writer keeps of one.
+//! Fast path for map edits, which does not build the automerge document.
 //!
-//! Promises: an edit makes the change that [`Document::edit`] would make, byte for byte, or it says that it takes
-//! the whole document. It costs a comparison with what is there and the encoding of the change, a fraction of
-//! entering each operation into automerge's columns.
+//! An edit either produces exactly the same bytes as [`Document::edit`], or declines so that the caller falls back to
+//! the full document. It costs one comparison with the current value plus encoding the change, a fraction of the cost
+//! of inserting each operation into automerge's columns.
 //!
-//! Leaves out whatever takes more than the members of maps and the operations that put them there: positions in
-//! lists and texts, concurrent values, earlier heads, changes of others.
+//! Only map fields and the IDs of the operations that wrote them are tracked. Positions in lists and texts, concurrent
+//! values, earlier heads and remote changes need the full document.
 
 mod draft;
 
@@ -25,13 +25,15 @@ use super::{Commit, Deletion, Document, Edit, EditError, Edited};
 use crate::id::ChangeHash;
 use draft::Draft;
 
-/// Members that are kept of one document. Of one with more, comparing them all at each edit costs more than
-/// automerge does, which is asked for one.
+/// Maximum number of fields tracked per document. Beyond this, comparing all fields on each edit costs more than
+/// looking up one field in automerge.
 const MEMBERS_MAX: usize = 1_000;
-/// Estimated bytes of one without changes.
+/// Estimated bytes of an empty `PlainDocument`.
 const PLAIN_BYTES: usize = 1024;
 
-/// See the module.
+/// Writer state for the fast path, which edits map fields without building the automerge document.
+///
+/// It produces the same changes as a full document, and declines edits that it cannot handle.
 #[derive(Debug)]
 pub struct PlainDocument {
     index: Index,
@@ -41,7 +43,7 @@ pub struct PlainDocument {
 
 type Members = BTreeMap<String, Member>;
 
-/// What stands at a member of a map, and the operation that put it there.
+/// A map field's value and the ID of the operation that wrote it.
 #[derive(Debug)]
 struct Member {
     id: OpId,
@@ -52,18 +54,18 @@ struct Member {
 enum Value {
     Scalar(Json),
     Map(Members),
-    /// A list or a text. It can be replaced or removed, but not looked into.
+    /// A list or text. It can be replaced or removed, but its contents are not tracked.
     Sequence,
 }
 
 impl PlainDocument {
-    /// A document without changes.
+    /// Creates an empty document.
     pub fn new() -> Self {
         Self { index: Index::new(), room: Room::new(), members: Members::new() }
     }
 
-    /// Takes what is enough to edit it out of a document, and leaves one without changes. None, and the document as
-    /// it was, where it has concurrent values or many members.
+    /// Moves the state needed for the fast path out of `document`, leaving it empty. Returns `None` and leaves it
+    /// unchanged if it has concurrent values or too many fields.
     pub fn take(document: &mut Document) -> Option<Self> {
         if document.index.names() > MEMBERS_MAX {
             return None;
@@ -103,11 +105,11 @@ impl PlainDocument {
         PLAIN_BYTES + self.index.changes_bytes()
     }
 
-    /// Makes one edit as [`Document::edit`] does. None when that takes the whole document: what is left here is then
-    /// of no further use.
+    /// Makes one edit as [`Document::edit`] does. Returns `None` if the edit needs the full document; `self` must then
+    /// be discarded.
     ///
     /// # Errors
-    /// [`EditError`] when the edit cannot be made, whatever the document holds.
+    /// [`EditError`] if the edit is invalid regardless of the document's contents.
     pub fn edit(&mut self, commit: Commit<'_>, edit: &Edit) -> Result<Option<Edited>, EditError> {
         self.edit_with(commit, edit, Deletion::Clear)
     }
@@ -159,12 +161,12 @@ impl PlainDocument {
             _ => return None,
         };
         let operations = draft.operations();
-        // One that comes into being, or is gone, without a change of its members takes an empty change.
+        // No operations means no change, unless the edit creates or deletes the document, which needs an empty change.
         if operations.is_empty() && exists != matches!(edit, Edit::Remove) {
             return Some(Edited::default());
         }
         if operations.len().max(1) as u64 > self.room.left_in(&self.index, matches!(edit, Edit::Remove)) {
-            // The whole document refuses it, as it is.
+            // Fall back to the full document, which rejects the edit.
             return None;
         }
         let message =
@@ -184,7 +186,7 @@ impl PlainDocument {
         draft.change_member(&map, members, key, wanted)
     }
 
-    /// Whether a counter was created.
+    /// Increments a counter. Returns true if it created the counter.
     fn increment(&mut self, draft: &mut Draft, pointer: &Pointer, by: i64) -> Option<bool> {
         let (parent, key) = pointer.split_last()?;
         let (map, members) = self.map(parent.steps())?;
@@ -194,7 +196,7 @@ impl PlainDocument {
         }
     }
 
-    /// The map a path leads to.
+    /// Looks up the map at a path.
     fn map(&mut self, steps: &[String]) -> Option<(ObjectId, &mut Members)> {
         let mut place = (ObjectId::Root, &mut self.members);
         for step in steps {
@@ -204,7 +206,8 @@ impl PlainDocument {
         Some(place)
     }
 
-    /// What is at a place, if anything; none at all where a list or a text is in it.
+    /// Reads the value at `pointer`: `Some(None)` if it is absent, `None` if it contains a list or text or its parent
+    /// is not a map.
     fn read(&self, pointer: &Pointer) -> Option<Option<Json>> {
         let mut members = &self.members;
         let Some((parent, key)) = pointer.split_last() else { return json(members).map(Some) };
@@ -237,7 +240,7 @@ fn json(members: &Members) -> Option<Json> {
     members.collect::<Option<_>>().map(Json::Map)
 }
 
-/// The members of a map in automerge; none where several values stand at one place, or there is no room.
+/// Reads a map's fields from automerge. Returns `None` if a field has concurrent values or the field limit is exceeded.
 fn members(
     view: &View<'_, automerge::Automerge>,
     map: &automerge::ObjId,

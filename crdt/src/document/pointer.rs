@@ -1,9 +1,9 @@
-//! JSON Pointers (RFC 6901): where in a document something lies.
+//! JSON Pointers (RFC 6901), which identify locations in a document.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// Why a text is no JSON Pointer.
+/// Reason why a string is not a valid JSON Pointer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PointerError {
     /// It does not start with a slash.
@@ -14,8 +14,8 @@ pub enum PointerError {
     BadEscape(String),
 }
 
-/// A path from the root of a document: member names and list positions. The empty one is the root.
-/// A special form, such as a counter, is one value that no pointer enters.
+/// A path of field names and list positions from the root of a document. The empty path is the root. A special form,
+/// such as a counter, is a single value that a pointer cannot descend into.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Pointer(Vec<String>);
 
@@ -30,7 +30,7 @@ impl Pointer {
         &self.0
     }
 
-    /// The pointer one step further in.
+    /// Returns this pointer with `step` appended.
     #[must_use]
     pub fn child(&self, step: impl Into<String>) -> Self {
         let mut steps = self.0.clone();
@@ -38,34 +38,34 @@ impl Pointer {
         Self(steps)
     }
 
-    /// Goes one step further in.
+    /// Appends a step.
     pub(super) fn enter(&mut self, step: String) {
         self.0.push(step);
     }
 
-    /// Goes back to what holds this one.
+    /// Removes the last step.
     pub(super) fn leave(&mut self) {
         self.0.pop();
     }
 
-    /// Bytes of its steps.
+    /// Total length of the steps in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.0.iter().map(String::len).sum()
     }
 
-    /// The pointer to what holds this one, and the last step; none for the root.
+    /// Returns the parent pointer and the last step; `None` for the root.
     pub fn split_last(&self) -> Option<(Self, &str)> {
         let (last, rest) = self.0.split_last()?;
         Some((Self(rest.to_vec()), last))
     }
 
-    /// Whether the pointer is the root.
+    /// Returns true if this is the root pointer.
     pub fn is_root(&self) -> bool {
         self.0.is_empty()
     }
 }
 
-/// The position a step names in a list: digits without leading zeros.
+/// Parses a step as a list position: digits without leading zeros.
 pub(super) fn list_position(step: &str) -> Option<usize> {
     let canonical = step == "0" || !step.starts_with('0');
     (canonical && step.bytes().all(|byte| byte.is_ascii_digit())).then(|| step.parse().ok())?

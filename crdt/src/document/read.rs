@@ -1,7 +1,7 @@
-//! Reading a document: values, paths into it, now or at earlier heads.
+//! Document reads: whole values and paths, at the current or earlier heads.
 //!
-//! Automerge gives the live values of each place, and the rules in `merge` decide what is shown of them.
-//! Recursion is bounded by the depth rule of the validator.
+//! Automerge supplies the live values at each place, and the rules in `merge` decide which are visible. Recursion is
+//! bounded by the validator's depth limit.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -16,24 +16,24 @@ use super::pointer::{Pointer, list_position};
 use super::{Document, bridge};
 use crate::id::ChangeHash;
 
-/// Why a document cannot be read as asked.
+/// Reason why a read failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
     /// The document has no such change.
     #[error("the document has no change {0}")]
     UnknownHead(ChangeHash),
-    /// The pointer leads nowhere.
+    /// There is no value at the pointer.
     #[error("nothing at {0}")]
     NotFound(Pointer),
-    /// The document must be built anew from its changes.
+    /// The document must be rebuilt from its changes.
     #[error("internal error: automerge failed and the document must be rebuilt; try again")]
     Damaged,
-    /// Automerge panicked or contradicted itself; the document is as it was.
+    /// Automerge panicked or returned inconsistent results. The document is unchanged.
     #[error("internal error: automerge could not read the document")]
     Crash,
 }
 
-/// What lies at a place. Concurrent objects that read as one are listed together, the winner first.
+/// A scalar or a reference to an object. Concurrent objects that merge into one are listed together, winner first.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Node {
     Scalar(Json),
@@ -64,7 +64,7 @@ impl Node {
 /// Values with the operations that wrote them, the winner first.
 pub(super) type Values = Vec<(Node, ObjId)>;
 
-/// What is shown at a place, and what lost against it.
+/// The visible value at a place, and the concurrent values that lost to it.
 #[derive(Debug, Clone)]
 pub(super) struct Entry {
     pub(super) node: Node,
@@ -72,7 +72,7 @@ pub(super) struct Entry {
     pub(super) id: ObjId,
     /// Concurrent values, equal ones included.
     pub(super) rivals: Values,
-    /// Whether automerge holds no other value there.
+    /// True if automerge holds no other value at the place.
     pub(super) is_plain: bool,
 }
 
@@ -83,7 +83,7 @@ impl Entry {
     }
 }
 
-/// Reads a document or a transaction, now or at earlier heads.
+/// Reads a document or a transaction, at the current or earlier heads.
 pub(super) struct View<'a, R> {
     pub(super) doc: &'a R,
     pub(super) scope: &'a Scope<'a>,
@@ -106,7 +106,7 @@ impl<R: ReadDoc> View<'_, R> {
         Entry { node: Node::Map(maps), id: automerge::ROOT, rivals: Vec::new(), is_plain: true }
     }
 
-    /// The members of maps that read as one.
+    /// The visible fields of maps that merge into one.
     pub(super) fn members(&self, maps: &[ObjId]) -> Result<BTreeMap<String, Entry>, Crashed> {
         let merged = self.live_members(maps)?.into_iter().filter_map(|(key, values)| {
             let entry = self.scope.merge(&self.places(maps, &key), values).entry?;
@@ -115,12 +115,12 @@ impl<R: ReadDoc> View<'_, R> {
         Ok(merged.collect())
     }
 
-    /// One of them.
+    /// One visible field of maps that merge into one.
     pub(super) fn member(&self, maps: &[ObjId], key: &str) -> Result<Option<Entry>, Crashed> {
         Ok(self.scope.merge(&self.places(maps, key), self.live_member(maps, key)?).entry)
     }
 
-    /// A member's place in each of the maps.
+    /// A field's place in each of the maps.
     pub(super) fn places(&self, maps: &[ObjId], key: &str) -> Vec<Place> {
         let key = self.scope.index.key(key);
         maps.iter().filter_map(|map| self.scope.object(map).zip(key)).collect()
@@ -164,7 +164,8 @@ impl<R: ReadDoc> View<'_, R> {
         })
     }
 
-    /// Whether a list has at least `count` elements. Automerge finds one element by an index, but counts them one by one.
+    /// Returns true if a list has at least `count` elements. Avoids `length`, because automerge looks up one element by
+    /// index but counts them one by one.
     pub(super) fn has_at_least(&self, lists: &[ObjId], count: usize) -> Result<bool, Crashed> {
         Ok(match self.layout(lists)? {
             Some(layout) => count <= layout.elements.len(),
@@ -198,7 +199,7 @@ impl<R: ReadDoc> View<'_, R> {
         }
     }
 
-    /// What automerge holds in the maps, before the merge rules.
+    /// The live fields of the maps in automerge, before the merge rules are applied.
     pub(super) fn live_members(&self, maps: &[ObjId]) -> Result<BTreeMap<String, Values>, Crashed> {
         let mut found: BTreeMap<String, Values> = BTreeMap::new();
         for map in maps {
@@ -218,7 +219,7 @@ impl<R: ReadDoc> View<'_, R> {
         Ok(found)
     }
 
-    /// The same, and without values the members that were edited and removed concurrently.
+    /// Like `live_members`, plus an empty entry for each field that was concurrently edited and removed.
     pub(super) fn live_and_raced_members(&self, maps: &[ObjId]) -> Result<BTreeMap<String, Values>, Crashed> {
         let (index, mut members) = (self.scope.index, self.live_members(maps)?);
         for removed in
@@ -233,7 +234,7 @@ impl<R: ReadDoc> View<'_, R> {
         Ok(maps.iter().map(|map| self.values(map, key)).collect::<Result<Vec<_>, _>>()?.concat())
     }
 
-    /// What automerge holds in a list or text, before the merge rules.
+    /// The live elements of a list or text in automerge, before the merge rules are applied.
     pub(super) fn live_elements(&self, list: &ObjId) -> Result<Vec<Values>, Crashed> {
         let values = self.items(list).map(|item| {
             let id = item.id();
@@ -254,7 +255,7 @@ impl<R: ReadDoc> View<'_, R> {
         }
     }
 
-    /// A digest of an object as automerge alone shows it. The merge rules use it, so it must not use them.
+    /// Digest of an object as automerge alone shows it. The merge rules call this, so it must not depend on them.
     pub(super) fn unmerged_digest(&self, maker: OpRef) -> Result<u64, Crashed> {
         Node::made_by(self.scope, &[maker]).map_or(Ok(0), |node| Ok(digest::of_json(&self.unmerged(&node)?)))
     }
@@ -312,7 +313,7 @@ impl<R: ReadDoc> View<'_, R> {
         }
     }
 
-    /// What a path leads to.
+    /// Looks up the entry at a path.
     pub(super) fn find(&self, steps: &[String]) -> Result<Option<Entry>, Crashed> {
         let mut entry = self.root();
         for step in steps {
@@ -324,7 +325,7 @@ impl<R: ReadDoc> View<'_, R> {
         Ok(Some(entry))
     }
 
-    /// What one step of a path leads to.
+    /// Looks up the entry one step below `node`.
     pub(super) fn child(&self, node: &Node, step: &str) -> Result<Option<Entry>, Crashed> {
         match (node, list_position(step)) {
             (Node::Map(maps), _) => self.member(maps, step),
@@ -350,11 +351,11 @@ fn node(value: ValueRef<'_>, id: &ObjId) -> Node {
 }
 
 impl Document {
-    /// The value at `pointer` (the whole document without one), now or as of the heads `at`. A
-    /// document without changes, or one that is deleted, reads as an empty object.
+    /// Returns the value at `pointer` (by default the whole document), as of the heads `at` or else the current ones. A
+    /// document that is deleted or has no changes reads as an empty object.
     ///
     /// # Errors
-    /// [`ReadError`] when the heads are unknown or nothing is there.
+    /// [`ReadError`] if the heads are unknown or there is no value at `pointer`.
     pub fn read(&self, pointer: Option<&Pointer>, at: Option<&[ChangeHash]>) -> Result<Json, ReadError> {
         let steps = pointer.map(Pointer::steps).unwrap_or_default();
         let found = self.viewed(at, |view| match view.find(steps)? {
@@ -374,7 +375,7 @@ impl Document {
         }
     }
 
-    /// Runs a reading over the document; automerge's failures become an error.
+    /// Runs `read` on a view of the document. Automerge errors and panics become a `ReadError`.
     pub(super) fn viewed<T>(
         &self,
         at: Option<&[ChangeHash]>,

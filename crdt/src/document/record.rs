@@ -1,6 +1,7 @@
-//! When an element of a list is evidently the same record before and after a write.
+//! Record identity: decides whether a list element is the same record before and after a write.
 //!
-//! Only such an element is edited in place. Any other is replaced, so that a concurrent edit cannot land in it.
+//! Only such an element is edited in place. Any other is replaced, so that a concurrent edit cannot end up in the wrong
+//! record.
 
 use std::collections::BTreeMap;
 
@@ -12,9 +13,9 @@ use crate::planted::is_planted;
 const ID_FIELDS: [&str; 4] = ["id", "_id", "uuid", "uid"];
 /// Without an id, these identify a record together with its qualifiers.
 const KEY_FIELDS: [&str; 4] = ["key", "name", "sku", "ean"];
-/// Fields that tell records of one name apart, as do those that end in one of [`NAMING_SUFFIXES`].
+/// Fields that distinguish records with the same name. Fields ending in one of [`NAMING_SUFFIXES`] do too.
 const QUALIFIERS: [&str; 7] = ["namespace", "kind", "group", "zone", "code", "user", "login"];
-/// Fields that take the place of a key.
+/// Fallback fields for a record with no key field.
 const NAMING_FIELDS: [&str; 9] =
     ["user", "login", "email", "host", "address", "code", "title", "path", "url"];
 const NAMING_SUFFIXES: [&str; 5] = ["name", "Name", "_id", "Id", "ID"];
@@ -47,7 +48,7 @@ pub(super) fn name(value: &Json) -> Option<u64> {
     labels(value)[0]
 }
 
-/// Whether a text or a counter at one position of a list is a new version of the old one.
+/// Returns true if `new` is a revision of the text or counter `old` at the same list position.
 pub(super) fn is_revision(old: &Json, new: &Json) -> bool {
     match (old, new) {
         (Json::Counter(_), Json::Counter(_)) => true,
@@ -60,7 +61,8 @@ pub(super) fn is_revision(old: &Json, new: &Json) -> bool {
     }
 }
 
-/// What may identify a record, best first: its naming fields, and those together with all its strings and integers.
+/// Candidate identities of a record, best first: a digest of its naming fields, then a digest of all its strings and
+/// integers and of the name in its `metadata`.
 fn labels(value: &Json) -> [Option<u64>; 2] {
     let (kind, mut fields): (u64, Vec<(&str, &Json)>) = match value {
         Json::Map(members) => (1, members.iter().map(|(name, value)| (name.as_str(), value)).collect()),

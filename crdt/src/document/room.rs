@@ -1,8 +1,8 @@
-//! How much of one document a node builds.
+//! Size limits for one document.
 //!
-//! Promises: building a document takes bounded memory, whatever others write into it. Whether all of it has room is the same
-//! on every node; where it has not, the changes that came first decide what is left out, so nothing here is a rule that
-//! nodes share. Leaves out the limits of one change (`chunk`), and how long building takes.
+//! The limits bound the memory needed to build a document, regardless of what peers write. All nodes agree on whether a
+//! whole history fits. If it does not, arrival order decides which changes are left out, so nodes may disagree. Limits
+//! on a single change are in `chunk`. Build time is not limited here.
 
 use super::index::Index;
 use crate::chunk::ChangeChunk;
@@ -12,8 +12,8 @@ use crate::limits::{
     DOCUMENT_OPS_MAX, DOCUMENT_ZERO_HASHES_MAX,
 };
 
-/// Only changes that delete the document may use this much more: one that filled up in years of use can still be
-/// deleted. Whoever fills one on purpose can fill this, too.
+/// Extra capacity that only deletions may use, so that a document that has filled up in normal use can still be
+/// deleted. A malicious writer can exhaust the reserve too.
 const RESERVE: Room = Room {
     ops: 100_000,
     zero_hashes: 64,
@@ -22,23 +22,23 @@ const RESERVE: Room = Room {
     is_live: false,
 };
 
-/// What one document may hold.
+/// Size limits of one document.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Room {
-    /// Operations, as they are charged ([`ChangeChunk::charged_ops`]).
+    /// Maximum number of operations, counted by [`ChangeChunk::charged_ops`].
     pub(super) ops: u64,
-    /// Changes whose hash begins with a zero byte.
+    /// Maximum number of changes whose hash begins with a zero byte.
     pub(super) zero_hashes: u64,
-    /// Bytes of its changes.
+    /// Maximum total size of the changes in bytes.
     pub(super) bytes: u64,
-    /// Bytes that automerge keeps of its graph ([`Held::graph_bytes`]).
+    /// Maximum size of automerge's change graph in bytes ([`Held::graph_bytes`]).
     pub(super) graph_bytes: u64,
-    /// Whether local edits count only what snapshots keep.
+    /// True if local edits count only the live size, which is the part that snapshots keep.
     pub(super) is_live: bool,
 }
 
 impl Room {
-    /// As much as every document.
+    /// Returns the standard limits.
     pub(super) fn new() -> Self {
         Self {
             ops: DOCUMENT_OPS_MAX,
@@ -49,9 +49,10 @@ impl Room {
         }
     }
 
-    /// The room with what a change may use of the reserve: all of it, if it deletes the document. To others the
-    /// operations and hashes that deletions used are not missing, so that a deletion before them leaves as much room as
-    /// one after them. What it adds to the bytes and to the graph is little, and counts.
+    /// Returns the limits plus the part of the reserve that a change may use. A deletion gets the whole reserve. Other
+    /// changes are credited with the operations and zero hashes that deletions have used, so their capacity is the same
+    /// whether a deletion arrives before or after them. A deletion adds few bytes and little graph memory, so those are
+    /// not credited.
     fn with_reserve(self, held: &Held, deletes: bool) -> Self {
         let used = Self {
             ops: RESERVE.ops.min(held.deleting_ops),
@@ -77,8 +78,8 @@ impl Room {
             && held.graph_bytes() <= self.graph_bytes
     }
 
-    /// Operations that the next change made here may be charged for. Nothing else of it is known yet, so that it counts
-    /// for as much as a change can.
+    /// Returns the number of operations available to the next local change. Its other properties are not known yet, so
+    /// the worst case is assumed.
     pub(super) fn left(self, held: &Held, deletes: bool) -> u64 {
         let next = Held {
             changes: held.changes + 1,
@@ -92,13 +93,13 @@ impl Room {
         if room.fits(&next) { room.ops - held.ops } else { 0 }
     }
 
-    /// As [`Room::left`], of the history or the live size.
+    /// Returns the larger of [`Room::left`] for the whole history and, if enabled, for the live size.
     pub(super) fn left_in(self, index: &Index, deletes: bool) -> u64 {
         let live = if self.is_live { self.for_live_size().left(index.working(), deletes) } else { 0 };
         self.left(index.held(), deletes).max(live)
     }
 
-    /// Nodes take snapshots at different moments, so a writer leaves half of the room unused.
+    /// Limits for the live size. Nodes take snapshots at different times, so a writer uses only half of each limit.
     fn for_live_size(self) -> Self {
         Self {
             ops: self.ops / 2,
@@ -109,7 +110,7 @@ impl Room {
         }
     }
 
-    /// Whether there is room for a change.
+    /// Returns true if the change fits within the limits.
     pub(super) fn takes(self, held: &Held, chunk: &ChangeChunk) -> bool {
         let mut next = *held;
         next.add(&chunk.into());
@@ -117,22 +118,22 @@ impl Room {
     }
 }
 
-/// Whether a document that holds this much takes another change that does not delete it.
+/// Returns true if a document of this size can accept another change that is not a deletion.
 pub(crate) fn has_room(held: &Held) -> bool {
     Room::new().left(held, false) > 0
 }
 
-/// How much of its nearest limit a document has used.
+/// Percentage used of the limit that the document is closest to.
 pub(crate) fn percent_used(held: &Held) -> u64 {
     percent_of(Room::new(), held)
 }
 
-/// The same, given what its snapshot keeps and what came since.
+/// Like `percent_used`, for the live size: the snapshot plus later changes.
 pub(crate) fn live_percent_used(working: &Held) -> u64 {
     percent_of(Room::new().for_live_size(), working)
 }
 
-/// Whether a node builds this much at once.
+/// Returns true if a document of this size is within the limits for building it in memory.
 pub(crate) fn fits(held: &Held) -> bool {
     Room::new().with_reserve(held, false).fits(held)
 }
@@ -161,7 +162,7 @@ mod tests {
         Edit::Put { value: Json::parse(text).expect("JSON"), base: None }
     }
 
-    /// The first change of an actor, on top of nothing.
+    /// An actor's first change, with no dependencies.
     fn first(actor: u8, time_seconds: i64, text: &str) -> LocalChange {
         let edited = Document::new().edit(commit(actor, time_seconds), &put(text));
         edited.expect("it can be made").changes.remove(0)
@@ -202,7 +203,7 @@ mod tests {
 
     #[test]
     fn hashes_that_begin_with_a_zero_byte_are_taken_up_to_their_number() {
-        // One time in 256 gives one.
+        // One hash in 256 begins with a zero byte.
         let ground = |actor| {
             let mut made = (0..).map(|time| first(actor, time, r#"{"a": 1}"#));
             made.find(|change| change.chunk.hash.begins_with_zero()).expect("there is no end of them")

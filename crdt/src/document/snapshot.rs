@@ -1,12 +1,13 @@
 //! Snapshots: a history without the changes and operations that can no longer affect the document.
 //!
-//! What is kept has its original ids and causal order, so the validator and the merge rules work on it unchanged. A
-//! document restored from a snapshot is *trimmed*. It accepts only changes that have seen the snapshot's *horizon* and
-//! name nothing that was dropped. What it refuses is no verdict: the caller goes back to an older snapshot.
+//! Kept changes retain their original IDs and causal order, so the validator and the merge rules work on them
+//! unchanged. A document restored from a snapshot is *trimmed*. It accepts only changes that have seen the snapshot's
+//! *horizon* and refer to nothing that was dropped. Its rejections are not final: the caller retries from an older
+//! snapshot.
 //!
-//! Every run of a node is an actor, and clocks have one number for each. An actor of which nothing is left is *retired*:
-//! it has no place in clocks, and only its last change is remembered, so that it can write again.
-//! See `docs/decisions/0061-snapshots.md`.
+//! Every run of a node is an actor, and clocks have one entry per actor. An actor with no kept changes is *retired*: it
+//! has no entry in clocks, and only its last sequence number and hash are stored, so that it can write again. See
+//! `docs/decisions/0061-snapshots.md`.
 
 mod compactor;
 mod extract;
@@ -27,30 +28,30 @@ use crate::store::tables::FrontierRecord;
 pub(crate) use compactor::Compactor;
 pub(super) use restore::Aliases;
 
-/// Estimated bytes of a change and of an operation as they are stored, without names and values.
+/// Estimated stored size in bytes of a change and of an operation, excluding names and values.
 const CHANGE_BYTES: usize = 64;
 const OP_BYTES: usize = 4;
-/// The same of a retired actor.
+/// Estimated stored size in bytes of a retired actor.
 const RETIRED_BYTES: u64 = 56;
 
-/// See the module. Operations and changes are named by their positions in it.
+/// A trimmed history. Operations and changes refer to each other by their positions in it.
 #[derive(Debug, Clone, Encode, Decode)]
 pub(crate) struct Snapshot {
     #[n(0)]
     pub(super) rules: u32,
-    /// Totals of the history that it stands for.
+    /// Totals of the full history that the snapshot represents.
     #[n(1)]
     pub(crate) held: Held,
-    /// The latest time that any change claims.
+    /// The latest timestamp of any change.
     #[n(2)]
     pub(crate) latest_time: i64,
     /// In causal order. Each actor's last change is among them, unless the actor is retired.
     #[n(3)]
     pub(super) changes: Vec<KeptChange>,
-    /// Whether it ends in long branches, so that the next one may be much smaller.
+    /// True if the history ends in long branches, so the next snapshot may be much smaller.
     #[n(4)]
     pub(super) has_branches: bool,
-    /// The actors with no kept change within the horizon, each with its last one there.
+    /// The actors with no kept change within the horizon, each with its last change in the horizon.
     #[n(5)]
     pub(super) retired: BTreeMap<Actor, FrontierRecord>,
 }
@@ -93,7 +94,7 @@ pub(super) struct KeptChange {
 pub(super) struct KeptOp {
     #[n(0)]
     pub(super) counter: u32,
-    /// The operation that made its object; none for the root.
+    /// The operation that created its object; `None` for the root.
     #[n(1)]
     pub(super) holder: Option<u32>,
     #[n(2)]
@@ -116,7 +117,7 @@ pub(super) struct KeptOp {
 pub(super) enum KeptKey {
     #[n(0)]
     Member(#[n(0)] String),
-    /// An insertion behind the operation's link, or at the start.
+    /// An insertion after the operation's `link`, or at the start if it has none.
     #[n(1)]
     Insert,
     #[n(2)]
@@ -152,7 +153,7 @@ pub(super) enum KeptAction {
     Time(#[n(0)] i64),
 }
 
-/// What the index recorded about an object or counter, some of it from operations that were dropped.
+/// The index's concurrency state for an object or counter. Some of it comes from dropped operations.
 #[derive(Debug, Clone, Encode, Decode)]
 pub(super) struct KeptRaces {
     #[n(0)]
@@ -185,7 +186,7 @@ impl KeptChange {
 }
 
 impl Snapshot {
-    /// Whether it was taken under the validator rules of this release.
+    /// Returns true if the snapshot was taken under this release's validation rules.
     pub(crate) fn is_current(&self) -> bool {
         self.rules == RULES
     }
@@ -194,7 +195,7 @@ impl Snapshot {
         self.changes.iter().flat_map(|change| &change.ops)
     }
 
-    /// Totals of what it keeps.
+    /// Totals of the kept changes.
     pub(crate) fn working(&self) -> Held {
         let mut held = Held::default();
         self.changes.iter().for_each(|change| held.add(&change.counted()));
@@ -213,7 +214,7 @@ impl Snapshot {
         Extent { changes: self.held.changes, bytes: self.held.bytes, kept_bytes }
     }
 
-    /// Where it ends.
+    /// The frontier, heads and totals at the end of the snapshot.
     pub(crate) fn floor(&self) -> Floor {
         let below: BTreeSet<_> = self.changes.iter().flat_map(|change| &change.dependencies).collect();
         let (mut tips, mut heads) = (self.retired.clone(), Vec::new());
@@ -225,28 +226,28 @@ impl Snapshot {
     }
 }
 
-/// How much history a snapshot stands for. The default stands for none.
+/// Amount of history that a snapshot represents. The default means no snapshot.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Extent {
     pub(crate) changes: u64,
     pub(crate) bytes: u64,
-    /// Estimated bytes that it keeps within its horizon, which the next snapshot probably keeps too.
+    /// Estimated bytes kept within the horizon, which the next snapshot will probably keep too.
     pub(crate) kept_bytes: u64,
 }
 
 impl Document {
-    /// Of the snapshot that it was restored from.
+    /// Extent of the snapshot that the document was restored from.
     pub(crate) fn extent(&self) -> Extent {
         self.index.extent()
     }
 
-    /// For a document that was built from a snapshot, the latest time that a change in the snapshot claims. Such a
-    /// document knows only later versions and changes, and its automerge file is not the document's history.
+    /// For a document built from a snapshot, returns the latest timestamp of the changes that the snapshot covers. Such
+    /// a document can read only later versions and changes, and its automerge file is not the real history.
     pub fn trimmed_until(&self) -> Option<i64> {
         self.index.base().map(|_| self.index.latest_unlisted_time())
     }
 
-    /// None for a snapshot that makes no sense.
+    /// Builds a trimmed document. Returns `None` if the snapshot is inconsistent.
     pub(crate) fn restore(snapshot: &Snapshot) -> Option<Self> {
         let restore = || {
             let (automerge, aliases) = restore::automerge(snapshot)?;

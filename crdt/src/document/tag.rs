@@ -1,7 +1,7 @@
-//! The tag in a change's message: what its author meant, where the operations alone cannot say.
+//! Merge tags in change messages. A tag records the author's intent, which the operations alone cannot express.
 //!
-//! A tag is the last line of the message: an intent, then any number of settlements, separated by spaces, such as
-//! `~set d12@0a1b2c3d`. Words that are not understood are ignored. Release 0.1.0 ignores the whole line.
+//! A tag is the last line of the message: an intent, then any number of settlements, separated by spaces, such as `~set
+//! d12@0a1b2c3d`. Unknown words are ignored. Release 0.1.0 ignores the whole line.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -11,7 +11,7 @@ use crate::id::Actor;
 use crate::limits::CHANGE_MESSAGE_BYTES_MAX;
 use crate::planted::is_planted;
 
-/// How the operations of a change merge with equal concurrent ones.
+/// Rule for merging a change's operations with equal concurrent ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, minicbor::Encode, minicbor::Decode)]
 #[cbor(index_only)]
 pub(super) enum Intent {
@@ -19,7 +19,7 @@ pub(super) enum Intent {
     #[n(0)]
     #[default]
     Explicit,
-    /// The change states what the values should be, so equal concurrent writes count once.
+    /// The change is declarative, so equal concurrent writes count once.
     #[n(1)]
     Set,
     /// Like `Set`, but every element added to an existing list counts.
@@ -60,7 +60,7 @@ impl Intent {
     }
 }
 
-/// Names an operation by its counter and the first four bytes of its actor.
+/// Identifies an operation by its counter and the first four bytes of its actor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, minicbor::Encode, minicbor::Decode)]
 pub(super) struct ShortId {
     #[n(0)]
@@ -81,16 +81,16 @@ impl ShortId {
     }
 }
 
-/// A decision about a conflict. It covers only what is in the causal past of the change that carries it.
+/// A conflict resolution. It covers only the causal past of the change that carries it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, minicbor::Encode, minicbor::Decode)]
 pub(super) enum Settlement {
-    /// The document stays, although it was deleted concurrently with an edit.
+    /// Keep the document, although it was deleted concurrently with an edit.
     #[n(0)]
     Document,
-    /// The list or text stays as it is shown.
+    /// Keep the list or text as it is shown.
     #[n(1)]
     Sequence(#[n(0)] ShortId),
-    /// The hidden value is discarded, with the edits in it.
+    /// Discard the hidden value and the edits in it.
     #[n(2)]
     Discard(#[n(0)] ShortId),
 }

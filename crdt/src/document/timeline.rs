@@ -1,8 +1,7 @@
-//! A document's changes in causal order, and earlier states of it by hash or by claimed time.
+//! Document history: changes in causal order, and lookup of earlier versions by hash or timestamp.
 //!
-//! Promises: order and selection follow from the set of changes alone, so every node that has the same
-//! changes answers alike. Times are what authors claim: they select, they never order. Leaves out the
-//! bytes and signatures of changes, which the store has.
+//! Results depend only on the set of changes, so nodes with the same changes agree. Timestamps are claimed by authors;
+//! they are used to select changes, never to order them. The bytes and signatures of changes are in the store.
 
 pub use super::index::PastChange;
 
@@ -10,36 +9,35 @@ use super::Document;
 use super::read::ReadError;
 use crate::id::{Actor, ChangeHash};
 
-/// Fewest hex digits that stand for a whole hash.
+/// Minimum number of hex digits in a hash prefix.
 const PREFIX_DIGITS_MIN: usize = 4;
-/// Most candidates named for an ambiguous prefix.
+/// Maximum number of candidates reported for an ambiguous prefix.
 const CANDIDATES_MAX: usize = 8;
 
-/// Why a text names no heads of a document.
+/// Error in resolving a hash or hash prefix to a change.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HeadsFault {
-    /// It is no hash in hex, and no beginning of one.
+    /// The string is not a hex hash or hash prefix.
     #[error("{0:?} is not a change hash; give at least {PREFIX_DIGITS_MIN} hex digits")]
     NotAHash(String),
-    /// No change begins with it.
+    /// No change has this prefix.
     #[error("the document has no change {0}")]
     Unknown(String),
-    /// Several changes begin with it.
+    /// Several changes have this prefix.
     #[error("several changes of the document begin with {digits}")]
     Ambiguous {
-        /// What was asked for.
+        /// The requested prefix.
         digits: String,
-        /// Some of them.
+        /// Some of the matching hashes.
         candidates: Vec<ChangeHash>,
     },
 }
 
 impl Document {
-    /// The changes that these texts stand for: hashes in hex, or unique beginnings of at least four
-    /// digits. Sorted and distinct.
+    /// Resolves hex hashes, or unique prefixes of at least four digits, to sorted and distinct change hashes.
     ///
     /// # Errors
-    /// [`HeadsFault`] of the first text that stands for none or for several.
+    /// [`HeadsFault`] for the first string that is invalid, or matches no change or several.
     pub fn heads_named<'a>(
         &self,
         texts: impl IntoIterator<Item = &'a str>,
@@ -65,13 +63,13 @@ impl Document {
         }
     }
 
-    /// Heads of the document as of a time, by the claims of its authors: of the largest part of its
-    /// history in which every change claims a time up to this one. Empty when no change does.
+    /// Returns the document's heads as of a time, according to the authors' timestamps: the heads of the largest
+    /// causally closed set of changes with timestamps up to `time_seconds`. Empty if there is no such change.
     pub fn heads_up_to(&self, time_seconds: i64) -> Vec<ChangeHash> {
         self.index.heads_up_to(time_seconds)
     }
 
-    /// The earliest time that any change claims, in seconds since 1970.
+    /// The earliest timestamp of any change, in seconds since 1970.
     pub fn earliest_claim(&self) -> Option<i64> {
         self.index.earliest_claim()
     }
@@ -81,14 +79,13 @@ impl Document {
         self.index.all_actors()
     }
 
-    /// One change of the document.
+    /// Looks up one change by hash.
     pub fn change(&self, hash: &ChangeHash) -> Option<PastChange> {
         self.index.past_change(hash)
     }
 
-    /// The changes of the document, or those in and below the heads `at`: newest first, so that each
-    /// comes before everything it rests on. Changes that do not rest on each other are ordered by how
-    /// much they rest on, then by hash.
+    /// Returns all changes, or only the heads `at` and their ancestors, newest first. They are sorted by descending
+    /// depth (`step`) and then hash, so each change precedes its ancestors.
     ///
     /// # Errors
     /// [`ReadError::UnknownHead`].
@@ -115,7 +112,7 @@ mod tests {
         (change.chunk.hash, change.bytes)
     }
 
-    /// Two changes by actor 1 at 10 and 30; beside the second one by actor 2, whose clock is behind.
+    /// Actor 1 writes at times 10 and 30. Actor 2, whose clock is behind, writes concurrently with the second change.
     fn branched() -> (Document, [ChangeHash; 3]) {
         let mut here = Document::new();
         let (first, bytes) = set(&mut here, 1, 10, "a");

@@ -1,9 +1,9 @@
-//! What a change did, for people: its operations as sets, removals, increments and insertions.
+//! Human-readable change descriptions: a change's operations as sets, removals, increments and insertions.
 //!
-//! Promises: work bounded by [`TOLD_OPS_MAX`] operations a change, whatever a change holds; what a
-//! change makes and fills is told as one value. Places in lists are those of the document as it is now,
-//! since a position says nothing by itself; what has no place any more is told of its list. Leaves out
-//! whether an operation still shows.
+//! At most [`TOLD_OPS_MAX`] operations per change are processed. An object that a change creates and fills is described
+//! as one value. List positions refer to the current document, since a position alone identifies nothing. An operation
+//! on an element that no longer exists is reported at its list. Descriptions do not indicate whether an operation's
+//! result is still visible.
 
 mod draft;
 
@@ -20,31 +20,31 @@ use crate::chunk::{Action, ChangeChunk, Key, OpId, Operation, Scalar};
 use crate::id::Actor;
 use draft::{Drafts, Spot, Value};
 
-/// Operations of one change that are told. Past it their number is.
+/// Maximum number of operations described per change. The rest are only counted.
 pub const TOLD_OPS_MAX: usize = 1_000;
-/// Bytes of places that are told at once. Past them only the number of a change's operations is, and nothing of the
-/// changes after it.
+/// Maximum total pointer size in bytes for one call. Beyond it, the change's remaining operations are only counted and
+/// later changes are left out.
 const TOLD_PLACES_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Longest list in which places are looked up.
+/// Maximum length of a list in which element positions are looked up.
 const PLACES_MAX: usize = 10_000;
 
-/// One thing that a change did.
+/// Description of one operation in a change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Told {
-    /// Where: of an insertion, the list it went into.
+    /// Location of the operation. For an insertion, this is the list.
     pub pointer: Pointer,
-    /// What.
+    /// The action performed.
     pub deed: Deed,
-    /// The place is not in the document any more; the pointer is the nearest thing that has one.
+    /// True if the location no longer exists in the document. The pointer is then the closest available location.
     pub gone: bool,
 }
 
-/// What a change did at one place.
+/// The action of a change at one location.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Deed {
-    /// Put a value there.
+    /// Set a value.
     Set(Json),
-    /// Took the value away.
+    /// Removed the value.
     Remove,
     /// Added to a counter.
     Increment(i64),
@@ -52,25 +52,25 @@ pub enum Deed {
     Insert(Json),
     /// Inserted characters into a text.
     InsertText(String),
-    /// Removed so many characters of a text.
+    /// Removed this many characters from a text.
     RemoveText(usize),
 }
 
-/// What one change did.
+/// Description of one change.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Telling {
-    /// In the order of its operations.
+    /// The described operations, in order.
     pub told: Vec<Told>,
-    /// Operations that are not told, since there are too many.
+    /// Number of operations left out because of the limits.
     pub omitted: usize,
 }
 
 impl Document {
-    /// What each of these changes did, which must be changes of this document: of the first ones, where the places they
-    /// wrote to are so long that not all have room.
+    /// Describes each of `changes`, which must belong to this document. If the pointers exceed the size limit, only the
+    /// first changes are described.
     ///
     /// # Errors
-    /// [`ReadError`] when one of them is no change, or automerge fails.
+    /// [`ReadError`] if an input is not a valid change, or automerge fails.
     pub fn tell(&self, changes: &[&[u8]]) -> Result<Vec<Telling>, ReadError> {
         self.viewed(None, |view| {
             let mut places =
@@ -92,22 +92,22 @@ impl Document {
 /// Counter and actor of an operation.
 type Id = (u64, Actor);
 
-/// Where an object lies.
+/// Current location of an object.
 #[derive(Clone)]
 struct Place {
     pointer: Pointer,
     kind: Kind,
     gone: bool,
-    /// The object, with those that read as one with it.
+    /// The object and any others that merge into one with it.
     copies: Vec<ObjId>,
 }
 
-/// Where objects and elements lie now, looked up once.
+/// Cache of the current locations of objects and elements.
 struct Places<'a> {
     document: &'a Document,
     view: &'a View<'a, automerge::Automerge>,
     objects: BTreeMap<Id, Place>,
-    /// Of each list, the positions of its elements by the operations that inserted them.
+    /// For each list, the position of each element, keyed by the operation that inserted it.
     lists: BTreeMap<Vec<ObjId>, BTreeMap<OpRef, usize>>,
 }
 
@@ -153,7 +153,7 @@ impl Places<'_> {
         Ok(place)
     }
 
-    /// The position of a list's element, if it is still there.
+    /// The current position of a list element. `None` if it was removed or the list is too long.
     fn position(&mut self, list: &Place, element: OpRef) -> Result<Option<usize>, AutomergeError> {
         if !self.lists.contains_key(&list.copies) && self.view.length(&list.copies)? <= PLACES_MAX {
             let elements = self.view.insertions(&list.copies)?.into_iter().enumerate();
@@ -181,14 +181,14 @@ fn tell(places: &mut Places<'_>, bytes: &[u8]) -> Result<Telling, AutomergeError
     Ok(teller.end((chunk.ops - told_ops) as usize))
 }
 
-/// What was found of a change so far; a value may still be filled by later operations.
+/// Builds the description of one change. Later operations may still fill in a value that was already listed.
 struct Teller<'a, 'b> {
     places: &'a mut Places<'b>,
     /// The change's actors, its own first.
     actors: &'a [Actor],
     drafts: Drafts,
     told: Vec<(Told, Option<usize>)>,
-    /// Bytes of the places in it.
+    /// Total size in bytes of the pointers so far.
     places_bytes: usize,
 }
 
@@ -217,7 +217,7 @@ impl Teller<'_, '_> {
         Ok(())
     }
 
-    /// Into a value that this change made.
+    /// Applies an operation to a value that this change created.
     fn fill(&mut self, holder: usize, own: u64, op: &Operation<'_, '_>) {
         let value = value_of(op.action);
         let key = match op.key {
@@ -243,7 +243,7 @@ impl Teller<'_, '_> {
         };
         if op.insert {
             let draft = value_of(op.action).map(|value| self.drafts.make(own.0, value));
-            // What the list lost again is told all the same, of the list itself.
+            // An insertion is reported at the list, even if the element was later removed.
             let told = Told { pointer, deed: Deed::Insert(Json::Null), gone: place.gone };
             self.push(told, draft);
         } else {
@@ -272,14 +272,14 @@ impl Teller<'_, '_> {
         let again = last.is_some_and(|last| {
             draft.is_some() && last.pointer == pointer && matches!(last.deed, Deed::Set(_) | Deed::Remove)
         });
-        // Of several values that one change puts at one place, the last stays.
+        // If one change writes several values at one location, report only the last.
         if again {
             self.told.pop();
         }
         self.push(Told { pointer, deed, gone }, draft);
     }
 
-    /// Characters one by one become stretches.
+    /// Coalesces single-character operations into spans.
     fn in_text(&mut self, place: &Place, op: &Operation<'_, '_>) {
         let last = self.told.last_mut().map(|(told, _)| told).filter(|told| told.pointer == place.pointer);
         match (op.action, last.map(|told| &mut told.deed)) {
@@ -317,7 +317,7 @@ impl Teller<'_, '_> {
     }
 }
 
-/// The value that an operation puts somewhere; none for what only changes or removes one.
+/// The value that an operation writes; `None` for a deletion or increment.
 fn value_of(action: Action<'_>) -> Option<Value> {
     match action {
         Action::Put(scalar) => Some(Value::Scalar(json(scalar))),

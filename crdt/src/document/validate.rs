@@ -1,10 +1,10 @@
-//! The validator: whether a change makes sense on top of its causal past.
+//! The validator, which checks a change against its causal past.
 //!
-//! Promises: the verdict is a function of the change and its causal past alone, so every node gives
-//! the same one in any order of arrival; what it accepts, automerge applies in every causal order
-//! and batch to one document whose file loads. Each rule has a [`PoisonReason`].
+//! The verdict depends only on the change and its causal past, so all nodes agree regardless of arrival order.
+//! Automerge can apply the accepted changes in any causal order and batching, and the result is always the same
+//! document, with a loadable file. Each rule has a [`PoisonReason`].
 //!
-//! Leaves out: rules that need no past (`chunk`, `canonical`), and how much of a document a node builds (`room`).
+//! Stateless rules are in `chunk` and `canonical`, and document size limits are in `room`.
 
 use super::apply::PoisonReason;
 use super::digest;
@@ -15,7 +15,7 @@ use super::tag::Tag;
 use crate::chunk::{Action, ChangeChunk, Key, OpId, Operation, Operations, OtherForm, Scalar};
 use crate::limits::{COUNTER_START_MAX, COUNTER_STEP_MAX, DOCUMENT_DEPTH_MAX, OP_COUNTER_MAX};
 
-/// Checks a change, given what was parsed of its bytes, and adds it to the index, or leaves the index as it was.
+/// Validates a parsed change and adds it to the index. On failure the index is unchanged.
 pub(super) fn admit(index: &mut Index, chunk: &ChangeChunk, bytes: &[u8]) -> Result<(), PoisonReason> {
     let dependencies = &chunk.dependencies;
     if let Some(missing) = dependencies.iter().find(|hash| !index.can_follow(hash)) {
@@ -24,7 +24,7 @@ pub(super) fn admit(index: &mut Index, chunk: &ChangeChunk, bytes: &[u8]) -> Res
     // A retired actor's change adds nothing to a past that includes the horizon.
     let clock = index.past(dependencies);
     if index.base().is_some_and(|base| !clock.includes(&base.horizon)) {
-        // Not a verdict: an older snapshot, or the whole history, decides.
+        // This rejection is not final: an older snapshot, or the whole history, decides.
         return Err(PoisonReason::Dependency(index.node(0).hash));
     }
     let start_op = check_place(index, chunk)?;
@@ -52,14 +52,14 @@ pub(super) fn admit(index: &mut Index, chunk: &ChangeChunk, bytes: &[u8]) -> Res
     Ok(())
 }
 
-/// Of a change that passed [`super::canonical`] nothing is.
+/// Never reached for a change that passed [`super::canonical`].
 fn malformed(_: OtherForm) -> PoisonReason {
     PoisonReason::Malformed
 }
 
-/// The change's place in its actor's run and among the counters, and its first counter.
+/// Checks a change's sequence number and operation counters, and returns its first counter.
 fn check_place(index: &Index, change: &ChangeChunk) -> Result<u32, PoisonReason> {
-    // None and the first, or exactly one and the next.
+    // An actor's first change depends on none of its own changes. A later one depends on exactly the previous one.
     let own = index.own_seqs(change.actor, &change.dependencies);
     let follows = match own.as_slice() {
         [] => change.seq == 1,
@@ -85,10 +85,10 @@ struct Checker<'a> {
     index: &'a mut Index,
     clock: &'a Clock,
     actor: ActorRef,
-    /// The actors the change lists, in its order; none for one that wrote nothing here.
+    /// The change's actor list, in order; `None` for an actor that has not written to this document.
     actors: Vec<Option<ActorRef>>,
     start_op: u32,
-    /// Place of the change's first operation, known from the first one on.
+    /// Position in the index of the change's first operation. Set when that operation is checked.
     first: Option<OpRef>,
 }
 
@@ -143,7 +143,7 @@ impl Checker<'_> {
         self.index.made(op).filter(|_| !self.index.is_stub(op)).ok_or(PoisonReason::UnknownObject)
     }
 
-    /// The key as the index names it.
+    /// Validates an operation's key and converts it to the index's form.
     fn key(
         &mut self,
         op: &Operation<'_, '_>,
@@ -166,7 +166,7 @@ impl Checker<'_> {
         }
     }
 
-    /// Returns the value that the operation found there before this change, or [`NONE`].
+    /// Validates the predecessors. Returns the value at the key before this change, or [`NONE`].
     fn check_predecessors(
         &mut self,
         op: &Operation<'_, '_>,
@@ -182,7 +182,7 @@ impl Checker<'_> {
         let mut counters = 0;
         let (mut last, mut replaced) = (None, NONE);
         for id in op.predecessors {
-            // They are in order, so equal ones lie side by side.
+            // Predecessors are sorted, so duplicates are adjacent.
             if last == Some(id) || id.counter >= u64::from(counter) {
                 return Err(PoisonReason::Predecessor);
             }
@@ -217,7 +217,7 @@ fn within(number: i64, bound: i64) -> bool {
     number.unsigned_abs() <= bound.unsigned_abs()
 }
 
-/// What an action does, and what it makes.
+/// Validates an action. Returns its effect and the kind of object it creates, if any.
 fn effect(action: Action<'_>) -> Result<(Effect, Option<Kind>), PoisonReason> {
     match action {
         Action::MakeMap => Ok((Effect::Make, Some(Kind::Map))),
@@ -236,7 +236,7 @@ fn effect(action: Action<'_>) -> Result<(Effect, Option<Kind>), PoisonReason> {
     }
 }
 
-/// A text takes insertions of one character and deletions, so that its positions are characters.
+/// A text allows only single-character insertions and deletions, so that its positions count characters.
 fn check_text(op: &Operation<'_, '_>, effect: Effect) -> Result<(), PoisonReason> {
     let fits = match op.action {
         Action::Put(Scalar::Text(text)) => op.insert && text.chars().count() == 1,

@@ -1,9 +1,7 @@
-//! Writes values into an open transaction: whole ones, and differences between what a client read
-//! and what it wants.
+//! Writes to an open transaction: whole values, or the difference between the version a client read and its new one.
 //!
-//! Promises: what the client did not change is not touched, so concurrent work of others stays;
-//! a member keeps its identity as long as its kind stays, and a list element as long as it is the same
-//! record. Nothing here commits.
+//! Values that the client did not change are not touched, so concurrent edits are preserved. A field keeps its object
+//! identity as long as its type is unchanged, and a list element as long as it is the same record. The caller commits.
 
 mod list;
 mod sequence;
@@ -24,14 +22,14 @@ use super::read::{Entry, Node, View};
 use super::tag::{Settlement, Tag};
 use crate::limits::{CHANGE_BYTES_MAX, CHANGE_OPS_MAX, COUNTER_STEP_MAX};
 
-/// Why writing stopped. The transaction must then be rolled back.
+/// Reason why a write failed. The transaction must then be rolled back.
 #[derive(Debug)]
 pub(super) enum WriteError {
     /// More operations or bytes than one change may have.
     TooLarge,
-    /// A counter would start or move farther than allowed.
+    /// A counter's initial value or increment is out of range.
     CounterOverflow,
-    /// Automerge refuses what should be possible.
+    /// Automerge rejected an operation that should be valid.
     Automerge,
 }
 
@@ -45,13 +43,13 @@ type Written = Result<(), WriteError>;
 
 /// A place that holds, or may hold, a value.
 pub(super) enum Slot {
-    /// A member of one map, or of concurrent ones with the winner first.
+    /// A field of one map, or of concurrent maps with the winner first.
     Member { maps: Vec<ObjId>, key: String },
     /// An element of a list, or of its copies, by the position at which it is shown.
     Element { lists: Vec<ObjId>, position: usize },
 }
 
-/// Where a new value goes.
+/// Destination of a new value.
 enum Target<'a> {
     Member(&'a ObjId, &'a str),
     Element(&'a ObjId, usize),
@@ -61,14 +59,14 @@ enum Target<'a> {
 pub(super) struct Writer<'a, 'd> {
     pub(super) tx: &'a mut Transaction<'d>,
     pub(super) scope: &'a Scope<'a>,
-    /// What the client read, if not the present document.
+    /// The version that the client read, if it is not the current one.
     pub(super) base: Option<&'a Scope<'a>>,
     /// Bytes of values written so far: a lower bound of the change's size.
     pub(super) value_bytes: usize,
-    /// What was written into members of maps.
+    /// The recorded operations on map fields.
     pub(super) made: Made,
     pub(super) tag: Tag,
-    /// Whether a conflict was settled, which takes a change even without operations.
+    /// Set when a conflict was settled, which needs a change even if there are no operations.
     pub(super) settles: bool,
 }
 
@@ -86,7 +84,7 @@ impl<'d> Writer<'_, 'd> {
         self.settles = true;
     }
 
-    /// What a pointer leads to, in order to write into it.
+    /// Looks up the node at `pointer` for writing, and discards equal hidden objects along the path.
     pub(super) fn enter(&mut self, pointer: &Pointer) -> Result<Option<Node>, WriteError> {
         let mut node = self.view().root().node;
         for step in pointer.steps() {
@@ -97,7 +95,8 @@ impl<'d> Writer<'_, 'd> {
         Ok(Some(node))
     }
 
-    /// A hidden object that equals the shown one is no conflict, and must not become one when the shown one is edited.
+    /// Discards hidden objects that equal the visible one. They are not a conflict, and must not become one when the
+    /// visible object is edited.
     fn discard_equal_rivals(&mut self, entry: &Entry) -> Written {
         let scope = self.scope;
         for (rival, _) in entry.rivals.iter().filter(|(rival, _)| !rival.objects().is_empty()) {
@@ -109,19 +108,19 @@ impl<'d> Writer<'_, 'd> {
         Ok(())
     }
 
-    /// Makes the document what the client wants.
+    /// Updates the document to match `wanted`.
     pub(super) fn change_root(&mut self, wanted: &BTreeMap<String, Json>) -> Written {
         let read = self.base_view().root().node;
         self.change_map(Some(read.objects()), &[automerge::ROOT], wanted)
     }
 
-    /// Removes every member of the root.
+    /// Removes every root field.
     pub(super) fn clear(&mut self) -> Written {
         let keys = self.view().live_members(&[automerge::ROOT])?.into_keys();
         keys.into_iter().try_for_each(|key| self.remove_member(&[automerge::ROOT], &key))
     }
 
-    /// Makes the maps at a place what the client wants, given what it read there.
+    /// Applies the difference between the maps that the client read (`base`) and `target` to the `present` maps.
     fn change_map(
         &mut self,
         base: Option<&[ObjId]>,
@@ -141,14 +140,14 @@ impl<'d> Writer<'_, 'd> {
             match target.get(key) {
                 Some(wanted) => self.change(&slot, base, now, wanted)?,
                 None if self.is_unchanged(base, now)? => self.remove_member(present, key)?,
-                // Somebody has written there since the client read it.
+                // Another write has changed the field since the client read it.
                 None => {}
             }
         }
         Ok(())
     }
 
-    /// Makes the value at a place what the client wants, given what it read there.
+    /// Applies the difference between the value that the client read (`base`) and `wanted` to the current value.
     pub(super) fn change(
         &mut self,
         slot: &Slot,
@@ -179,7 +178,8 @@ impl<'d> Writer<'_, 'd> {
                 Some(Node::Scalar(Json::Counter(present))),
             ) if *wanted != read => {
                 check_step(wanted.checked_sub(read))?;
-                // Increments since the client read stay. Where somebody set the counter meanwhile, those since then.
+                // Preserve increments made since the client's read or, if the counter has been set since, those after
+                // that write.
                 let set = self.base.zip(now).and_then(|(base, now)| {
                     base.op(&now.id).filter(|op| base.is_declared(*op) && !base.includes(base.change(*op)))
                 });
@@ -245,7 +245,7 @@ impl<'d> Writer<'_, 'd> {
         Ok(())
     }
 
-    /// Puts a whole value at a place, in place of every value there.
+    /// Writes a whole value, replacing every value at the slot.
     pub(super) fn replace(&mut self, slot: &Slot, value: &Json) -> Written {
         if !value.counters_fit() {
             return Err(WriteError::CounterOverflow);
@@ -272,7 +272,7 @@ impl<'d> Writer<'_, 'd> {
         self.place(&target, value)
     }
 
-    /// Removes a member from every one of concurrent maps.
+    /// Removes a field from each of the concurrent maps.
     pub(super) fn remove_member(&mut self, maps: &[ObjId], key: &str) -> Written {
         for map in maps {
             self.on_member(map, key, OpType::Delete, |tx| tx.delete(map, key))?;
@@ -280,7 +280,7 @@ impl<'d> Writer<'_, 'd> {
         Ok(())
     }
 
-    /// Writes one operation on a member, and notes it.
+    /// Writes one operation on a field and records it.
     fn on_member<T>(
         &mut self,
         map: &ObjId,
@@ -294,20 +294,20 @@ impl<'d> Writer<'_, 'd> {
         }
         let before = self.tx.pending_ops();
         let written = write(self.tx)?;
-        // Automerge leaves out what changes nothing.
+        // Automerge skips operations that change nothing.
         if self.tx.pending_ops() > before {
             self.made.note(map, key, action, &values);
         }
         Ok(written)
     }
 
-    /// Whether a value is still what the client read.
+    /// Returns true if the value still equals the one that the client read.
     fn is_unchanged(&self, base: Option<&Entry>, now: Option<&Entry>) -> Result<bool, WriteError> {
         let Some((base, now)) = base.zip(now) else { return Ok(false) };
         Ok(self.base.is_none() || self.base_view().json(&base.node)? == self.view().json(&now.node)?)
     }
 
-    /// Writes a whole value. Recursion is bounded by the depth of the value, checked before.
+    /// Writes a whole value. Recursion is bounded by its depth, which was already checked.
     fn place(&mut self, target: &Target<'_>, value: &Json) -> Written {
         self.charge(value)?;
         match value {
@@ -370,7 +370,8 @@ impl<'d> Writer<'_, 'd> {
     }
 }
 
-/// A value to write between `old` and `new`, where automerge might take them for equal and write no new value.
+/// Returns an intermediate value to write between `old` and `new` if automerge might consider them equal and skip the
+/// write.
 pub(super) fn stopgap(old: &Json, new: &Json) -> Option<Json> {
     match (old, new) {
         (Json::Null, Json::Null) => Some(Json::Bool(false)),

@@ -9,18 +9,19 @@ use crate::document::pointer::Pointer;
 use crate::document::read::{Crashed, View};
 use crate::document::tag::{Intent, Settlement};
 
-/// Most versions of the document, and most deletions, that the conflict lists.
+/// Maximum number of document versions, and of deletions, that the conflict lists.
 pub(super) const VERSIONS_MAX: usize = 16;
 
-/// The latest deletions, and each actor's last edit made without knowledge of them.
+/// A deletion conflict: the latest deletions, and each actor's last edit that had not seen them.
 pub(in crate::document) struct Revival {
     deletions: Vec<NodeRef>,
     edits: Vec<NodeRef>,
-    /// Whether the fields were removed, by a deletion itself or by creating the document again.
+    /// True if the fields were removed, either by a deletion or by recreating the document.
     is_cleared: bool,
 }
 
-/// Of each actor's changes that the deletions had not seen: the first, and the last that had seen no deletion either.
+/// For each actor, looks at the changes that the deletions had not seen. Returns the first of them, and the last that
+/// is concurrent with all the deletions.
 fn after_deletions(scope: &Scope<'_>, deletions: &[NodeRef]) -> Vec<[Option<NodeRef>; 2]> {
     let (index, deleted) = (scope.index, scope.index.clock(deletions.iter().copied()));
     let is_unaware = |change: &NodeRef| !deletions.iter().any(|deletion| scope.knows(*change, *deletion));
@@ -45,7 +46,7 @@ impl Revival {
         self.edits
     }
 
-    /// None unless the conflict is open.
+    /// Returns the conflict, or `None` unless it is open.
     pub(in crate::document) fn find(scope: &Scope<'_>) -> Option<Self> {
         let index = scope.index;
         let mut deletions = scope.latest(index.deletions().collect());
@@ -74,7 +75,7 @@ impl Revival {
         (!edits.is_empty()).then_some(Self { deletions, edits, is_cleared })
     }
 
-    /// The document as it is shown; where fields were removed, as each editor left it; and the deletions.
+    /// Builds the conflict: the visible document, each editor's version if the fields were removed, and the deletions.
     pub(super) fn conflict(&self, view: &View<'_, automerge::Automerge>) -> Result<Conflict, Crashed> {
         let shown = view.json(&view.root().node)?;
         let (mut bytes, mut omitted) = (shown.weight(), self.deletions.len().saturating_sub(VERSIONS_MAX));

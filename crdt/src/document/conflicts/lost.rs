@@ -9,18 +9,18 @@ use crate::document::json::Json;
 use crate::document::read::{Entry, Node, Values, View};
 use crate::document::tag::Settlement;
 
-/// A value that was removed or replaced without knowledge of some changes to it.
+/// A value that was removed or replaced concurrently with changes to it.
 pub(in crate::document) struct Lost {
     pub(in crate::document) value: OpRef,
     pub(super) removal: OpRef,
-    /// The last of each actor.
+    /// Each actor's last such change.
     pub(super) changes: Vec<NodeRef>,
     /// The value with those changes.
     pub(super) node: Node,
 }
 
 impl<R: ReadDoc> View<'_, R> {
-    /// What is shown at a place with these live values, and what was lost there and is not settled.
+    /// Given the live values at a place, returns the visible entry and the lost values that are not settled.
     pub(in crate::document) fn examine(&self, places: &[Place], live: Values) -> (Option<Entry>, Vec<Lost>) {
         let (scope, index) = (self.scope, self.scope.index);
         let merged = scope.merge(places, live);
@@ -39,7 +39,7 @@ impl<R: ReadDoc> View<'_, R> {
                 continue;
             }
             let mut changes: Vec<NodeRef> = scope.last_edits(value).collect();
-            // One side added and removed what the other side added. Nothing says which came last.
+            // Both sides added the value and one then removed it. The removal and the other addition are unordered.
             if changes.is_empty() && merged.entry.is_none() && !scope.is_initial(value) {
                 changes.push(scope.change(value));
             }
@@ -54,7 +54,7 @@ impl<R: ReadDoc> View<'_, R> {
         (merged.entry, lost)
     }
 
-    /// Whether somebody who had seen the change discarded the value, wrote the place, or deleted the document.
+    /// Returns true if a writer that had seen `change` discarded the value, wrote to the place or deleted the document.
     fn is_accepted(&self, places: &[Place], value: OpRef, change: NodeRef) -> bool {
         let (scope, index) = (self.scope, self.scope.index);
         let clock = scope.clock(change);

@@ -15,34 +15,34 @@ use crate::document::read::{Crashed, Node, View};
 use crate::document::record;
 use crate::document::tag::{Intent, Settlement};
 
-/// Removed elements of one list that are compared with the shown ones. Past that, lost edits are listed without the
-/// comparison, and moves are not recognised.
+/// Maximum number of removed elements per list to compare with the visible ones. Beyond it, lost edits are listed
+/// without the comparison, and moves are not recognised.
 const COMPARED_MAX: usize = 1_000;
 
-/// Something that the list or text could be instead of what is shown.
+/// An alternative to the visible list or text.
 pub(in crate::document) struct Alternative {
-    /// The change that asks for it.
+    /// The change that the alternative comes from.
     pub(super) change: NodeRef,
-    /// The change that it lost against.
+    /// The change that it lost to.
     pub(super) winner: NodeRef,
     proposal: Proposal,
 }
 
 enum Proposal {
-    /// A removed element comes back at this position.
+    /// Restore a removed element at this position.
     Insert(usize, Node),
-    /// A moved element gets the edits made at its old position.
+    /// Give a moved element the edits made at its old position.
     Replace(usize, Node),
-    /// An element goes, since it was also removed, or also written elsewhere.
+    /// Remove an element that was concurrently removed or written elsewhere.
     Remove(usize),
-    /// The version that the change left.
+    /// Use the whole version as of the change.
     Version,
 }
 
 #[derive(Default)]
 pub(in crate::document) struct Findings {
     pub(in crate::document) alternatives: Vec<Alternative>,
-    /// What was lost at the shown elements, by position.
+    /// Lost values at the visible elements, by position.
     pub(in crate::document) lost: BTreeMap<usize, Vec<Lost>>,
 }
 
@@ -100,7 +100,7 @@ impl<R: ReadDoc> View<'_, R> {
                 let winner = self.scope.change(removal);
                 for change in changes.into_iter().filter(|change| is_open(&[*change, winner])) {
                     let value = compared.next().map(|_| self.json(&node)).transpose()?;
-                    // Only an element that the editor had not seen can be the same one, moved.
+                    // The moved element must be one that the editor had not seen.
                     let is_new = |at: &usize| {
                         shown[*at]
                             .places
@@ -136,7 +136,7 @@ impl<R: ReadDoc> View<'_, R> {
         Ok(findings)
     }
 
-    /// Shown elements that were replaced and removed concurrently, or that may be in the list twice.
+    /// Finds visible elements that were concurrently replaced and removed, or that may be duplicates.
     fn doubtful_elements(
         &self,
         lists: &[ObjId],
@@ -163,7 +163,7 @@ impl<R: ReadDoc> View<'_, R> {
                     doubt(position, removal);
                 }
             }
-            // One side replaced a value by the one that the other side added next to it.
+            // One side overwrote an element with the same value that the other side inserted next to it.
             let neighbour = position.checked_sub(1).filter(|at| {
                 items[*at] == items[position] && index.op(ops[*at]).insert != index.op(op).insert
             });
@@ -183,7 +183,8 @@ impl<R: ReadDoc> View<'_, R> {
         Ok(found)
     }
 
-    /// Of an element that several changes deleted: those that inserted it again where another one did not.
+    /// For an element that several changes deleted, finds the moves (reinsertions) that a concurrent deleter did not
+    /// make.
     fn disputed_moves(
         &self,
         ops: &[OpRef],
@@ -219,8 +220,8 @@ impl<R: ReadDoc> View<'_, R> {
         Ok(found)
     }
 
-    /// The latest writers, if the merge may be wrong: the search for copies gave up, or they all declared one version by
-    /// different steps and another one is shown.
+    /// Returns two of the latest edits if the merge may be wrong: either the search for copies hit its work limit, or
+    /// all writers declared the same version by different steps and the merge shows another.
     fn missed_version(
         &self,
         node: &Node,
@@ -258,7 +259,7 @@ impl<R: ReadDoc> View<'_, R> {
         self.within(&self.scope.after(change)).json(node)
     }
 
-    /// The whole list or text, as an alternative would have it.
+    /// Builds the whole list or text with an alternative applied.
     pub(super) fn proposed(
         &self,
         node: &Node,

@@ -1,4 +1,4 @@
-//! From an edit to its change: one transaction, its limits, and the way back.
+//! Turns an edit into a change: the automerge transaction, its limit checks, and rollback.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU64;
@@ -17,31 +17,32 @@ use crate::document::{DELETION_MESSAGE, Document, PoisonReason, bridge};
 use crate::id::ChangeHash;
 use crate::limits::OP_COUNTER_MAX;
 
-/// How a written transaction ends.
+/// Action that ends a transaction.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Finish {
     Commit,
-    /// Only whether the edit changes anything was asked.
+    /// Dry run, to find out whether the edit changes anything.
     Rollback,
 }
 
-/// What an edit starts from.
+/// Starting state of an edit.
 #[derive(Clone, Copy)]
 pub(super) struct Start<'a> {
-    /// What the client read, if not the present document.
+    /// Heads that the client read, if they differ from the current ones.
     pub(super) base: Option<&'a [ChangeHash]>,
-    /// Whether every member of the root is removed first.
+    /// True if every root field is removed first.
     pub(super) clears: bool,
 }
 
-/// An edit that changes the document; without its change when it was only tried.
+/// Result of an edit that changes the document. `change` is `None` after a dry run.
 pub(super) struct Outcome {
     pub(super) change: Option<LocalChange>,
     pub(super) created: bool,
 }
 
 impl Document {
-    /// Writes the edit into a transaction and ends it as told. None when nothing changes.
+    /// Writes the edit in a transaction, then commits or rolls back according to `finish`. Returns `None` if nothing
+    /// changes.
     pub(super) fn attempt(
         &mut self,
         commit: Commit<'_>,
@@ -87,13 +88,13 @@ impl Document {
                 return Err(outcome.err().unwrap_or(EditError::Exhausted));
             }
         };
-        // A document comes into being, or is gone, even by an edit that changes no member.
+        // Creating or deleting a document needs a change even if no field changes.
         let exists_after = !matches!(edit, Edit::Remove);
         if ops == 0 && exists == exists_after && !settles {
             tx.rollback();
             return Ok(None);
         }
-        // A change without operations is charged for one.
+        // An empty change counts as one operation.
         if ops.max(1) as u64 > room {
             tx.rollback();
             return Err(EditError::Exhausted);
@@ -123,8 +124,8 @@ impl Document {
         Ok(Some(Outcome { change: Some(change), created }))
     }
 
-    /// The bytes of a change just committed, entered into the index; or the change taken back,
-    /// since nothing leaves this node that others would refuse. `expected` is the change, if it is known.
+    /// Validates and indexes the change just committed, and returns its bytes. An invalid change is rolled back, so
+    /// that this node never sends one that peers would reject. `expected` is the precomputed change, if any.
     fn export(
         &mut self,
         commit: Commit<'_>,
@@ -158,7 +159,7 @@ impl Document {
         catch_unwind(AssertUnwindSafe(|| self.automerge.get_change_by_hash(hash))).ok()?
     }
 
-    /// Writes empty changes over subsets of the heads until one change can have all as dependencies: the change of `edit`.
+    /// Writes empty merge changes until the change for `edit` can depend on all remaining heads.
     pub(super) fn merge_heads(
         &mut self,
         commit: Commit<'_>,
@@ -166,7 +167,7 @@ impl Document {
     ) -> Result<Vec<LocalChange>, EditError> {
         let mut merges = Vec::new();
         while self.index.heads_count() > MERGED_HEADS_MAX {
-            // A full document has room for nothing but its deletion, of which they are part then.
+            // A full document accepts only deletions, so the merge changes must be marked as deletions too.
             let deletes = matches!(edit, Edit::Remove) && self.room.left_in(&self.index, false) == 0;
             let tip = self.index.tip(commit.actor);
             let mut dependencies: BTreeSet<ChangeHash> =
@@ -201,14 +202,14 @@ impl Document {
         Ok(merges)
     }
 
-    /// Operation counters left, the next change's first included.
+    /// Number of operation counters left, including the next change's first.
     fn counters_left(&self) -> u64 {
         let used = self.index.heads_max_op();
         OP_COUNTER_MAX.saturating_sub(u64::from(used) + 1)
     }
 
-    /// Builds the document anew without its last changes. Only for the rare edit that turned out
-    /// too large after automerge had encoded it.
+    /// Rolls back the latest changes by rebuilding the document without them. Needed only for the rare edit that turns
+    /// out to be too large after automerge has encoded it.
     pub(super) fn take_back(&mut self, changes: &[ChangeHash]) {
         // Automerge does not hold the real changes of a trimmed document.
         self.damaged |= !changes.is_empty() && self.index.base().is_some();

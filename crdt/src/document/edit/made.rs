@@ -1,9 +1,9 @@
-//! The change of an edit, made from its operations before automerge makes it.
+//! Precomputed changes: builds an edit's change from its operations, without reading it back from automerge.
 //!
-//! automerge gives the bytes of a change only by collecting it from the document again, which costs more than
-//! the edit, and for a counter means going through every increment it ever had. What operations on members of
-//! maps become is known beforehand, so their change is made here, and taken only if its hash is the one
-//! automerge committed. A change with any other operation is collected.
+//! Automerge returns a change's bytes only by reconstructing the change from the document. That costs more than the
+//! edit, and for a counter it visits every past increment. The encoding of operations on map fields is predictable, so
+//! their change is built here and used only if its hash matches the one that automerge committed. A change with any
+//! other operation is read back.
 
 use std::num::NonZeroU64;
 
@@ -16,24 +16,24 @@ use crate::document::index::Index;
 use crate::document::{bridge, check_form, validate};
 use crate::id::ChangeHash;
 
-/// Operations kept of one edit. A change of more is collected, which then costs little beside them.
+/// Maximum number of operations recorded per edit. A larger change is read back, which is then relatively cheap.
 const OPERATIONS_MAX: usize = 64;
 
-/// The operations on members of maps that an edit has written into its transaction.
+/// The operations on map fields that an edit has written to its transaction.
 #[derive(Default)]
 pub(in crate::document) struct Made {
     operations: Vec<Op>,
-    /// There were more than are kept, or one that cannot be told.
+    /// Set when the limit was exceeded or an operation could not be recorded.
     lost: bool,
 }
 
 impl Made {
-    /// Whether another operation would be kept.
+    /// Returns true if another operation can be recorded.
     pub(in crate::document) fn has_room(&self) -> bool {
         !self.lost && self.operations.len() < OPERATIONS_MAX
     }
 
-    /// Notes an operation on a member, and the values that were there before.
+    /// Records an operation on a field. `values` are its predecessors.
     pub(in crate::document) fn note(&mut self, map: &ObjId, key: &str, action: OpType, values: &[ObjId]) {
         let obj = match map {
             ObjId::Root => Some(ObjectId::Root),
@@ -49,8 +49,8 @@ impl Made {
         }
     }
 
-    /// The change that holds these operations and nothing else, written over `heads`; none unless they are
-    /// all of so many.
+    /// Builds the change from the recorded operations on top of `heads`. Returns `None` unless all `ops` operations of
+    /// the transaction were recorded.
     pub(super) fn change(
         self,
         commit: Commit<'_>,
@@ -63,7 +63,7 @@ impl Made {
     }
 }
 
-/// The change that holds these operations and nothing else, written over `heads`.
+/// Builds a change with exactly these operations on top of `heads`.
 pub(in crate::document) fn change_of(
     operations: Vec<Op>,
     commit: Commit<'_>,
@@ -89,8 +89,7 @@ pub(in crate::document) fn change_of(
     })
 }
 
-/// Takes a change made here into the index, after the checks that everybody makes who receives it. The index is as it
-/// was where one fails.
+/// Runs a receiver's checks on a local change and adds it to the index. On failure the index is unchanged.
 pub(in crate::document) fn admit(change: &Change, index: &mut Index) -> Result<LocalChange, EditError> {
     let bytes = change.raw_bytes().to_vec();
     let chunk = ChangeChunk::parse(&bytes).map_err(of_limit)?;
@@ -99,7 +98,7 @@ pub(in crate::document) fn admit(change: &Change, index: &mut Index) -> Result<L
     Ok(LocalChange { chunk, bytes })
 }
 
-/// A limit that an edit can meet, or a defect.
+/// Maps a parse error to the limit that the edit exceeded. Any other parse error is a bug.
 fn of_limit(error: ChunkError) -> EditError {
     match error {
         ChunkError::TooLong { .. }
@@ -112,7 +111,7 @@ fn of_limit(error: ChunkError) -> EditError {
     }
 }
 
-/// The operation that an object id names; none for the root.
+/// The operation that an object ID refers to; `None` for the root.
 pub(in crate::document) fn op_id(id: &ObjId) -> Option<OpId> {
     match id {
         ObjId::Root => None,
@@ -149,7 +148,7 @@ mod tests {
                 edit(&mut document, 1 + round % 3, &increment(pointer, i64::from(round) - 5));
             }
         }
-        // Adding nothing to a counter is no change.
+        // Adding zero to a counter produces no change.
         assert_eq!(document.collected, before);
     }
 

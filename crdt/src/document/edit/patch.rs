@@ -1,8 +1,7 @@
-//! What a JSON Patch writes: its steps one after the other, each on what the ones before it left.
+//! JSON Patch application. Steps run in order, each on the result of the previous ones.
 //!
-//! Each step becomes the edit that says what it means: an addition to a list is an insertion, a
-//! removal a deletion, a replacement of a map the difference to it. So what others write at other
-//! places meanwhile stays.
+//! Each step becomes the corresponding edit: adding to a list is an insertion, a removal is a deletion, and replacing a
+//! map writes only the difference. Concurrent writes elsewhere are therefore preserved.
 
 use super::EditError;
 use super::steps::{insert, set, unset};
@@ -14,14 +13,13 @@ use crate::document::tag::Intent;
 use crate::document::write::Writer;
 use crate::limits::{DOCUMENT_DEPTH_MAX, PATCH_READ_BYTES_MAX};
 
-/// Writes the patch.
 pub(super) fn write(writer: &mut Writer<'_, '_>, patch: &Patch) -> Result<(), EditError> {
     let mut reads = Reads { bytes_left: PATCH_READ_BYTES_MAX };
     patch.steps().iter().try_for_each(|step| write_step(writer, step, &mut reads))
 }
 
-/// What a patch may read in all: `move`, `copy` and `test` read values of any size, so a short patch
-/// could otherwise make this node read for hours.
+/// Total read budget of a patch. `move`, `copy` and `test` read values of any size, so a short patch could otherwise
+/// keep the node reading for hours.
 struct Reads {
     bytes_left: usize,
 }
@@ -61,7 +59,7 @@ fn write_step(writer: &mut Writer<'_, '_>, step: &PatchStep, reads: &mut Reads) 
             }
             check_moved(path, &value)?;
             unset(writer, from)?;
-            // The same move on two nodes is one move.
+            // Keep the intent, so that the same move on two nodes counts once.
             let intent = writer.tag.intent;
             add(writer, path, &value)?;
             writer.tag.intent = intent;
@@ -91,7 +89,7 @@ fn add(writer: &mut Writer<'_, '_>, path: &Pointer, value: &Json) -> Result<(), 
     set(writer, path, value)
 }
 
-/// A value of the document at another place: what the values a patch brings were checked for before.
+/// Checks a moved or copied value at its destination. Values supplied in the patch have already had the same checks.
 fn check_moved(path: &Pointer, value: &Json) -> Result<(), EditError> {
     if (path.steps().len() + value.depth()).saturating_sub(1) > DOCUMENT_DEPTH_MAX {
         return Err(EditError::TooDeep);
@@ -105,8 +103,8 @@ fn check_moved(path: &Pointer, value: &Json) -> Result<(), EditError> {
     Ok(())
 }
 
-/// Equality as `test` has it (RFC 6902, section 4.6): numbers by their value, whatever their form.
-/// Special forms equal only their own kind. Recursion is bounded by the depth of both.
+/// Equality for `test` (RFC 6902, section 4.6): numbers are compared by value, regardless of representation. A special
+/// form equals only a form of the same kind. Recursion is bounded by the depth of the values.
 fn same_value(a: &Json, b: &Json) -> bool {
     match (a, b) {
         (Json::List(a), Json::List(b)) => {
@@ -132,8 +130,8 @@ fn whole_number(value: &Json) -> Option<i128> {
     }
 }
 
-/// Whether a float is exactly that whole number. Every whole number of 64 bits is far inside the
-/// range of `i128`, so a float that the conversion saturates equals none.
+/// Returns true if the float equals the integer exactly. All 64-bit integers are far inside the range of `i128`, so a
+/// saturating conversion cannot give a false match.
 fn equals_whole(float: f64, whole: i128) -> bool {
     float.fract() == 0.0 && float as i128 == whole
 }

@@ -1,4 +1,4 @@
-//! What `resolve` writes: the chosen value, and a settlement for everything that `conflicts` lists at its place.
+//! Conflict resolution: writes the chosen value, and a settlement for everything that `conflicts` lists at the pointer.
 
 use super::EditError;
 use super::steps::set;

@@ -1,4 +1,4 @@
-//! What each edit writes: finds its place and hands over to the writer.
+//! Edit dispatch: locates the target of each kind of edit and calls the writer.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -10,7 +10,7 @@ use crate::document::read::Node;
 use crate::document::tag::Intent;
 use crate::document::write::{Slot, Writer};
 
-/// Writes the edit; whether an increment created its counter.
+/// Writes the edit. Returns true if an increment created its counter.
 pub(super) fn write(writer: &mut Writer<'_, '_>, edit: &Edit) -> Result<bool, EditError> {
     match edit {
         Edit::Put { value: Json::Map(members), .. } => {
@@ -28,9 +28,9 @@ pub(super) fn write(writer: &mut Writer<'_, '_>, edit: &Edit) -> Result<bool, Ed
         Edit::Patch(patch) => patch::write(writer, patch).map(|()| false),
         Edit::Increment { pointer, by } => increment(writer, pointer, *by),
         Edit::Resolve { pointer, value } => resolve::write(writer, pointer, value.as_ref()).map(|()| false),
-        // Taken apart before a transaction begins.
+        // A revert is translated to a put or deletion before the transaction begins.
         Edit::Revert { .. } => Err(EditError::Crash),
-        // The caller has cleared the root, if that is wanted.
+        // The caller has already cleared the root if necessary.
         Edit::Remove => Ok(false),
     }
 }
@@ -174,16 +174,16 @@ pub(in crate::document) fn patched(present: Option<Json>, patch: &Json) -> Json 
     Json::Map(members)
 }
 
-/// What holds the place an edit is about.
+/// Looks up the parent of an edit's target.
 fn container(writer: &mut Writer<'_, '_>, parent: &Pointer) -> Result<Node, EditError> {
     writer.enter(parent)?.ok_or_else(|| EditError::MissingParent(parent.clone()))
 }
 
-/// Where a step leads in a list.
+/// Target of a pointer step in a list.
 enum Place {
-    /// To an element.
+    /// An existing element.
     At(usize),
-    /// Behind the last one.
+    /// The position after the last element.
     End(usize),
 }
 

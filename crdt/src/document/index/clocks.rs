@@ -1,7 +1,7 @@
-//! Causal clocks: what lies in the past of a change, without going through all of it each time.
+//! Vector clocks of changes, cached to avoid traversing the whole causal past each time.
 //!
-//! Promises: a clock follows from the graph alone, whatever others are kept. Where a way was long, further ones from
-//! there and from below are short, unless hundreds of branches run side by side. Leaves out what clocks are for.
+//! A clock depends only on the graph, never on the contents of the cache. After one long traversal, later traversals
+//! from the same change or its ancestors are short, unless there are hundreds of parallel branches.
 
 use std::collections::BTreeSet;
 
@@ -9,14 +9,14 @@ use super::{Clock, Index, Node, NodeRef};
 use crate::id::ChangeHash;
 use crate::limits::{VALIDATOR_CLOCKS_MAX, VALIDATOR_FAR_CLOCKS_MAX};
 
-/// Every so many changes a clock is kept for good. An author can arrange that none of his changes gets one, so a way
-/// past as many changes has clocks kept on it, too.
+/// Interval, in changes, at which a clock is cached permanently. A malicious author can arrange for its changes to
+/// avoid these positions, so a traversal of this many changes also caches clocks along its path.
 const CLOCK_STEP: usize = 128;
-/// Changes passed for each clock that is kept on a way.
+/// Minimum number of changes visited per clock cached during a traversal.
 const PASSED_PER_CLOCK: usize = 8;
 
 impl Index {
-    /// The clock of everything the given changes know, themselves included. All must be known.
+    /// Returns the clock of `dependencies` and their causal past. All of them must be in the index.
     pub(in crate::document) fn past(&mut self, dependencies: &[ChangeHash]) -> Clock {
         let tips: BTreeSet<NodeRef> =
             dependencies.iter().filter_map(|hash| self.by_hash.get(hash).copied()).collect();
@@ -38,12 +38,12 @@ impl Index {
         clock
     }
 
-    /// The clock of these changes and their past, without keeping anything.
+    /// Returns the clock of `changes` and their causal past, without caching anything.
     pub(in crate::document) fn clock(&self, changes: impl IntoIterator<Item = NodeRef>) -> Clock {
         self.walk(changes.into_iter().collect(), |_, _| false).unwrap_or_default()
     }
 
-    /// The clock of a change, from those of its dependencies where they are `known`.
+    /// Computes a change's clock, reusing the clocks that `known` supplies for its dependencies.
     pub(in crate::document) fn clock_from<'a>(
         &self,
         change: NodeRef,
@@ -64,7 +64,7 @@ impl Index {
         clock.0.get(node.actor as usize).is_some_and(|seq| node.seq <= u64::from(*seq))
     }
 
-    /// Finds the clock of a change and keeps it, with others on a long way.
+    /// Computes and caches a change's clock. A long traversal caches intermediate clocks too.
     fn keep_clock(&mut self, tip: NodeRef) {
         let mut wanted = vec![tip];
         while let Some(node) = wanted.pop() {
@@ -80,22 +80,24 @@ impl Index {
                 }
                 Err(ahead) => {
                     wanted.push(node);
-                    // The lowest is found first, since the ways from the others may lead through it.
+                    // Compute the oldest first, since traversals from the others may pass through it.
                     wanted.extend(ahead.into_iter().rev());
                 }
             }
         }
     }
 
-    /// The clock of everything in and below the changes `ahead`. Or, where `stops` says so of how many changes were
-    /// passed and how many branches lead on, the changes there: with their clocks known, the same way is short.
+    /// Computes the clock of the changes in `ahead` and their ancestors.
+    ///
+    /// `stops` is called periodically with the number of changes visited and of open branches. If it returns true, the
+    /// traversal stops and returns the changes it had reached as `Err`. Caching their clocks makes a retry short.
     fn walk(
         &self,
         mut ahead: BTreeSet<NodeRef>,
         stops: impl Fn(usize, usize) -> bool,
     ) -> Result<Clock, BTreeSet<NodeRef>> {
         let (mut clock, mut passed) = (Clock::default(), 0_usize);
-        // Places follow causal order, so what was passed is not met again.
+        // Positions follow causal order, so no change is visited twice.
         while let Some(node) = ahead.pop_last() {
             if let Some(known) = self.clocks.get(&node) {
                 clock.merge(known);
@@ -114,7 +116,7 @@ impl Index {
         Ok(clock)
     }
 
-    /// Drops the clock that leaves the window of recent ones, unless it is kept for good.
+    /// Evicts the clock that leaves the window of recent changes, unless it is cached permanently.
     pub(super) fn forget_clock(&mut self, newest: NodeRef) {
         if let Some(old) = newest.checked_sub(VALIDATOR_CLOCKS_MAX as NodeRef)
             && !(old as usize).is_multiple_of(CLOCK_STEP)
@@ -130,7 +132,7 @@ mod tests {
     use super::*;
     use crate::id::Actor;
 
-    /// Adds a change without operations; its number stands for its largest counter.
+    /// Adds an empty change whose largest operation counter is `seq`.
     fn add(index: &mut Index, actor: u8, seq: u32, dependencies: &[ChangeHash]) -> ChangeHash {
         let mut hash = [0xff; 32];
         hash[..8].copy_from_slice(&(index.nodes.len() as u64).to_be_bytes());
@@ -155,7 +157,7 @@ mod tests {
     fn a_long_way_that_keeps_out_of_the_places_of_clocks_is_gone_once() {
         let mut index = Index::new();
         let mut rungs: Vec<[ChangeHash; 2]> = Vec::new();
-        // Two branches, each change of which rests on the last ones of both.
+        // Two branches; each change depends on the latest change of both.
         for seq in 1..=2_000 {
             let below = rungs.last().map(|rung| rung.to_vec()).unwrap_or_default();
             rungs.push([1, 2].map(|actor| {
@@ -180,7 +182,7 @@ mod tests {
     fn a_clock_is_the_same_whatever_is_kept() {
         let mut index = Index::new();
         let mut hashes: Vec<ChangeHash> = Vec::new();
-        // Draws by Knuth's linear generator.
+        // Knuth's linear congruential generator.
         let mut state = 1_u64;
         let mut draw = |bound: usize| {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);

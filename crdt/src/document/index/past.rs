@@ -1,28 +1,28 @@
-//! The graph as a history: changes by prefix, by claimed time, in causal order.
+//! History queries on the change graph: by hash prefix, by timestamp and by ancestry.
 
 use std::collections::BTreeSet;
 
 use super::{Index, NodeRef};
 use crate::id::{Actor, ChangeHash};
 
-/// A shorter prefix could well match a change that a snapshot has dropped, too.
+/// Minimum hash prefix length in a trimmed document. A shorter prefix could easily also match a dropped change.
 const TRIMMED_PREFIX_DIGITS_MIN: usize = 8;
 
-/// A change of a document, as its graph knows it.
+/// Metadata of one change in a document's history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PastChange {
     /// Its hash.
     pub hash: ChangeHash,
     /// The actor that made it.
     pub actor: Actor,
-    /// Its place among the actor's changes of this document, from 1.
+    /// Sequence number among the actor's changes to this document, starting at 1.
     pub seq: u64,
-    /// Seconds since 1970, as its author claims.
+    /// Seconds since 1970, as claimed by the author.
     pub time_seconds: i64,
-    /// How many changes lie, one on the other, in the longest chain that ends in it. A change has a
-    /// higher one than everything it rests on.
+    /// Depth: the number of changes in the longest dependency chain that ends at this change. Always greater than the
+    /// depth of any ancestor.
     pub step: u32,
-    /// Whether it deletes the document.
+    /// True if the change deletes the document.
     pub deletes: bool,
 }
 
@@ -38,7 +38,7 @@ impl Index {
         following.take_while(|hash| hash.to_string().starts_with(digits)).take(most).collect()
     }
 
-    /// The changes that are in, or below, the given ones; all without any given. In no useful order.
+    /// Returns the changes `at` and their ancestors, or all changes if `at` is `None`. The order is unspecified.
     pub(in crate::document) fn past_changes(&self, at: Option<&[ChangeHash]>) -> Vec<PastChange> {
         let below = at.map(|heads| self.below(heads));
         let unlisted = self.unlisted_step();
@@ -59,7 +59,7 @@ impl Index {
             .collect()
     }
 
-    /// One change of the graph.
+    /// Looks up one change.
     pub(in crate::document) fn past_change(&self, hash: &ChangeHash) -> Option<PastChange> {
         let node = &self.nodes[*self.by_hash.get(hash)? as usize];
         Some(PastChange {
@@ -79,13 +79,13 @@ impl Index {
         all.into_iter().filter(|actor| self.tip(*actor).is_some())
     }
 
-    /// Heads of the largest part of the graph of which every change claims a time up to this one: a
-    /// change with an earlier claim than something below it is not in it.
+    /// Heads of the largest causally closed set of changes with timestamps up to `time_seconds`. A change is excluded
+    /// if any ancestor has a later timestamp than that.
     pub(in crate::document) fn heads_up_to(&self, time_seconds: i64) -> Vec<ChangeHash> {
         if self.base().is_some_and(|base| base.latest_time > time_seconds) {
             return Vec::new();
         }
-        // Places follow causal order: what a change rests on was added before it.
+        // Positions follow causal order, so dependencies are visited first.
         let mut shown = vec![false; self.nodes.len()];
         let mut covered = vec![false; self.nodes.len()];
         for (place, node) in self.nodes.iter().enumerate() {
@@ -99,7 +99,7 @@ impl Index {
         self.by_hash.iter().filter(|(_, node)| is_head(node)).map(|(hash, _)| *hash).collect()
     }
 
-    /// The earliest time that any change claims.
+    /// The earliest timestamp of any change.
     pub(in crate::document) fn earliest_claim(&self) -> Option<i64> {
         self.nodes.iter().map(|node| node.time).min()
     }

@@ -1,7 +1,8 @@
-//! What the merge rules ask of history, recorded as changes are applied: who wrote where, and which writes raced.
+//! Concurrency tracking for the merge rules: each actor's writes at each place, and which writes were concurrent.
 //!
-//! Every answer follows from the set of changes, whatever their order of arrival, and costs what one place holds,
-//! never a scan of the document's history. The rules themselves are in `merge`.
+//! The tables are updated as changes are applied. Query results depend only on the set of changes, not on arrival
+//! order. A query's cost depends on the contents of one place; it never scans the document's history. The rules
+//! themselves are in `merge`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +10,7 @@ use super::{ActorRef, Clock, Effect, Index, Kind, NONE, NodeRef, ObjectRef, OpRe
 use crate::document::snapshot::KeptRaces;
 use crate::document::tag::{Intent, Settlement};
 
-/// A member of a map or an element of a list: an object and an [`super::Op::key`].
+/// A map field or list element: an object and an [`super::Op::key`].
 pub(in crate::document) type Place = (ObjectRef, u32);
 
 #[derive(Debug, Clone, Default)]
@@ -129,7 +130,7 @@ impl Index {
         (op.object, op.key)
     }
 
-    /// The operations at a place that a clock does not cover, without the insertion of a list element.
+    /// The operations at a place that `clock` does not cover, excluding a list element's insertion.
     pub(in crate::document) fn unseen_at(&self, place: Place, clock: &Clock) -> impl Iterator<Item = OpRef> {
         let chains = self.races.last.range((place, 0)..=(place, NONE));
         chains.flat_map(move |(_, last)| {
@@ -137,7 +138,7 @@ impl Index {
         })
     }
 
-    /// Whether nothing but later changes' increments of this counter followed it at its place.
+    /// Returns true if the only later operations at the counter's place are increments of it by other changes.
     pub(in crate::document) fn is_only_incremented(&self, counter: OpRef) -> bool {
         let place = self.place(counter);
         let chains = self.races.last.range((place, 0)..=(place, NONE));
@@ -155,7 +156,7 @@ impl Index {
         self.races.settlements.iter().copied()
     }
 
-    /// Without the edits.
+    /// Returns a value's flags for a snapshot. The caller fills in `edits`.
     pub(in crate::document) fn kept_races(&self, value: OpRef) -> KeptRaces {
         KeptRaces {
             rewritten: self.made(value).is_some_and(|object| self.races.rewritten.contains(&object)),
@@ -165,7 +166,7 @@ impl Index {
         }
     }
 
-    /// Corrects what the kept operations alone say about an object or counter.
+    /// Restores the recorded state of an object or counter, which cannot be derived from the kept operations alone.
     pub(super) fn restore_races(&mut self, value: OpRef, kept: Option<&KeptRaces>) {
         self.races.raced.remove(&(self.place(value), value));
         let Some(kept) = kept else { return };
@@ -180,7 +181,7 @@ impl Index {
         }
     }
 
-    /// Every operation directly in an object, in no useful order.
+    /// Every operation directly in an object, in unspecified order.
     pub(in crate::document) fn ops_in(&self, object: ObjectRef) -> impl Iterator<Item = OpRef> {
         self.races
             .last
@@ -192,7 +193,7 @@ impl Index {
         self.races.contested.contains(&place)
     }
 
-    /// Whether a list or text had both concurrent edits and a declarative write.
+    /// Returns true if a list or text has had both concurrent edits and a declarative write.
     pub(in crate::document) fn may_hold_copies(&self, object: ObjectRef) -> bool {
         self.races.rewritten.contains(&object) && self.races.shared.contains(&self.object(object).maker)
     }
@@ -212,7 +213,7 @@ impl Index {
         self.races.raced.range((place, 0)..=(place, NONE)).map(|(_, value)| *value)
     }
 
-    /// The same for all places of an object.
+    /// Like `raced_at`, for all places of an object.
     pub(in crate::document) fn raced_in(&self, object: ObjectRef) -> impl Iterator<Item = OpRef> {
         self.races.raced.range(((object, 0), 0)..=((object, NONE), NONE)).map(|(_, value)| *value)
     }

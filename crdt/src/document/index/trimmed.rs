@@ -10,9 +10,9 @@ use crate::id::{Actor, ChangeHash};
 
 #[derive(Debug, Clone, Default)]
 pub(in crate::document) struct Base {
-    /// What a later change must have seen.
+    /// The causal past that every later change must include.
     pub(in crate::document) horizon: Clock,
-    /// All of the snapshot. Only versions that include it can be read.
+    /// Clock of the whole snapshot. Only versions that include it can be read.
     pub(in crate::document) end: Clock,
     pub(in crate::document) aliases: Aliases,
     pub(super) latest_time: i64,
@@ -50,7 +50,7 @@ impl Index {
         self.base()?.retired_by_hash.get(change).copied()
     }
 
-    /// Whether a new change can depend on this one.
+    /// Returns true if a new change can depend on `change`.
     pub(in crate::document) fn can_follow(&self, change: &ChangeHash) -> bool {
         self.contains(change) || self.retired(change).is_some()
     }
@@ -83,7 +83,7 @@ impl Index {
             ..self.nodes.get(change as usize + 1).map_or(self.next_op(), |next| next.first_op)
     }
 
-    /// What a change says of itself.
+    /// Returns a change's metadata for a snapshot, without dependencies, settlements or operations.
     pub(in crate::document) fn kept_change(&self, change: NodeRef) -> KeptChange {
         let Node { hash, seq, start_op, max_op, time, step, intent, deletion, .. } = *self.node(change);
         KeptChange {

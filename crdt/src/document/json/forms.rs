@@ -1,4 +1,4 @@
-//! Special forms and their escapes: what a sole member's key means, in both directions.
+//! Special forms: recognising and escaping the key of a single-field object.
 
 use std::borrow::Cow;
 
@@ -10,22 +10,22 @@ use super::{Json, time};
 /// The names of the special forms, without their `$`.
 const NAMES: [&str; 4] = ["counter", "text", "bytes", "time"];
 
-/// What the key of an object's only member says.
+/// Meaning of the key of a single-field object.
 pub(super) enum Key<'a> {
     /// The key of a special form.
     Form(&'static str),
-    /// A plain key, one `$` taken off where it was an escape.
+    /// A plain key, with the escaping `$` removed if it had one.
     Plain(&'a str),
 }
 
-/// Whether the key is a form's name behind one or more `$`, and that name.
+/// Returns the form's name if the key is that name preceded by one or more `$`.
 fn form_of(key: &str) -> Option<&'static str> {
     let bare = key.trim_start_matches('$');
     let name = NAMES.into_iter().find(|name| *name == bare)?;
     (bare.len() < key.len()).then_some(name)
 }
 
-/// Reads the key of an object's only member.
+/// Classifies and unescapes the key of a single-field object.
 pub(super) fn read_key(key: &str) -> Key<'_> {
     match form_of(key) {
         Some(name) if key.len() == name.len() + 1 => Key::Form(name),
@@ -34,7 +34,7 @@ pub(super) fn read_key(key: &str) -> Key<'_> {
     }
 }
 
-/// The key with which an object's only member is written.
+/// Escapes the key of a single-field object.
 pub(super) fn write_key(key: &str) -> Cow<'_, str> {
     match form_of(key) {
         Some(_) => Cow::Owned(format!("${key}")),
@@ -42,7 +42,7 @@ pub(super) fn write_key(key: &str) -> Cow<'_, str> {
     }
 }
 
-/// The value of a special form, or what it should have been.
+/// Parses the value of a special form. The error describes the expected value.
 pub(super) fn read(form: &'static str, value: Json) -> Result<Json, &'static str> {
     match (form, value) {
         ("counter", Json::Integer(number)) => Ok(Json::Counter(number)),
@@ -61,7 +61,7 @@ pub(super) fn read(form: &'static str, value: Json) -> Result<Json, &'static str
     }
 }
 
-/// The text of bytes in a `$bytes` form.
+/// Encodes bytes for a `$bytes` form.
 pub(super) fn bytes_text(bytes: &[u8]) -> String {
     STANDARD.encode(bytes)
 }

@@ -1,7 +1,7 @@
-//! The JSON parser (RFC 8259): strict, exact about numbers, and saying where a text goes wrong.
+//! A strict JSON parser (RFC 8259) with exact integers and error positions.
 //!
-//! Our own, because `serde_json` turns whole numbers beyond 64 bits into floats, keeps the last of
-//! duplicate members, and cannot name the place of either.
+//! `serde_json` is unsuitable: it converts integers beyond 64 bits to floats, keeps the last of duplicate fields, and
+//! cannot report the position of either.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,11 +10,11 @@ use super::Json;
 use super::forms::{self, Key};
 use crate::limits::{DOCUMENT_DEPTH_MAX, JSON_DEPTH_MAX};
 
-/// Why a text is no JSON value a document can hold, and where.
+/// A JSON parse error and its position.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{kind} at line {line}, column {column}")]
 pub struct JsonError {
-    /// What is wrong.
+    /// The kind of error.
     pub kind: JsonErrorKind,
     /// Line, from 1.
     pub line: usize,
@@ -22,7 +22,7 @@ pub struct JsonError {
     pub column: usize,
 }
 
-/// What is wrong with a JSON text.
+/// Kind of JSON parse error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum JsonErrorKind {
     /// The text ends inside a value.
@@ -34,22 +34,22 @@ pub enum JsonErrorKind {
     /// The bytes are not UTF-8.
     #[error("bytes that are not UTF-8")]
     NotUtf8,
-    /// An escape in a string is none of JSON's, or half of a surrogate pair.
+    /// A string has an invalid escape or an unpaired surrogate.
     #[error("invalid string escape")]
     Escape,
-    /// A whole number beyond 64 bits.
+    /// An integer does not fit 64 bits.
     #[error("the whole number {0} does not fit 64 bits; write it as a string to keep its digits")]
     IntegerTooLarge(NumberText),
     /// A number beyond the range of a float.
     #[error("the number {0} does not fit a 64-bit float")]
     FloatTooLarge(NumberText),
-    /// A member that is there twice.
+    /// A field appears twice.
     #[error("the field {0:?} appears twice")]
     DuplicateMember(String),
     /// Nested deeper than a document may be.
     #[error("more than {DOCUMENT_DEPTH_MAX} levels below the root")]
     TooDeep,
-    /// A special form with a value it cannot have.
+    /// A special form has an invalid value.
     #[error("{0}")]
     Form(&'static str),
 }
@@ -58,7 +58,7 @@ pub enum JsonErrorKind {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NumberText(String);
 
-/// Most characters of a number shown in a message.
+/// Maximum number of characters of a number shown in a message.
 const NUMBER_SHOWN_MAX: usize = 40;
 
 impl fmt::Display for NumberText {
@@ -84,7 +84,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Json, JsonError> {
     outcome.map_err(|fault| locate(text, fault))
 }
 
-/// What is wrong, and at which byte.
+/// An error and its byte offset.
 struct Fault {
     kind: JsonErrorKind,
     at: usize,
@@ -132,7 +132,7 @@ impl Parser<'_> {
     }
 
     fn nested(&mut self, read: fn(&mut Self) -> Result<Json, Fault>) -> Result<Json, Fault> {
-        // The bound on recursion: each level of nesting passes here.
+        // Every level of nesting passes through here, so this check bounds the recursion.
         if self.depth == JSON_DEPTH_MAX {
             return Err(self.fault(JsonErrorKind::TooDeep));
         }
@@ -287,7 +287,7 @@ impl Parser<'_> {
         whole.ok_or_else(|| too_large(JsonErrorKind::IntegerTooLarge))
     }
 
-    /// One or more digits, and how many.
+    /// Consumes one or more digits and returns their count.
     fn digits(&mut self) -> Result<usize, Fault> {
         let start = self.at;
         while matches!(self.peek(), Some(b'0'..=b'9')) {
@@ -338,7 +338,7 @@ impl Parser<'_> {
     }
 }
 
-/// Turns an object with one member into the special form it stands for, or takes its escape off.
+/// Converts a single-field object to its special form, or unescapes its key.
 fn special(mut members: BTreeMap<String, Json>) -> Result<Json, &'static str> {
     if members.len() != 1 {
         return Ok(Json::Map(members));

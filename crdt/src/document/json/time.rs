@@ -1,8 +1,8 @@
 //! RFC 3339 times to and from milliseconds since 1970-01-01 UTC.
 //!
-//! Years outside 0000 to 9999, which only a foreign program can have written, take a sign and as
-//! many digits as they need, so that every value has a text and comes back from it. Calendar
-//! arithmetic: Howard Hinnant, "chrono-compatible low-level date algorithms" (proleptic Gregorian).
+//! Years outside 0000 to 9999, which only another program can have written, are formatted with a sign and as many
+//! digits as needed, so that every value round-trips. Calendar arithmetic: Howard Hinnant, "chrono-compatible low-level
+//! date algorithms" (proleptic Gregorian).
 
 const MS_PER_SECOND: i64 = 1_000;
 const MS_PER_DAY: i64 = 86_400 * MS_PER_SECOND;
@@ -10,7 +10,7 @@ const MS_PER_DAY: i64 = 86_400 * MS_PER_SECOND;
 const DAYS_PER_ERA: i64 = 146_097;
 /// Days from 0000-03-01 to 1970-01-01.
 const DAYS_TO_1970: i64 = 719_468;
-/// Most digits of a year that an `i64` of milliseconds can reach.
+/// Maximum number of digits in a year that an `i64` of milliseconds can reach.
 const YEAR_DIGITS_MAX: usize = 9;
 
 /// The time as text, such as `2026-01-31T12:00:00.250Z`.
@@ -30,8 +30,8 @@ pub(super) fn format(ms: i64) -> String {
     }
 }
 
-/// The milliseconds of a text, digits of the fraction beyond the third dropped. A leap second
-/// counts as the second after it.
+/// Parses a time to milliseconds, dropping fractional digits beyond the third. A leap second is treated as the
+/// following second.
 pub(super) fn parse(text: &str) -> Option<i64> {
     let (sign, rest) = match text.as_bytes().first()? {
         b'+' => (1, &text[1..]),
@@ -59,12 +59,12 @@ pub(super) fn parse(text: &str) -> Option<i64> {
         return None;
     }
     let seconds = (hour * 60 + minute - offset_minutes) * 60 + second;
-    // In 128 bits, since the first day of the range starts before its first millisecond.
+    // Use 128 bits, because the first day of the range starts before `i64::MIN` milliseconds.
     let ms = i128::from(days) * i128::from(MS_PER_DAY) + i128::from(seconds * MS_PER_SECOND + fraction);
     i64::try_from(ms).ok()
 }
 
-/// The clock text, and by how many minutes it is ahead of UTC.
+/// Splits a time of day from its UTC offset, in minutes ahead of UTC.
 fn split_offset(time: &str) -> Option<(&str, i64)> {
     if let Some(clock) = time.strip_suffix(['Z', 'z']) {
         return Some((clock, 0));

@@ -1,4 +1,4 @@
-//! JSON out, through serde, so that a value can also be a part of a larger answer.
+//! JSON serialisation. It uses serde so that a value can be embedded in a larger response.
 
 use serde::ser::{Error as _, Serialize, SerializeMap as _, Serializer};
 
@@ -27,7 +27,7 @@ impl Serialize for Json {
     }
 }
 
-/// An object with one member.
+/// Serialises a single-field object.
 fn form<S: Serializer>(serializer: S, key: &str, value: &impl Serialize) -> Result<S::Ok, S::Error> {
     let mut map = serializer.serialize_map(Some(1))?;
     map.serialize_entry(key, value)?;
@@ -44,8 +44,8 @@ pub(super) fn pretty(value: &Json) -> String {
     serde_json::to_string_pretty(value).unwrap_or_else(|_| not_finite())
 }
 
-/// Writing to memory fails only for a number that is not finite, which neither the parser nor a
-/// document yields; a value made by hand that holds one reads as null, as in other JSON writers.
+/// Serialising to memory fails only for a non-finite number, which neither the parser nor a document produces. A value
+/// constructed with one is written as null, as in other JSON writers.
 fn not_finite() -> String {
     "null".to_owned()
 }

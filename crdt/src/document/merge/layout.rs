@@ -1,4 +1,4 @@
-//! Where the shown elements of a list or text are in automerge, when some of them have copies.
+//! Mapping from the visible positions of a list or text to automerge's positions, which differ if there are copies.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -14,7 +14,7 @@ use crate::document::read::{Crashed, View};
 /// A live element in automerge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::document) struct Spot {
-    /// Which copy of the list or text holds it.
+    /// Index of the copy of the list or text that contains it.
     pub(in crate::document) copy: usize,
     pub(in crate::document) position: usize,
 }
@@ -28,30 +28,31 @@ pub(in crate::document) struct Element {
     pub(in crate::document) spots: Vec<Spot>,
 }
 
-/// Everything that was ever in a list or text.
+/// Every element that a list or text has ever contained.
 #[derive(Default)]
 pub(in crate::document) struct Survey {
-    /// In order, each with whether it is shown.
+    /// The elements in order, each with a flag that is true if it is visible.
     pub(in crate::document) elements: Vec<(Element, bool)>,
     /// Concurrent changes whose versions of a text could not be merged, the winner first.
     pub(in crate::document) clashes: Vec<[NodeRef; 2]>,
-    /// Whether the search for copies stopped at its work limit.
+    /// True if the search for copies stopped at its work limit.
     pub(in crate::document) is_partial: bool,
     losers: Vec<Spot>,
 }
 
-/// What is shown of a list or text. An edit keeps it up to date, since the index lacks the open transaction.
+/// The visible elements of a list or text. Edits update the layout, because the index does not cover the open
+/// transaction.
 #[derive(Debug, Clone)]
 pub(in crate::document) struct Layout {
     pub(in crate::document) elements: Vec<Element>,
-    /// Characters that lost a clash. The next edit must delete them, or they would show.
+    /// Characters that lost a clash. The next edit must delete them, or they would become visible.
     pub(in crate::document) losers: Vec<Spot>,
     /// As [`Survey::is_partial`].
     pub(in crate::document) is_partial: bool,
 }
 
 impl Layout {
-    /// Follows the insertion of `count` elements at `spot`, to be shown from `position` on.
+    /// Records the insertion of `count` elements at `spot`, visible from `position` on.
     pub(in crate::document) fn insert(&mut self, position: usize, spot: Spot, count: usize) {
         for later in self.spots().filter(|later| later.copy == spot.copy && later.position >= spot.position) {
             later.position += count;
@@ -60,14 +61,14 @@ impl Layout {
         self.elements.splice(position..position, (spot.position..spot.position + count).map(element));
     }
 
-    /// Takes out shown elements and all losers. Returns what to delete, in ascending order.
+    /// Removes a range of visible elements and all losers. Returns the spots to delete, in ascending order.
     pub(in crate::document) fn remove(&mut self, range: Range<usize>) -> Vec<Spot> {
         let mut gone = std::mem::take(&mut self.losers);
         gone.extend(self.elements.drain(range).flat_map(|element| element.spots));
         self.close(gone)
     }
 
-    /// Takes out all copies of an element but one. Returns what to delete, in ascending order.
+    /// Removes all but one copy of an element. Returns the spots to delete, in ascending order.
     pub(in crate::document) fn thin(&mut self, position: usize) -> Vec<Spot> {
         let gone = self.elements[position].spots.split_off(1);
         self.close(gone)
@@ -90,7 +91,7 @@ impl Layout {
 }
 
 impl Scope<'_> {
-    /// Whether a list or text may read otherwise than automerge has it.
+    /// Returns true if a list or text may contain copies, and so may differ from automerge's version.
     pub(in crate::document) fn has_copies(&self, copies: &[ObjId]) -> bool {
         match copies {
             [only] => self.object(only).is_some_and(|object| self.index.may_hold_copies(object)),
@@ -98,14 +99,14 @@ impl Scope<'_> {
         }
     }
 
-    /// Whether a live character is hidden, because a copy was deleted by somebody who had not seen this one.
+    /// Returns true if a live character is hidden because a writer that had not seen it deleted one of its copies.
     fn is_erased(&self, character: OpRef, ops: &[OpRef]) -> bool {
         ops.iter().any(|op| self.index.op(*op).effect == Effect::Delete && !self.saw(*op, character))
     }
 }
 
 impl<R: ReadDoc> View<'_, R> {
-    /// None where positions are automerge's own.
+    /// Returns the layout, or `None` if the visible positions are the same as automerge's.
     pub(in crate::document) fn layout(&self, copies: &[ObjId]) -> Result<Option<Rc<Layout>>, Crashed> {
         if !self.scope.has_copies(copies) {
             return Ok(None);
@@ -130,7 +131,7 @@ impl<R: ReadDoc> View<'_, R> {
         Ok(self.scope.layouts.borrow_mut().get_mut(copies).map(|layout| update(Rc::make_mut(layout))))
     }
 
-    /// The open transaction must not have edited the list or text yet.
+    /// Lists all elements, including hidden ones. The open transaction must not have edited the list or text yet.
     pub(in crate::document) fn survey(&self, copies: &[ObjId]) -> Result<Survey, Crashed> {
         let (scope, index) = (self.scope, self.scope.index);
         let objects: Vec<_> = copies.iter().filter_map(|id| scope.object(id)).collect();

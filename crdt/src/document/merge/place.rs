@@ -1,4 +1,4 @@
-//! The rules for one member of a map or one element of a list, across all copies of what holds it.
+//! Merge rules for one map field or list element, across all copies of its parent.
 
 use automerge::ObjId;
 
@@ -8,11 +8,11 @@ use crate::document::json::Json;
 use crate::document::read::{Entry, Node};
 use crate::document::tag::{Intent, Settlement};
 
-/// Live values at one place up to which superseded copies are looked for, and equal writes compared with each. Past
-/// that the values stay a conflict.
+/// Maximum number of live values at one place for which superseded copies are searched, and of equal writes compared
+/// with each. Beyond it, the values remain a conflict.
 const COPIES_MAX: usize = 256;
 
-/// What the rules make of the live values at a place.
+/// Result of merging the live values at a place.
 #[derive(Default)]
 pub(in crate::document) struct Merged {
     pub(in crate::document) entry: Option<Entry>,
@@ -41,7 +41,7 @@ impl Scope<'_> {
         };
         let ops: Option<Vec<OpRef>> =
             if is_quiet { None } else { values.iter().map(|(_, id)| self.op(id)).collect() };
-        // A value of the open transaction has replaced all others.
+        // A value written by the open transaction has replaced all others.
         let Some(mut ops) = ops else {
             return Merged { entry: Entry::new(values, true), superseded: Vec::new() };
         };
@@ -72,7 +72,7 @@ impl Scope<'_> {
         ops
     }
 
-    /// The ranks of the live values that are superseded, each with the operation that did it.
+    /// Returns the index in `live` of each superseded value, with the operation that superseded it.
     fn superseded(&self, places: &[Place], live: &[OpRef]) -> Vec<(usize, OpRef)> {
         let declared = || live.iter().copied().enumerate().filter(|(_, op)| self.is_declared(*op));
         let clocks = declared().map(|(_, op)| Clock::clone(&self.clock(self.change(op))));
@@ -83,7 +83,7 @@ impl Scope<'_> {
         writes.retain(|op| self.index.op(*op).effect != Effect::Increment);
         let dead: Vec<OpRef> = writes.iter().copied().filter(|op| !live.contains(op)).collect();
         let superseder = |value: OpRef| {
-            // Where the other side went back to the value that both started from, this write may be the newer one.
+            // If the other side restored the value that both started from, this write may be the newer one.
             let replaced = self.replaced(value);
             if replaced.is_some() && live.iter().any(|op| Some(self.content(*op)) == replaced) {
                 return None;
@@ -104,11 +104,11 @@ impl Scope<'_> {
         if found.len() == live.len() && !dead.iter().any(is_last_removal) { Vec::new() } else { found }
     }
 
-    /// Whether two operations at one place are the same declarative write, made concurrently.
+    /// Returns true if two operations at one place are the same declarative write, made concurrently.
     fn are_copies(&self, one: OpRef, other: OpRef) -> bool {
         let is_equal = self.content(one) == self.content(other);
         let is_same = match (self.index.op(one).insert, self.index.op(other).insert) {
-            // Elements share a place only once they were found to be copies.
+            // Inserted elements share a place only if they were already identified as copies.
             (true, true) => true,
             (false, false) => is_equal && self.replaced(one) == self.replaced(other),
             _ => is_equal,
@@ -131,12 +131,12 @@ impl Scope<'_> {
         self.is_settled(Settlement::Discard(self.short_id(value)), &changes)
     }
 
-    /// Whether a value is a counter that takes over concurrent increments. One without a tag does not.
+    /// Returns true for a tagged counter, which absorbs concurrent increments. An untagged counter does not.
     pub(in crate::document) fn is_summed(&self, value: OpRef) -> bool {
         self.index.op(value).effect == Effect::Counter && self.intent(value) != Intent::Explicit
     }
 
-    /// Gives each tagged counter its value: what it was set to, plus every increment at the place that no write had
+    /// Computes each tagged counter's value: its initial value plus every increment at the place that no write had
     /// seen.
     fn count(&self, places: &[Place], values: &mut Vec<((Node, ObjId), OpRef)>) {
         let creates = |op: OpRef| self.is_summed(op) && self.intent(op) == Intent::Increment;
@@ -165,7 +165,7 @@ impl Scope<'_> {
         }
     }
 
-    /// Joins the objects that read as one.
+    /// Groups the objects that merge into one.
     fn unite(&self, values: Vec<((Node, ObjId), OpRef)>) -> Vec<(Node, ObjId)> {
         let mut united: Vec<((Node, ObjId), OpRef)> = Vec::new();
         for ((node, id), op) in values {
@@ -177,7 +177,7 @@ impl Scope<'_> {
         united.into_iter().map(|(value, _)| value).collect()
     }
 
-    /// Whether two concurrent values at one place are objects that read as one.
+    /// Returns true if two concurrent values at one place are objects that merge into one.
     pub(in crate::document) fn read_as_one(&self, one: OpRef, other: OpRef) -> bool {
         let kind = |op| self.index.made(op).map(|object| self.index.object(object).kind);
         if kind(one).is_none() || kind(one) != kind(other) {

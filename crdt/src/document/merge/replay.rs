@@ -21,14 +21,14 @@ use crate::document::read::{Crashed, View};
 use crate::id::Actor;
 use order::{Group, GroupRef, Order};
 
-/// Steps allowed for one list or text, and further ones for each operation replayed. When they are used up no more
-/// copies are looked for, and the list or text is reported as a conflict.
+/// Work limit in steps for one list or text, and the extra allowance per replayed operation. Once the limit is reached,
+/// the search for copies stops and the list or text is reported as a conflict.
 const WORK_MAX: usize = 2_000_000;
 const WORK_PER_OP: usize = 256;
 /// Once a sixteenth of the work is used up, a gap also ends after this many elements that both sides knew to be
 /// removed. Otherwise a word that is rewritten every day would cost all its earlier versions each time.
 const STALE_MAX: usize = 16;
-/// Earlier writes of an equal value that are checked for being concurrent.
+/// Maximum number of earlier writes of an equal value to check for concurrency.
 const EQUAL_WRITES_MAX: usize = 16;
 
 pub(super) struct Replayed {
@@ -80,11 +80,11 @@ pub(super) fn replay<R: ReadDoc>(
 struct Writer {
     ops: Vec<OpRef>,
     replayed: usize,
-    /// How many belong to changes that were replayed to their end.
+    /// Number of operations in fully replayed changes.
     finished: usize,
 }
 
-/// The version that one change left.
+/// One side of a comparison: the version as of one change.
 struct Side {
     change: NodeRef,
     clock: Rc<Clock>,
@@ -106,7 +106,7 @@ struct Replay<'a, R> {
 }
 
 impl<R: ReadDoc> Replay<'_, R> {
-    /// Returns whether any work is still allowed.
+    /// Deducts `steps` from the work limit. Returns true if any allowance remains.
     fn spend(&self, steps: usize) -> bool {
         self.work_left.set(self.work_left.get().saturating_sub(steps));
         self.work_left.get() > 0
@@ -132,11 +132,11 @@ impl<R: ReadDoc> Replay<'_, R> {
         }
         let latest = self.writers.values().filter_map(|writer| writer.ops[..writer.finished].last());
         let concurrent = latest.map(|op| scope.change(*op)).filter(|other| !scope.knows(change, *other));
-        // A writer that goes on without having seen the other side is compared when it stops.
+        // While a writer continues without having seen the other side, defer the comparison to its last such change.
         let others: Vec<_> =
             concurrent.filter(|other| next.is_none_or(|next| scope.knows(next, *other))).collect();
         for other in others {
-            // An equal version was compared with the remaining ones already.
+            // Stop at an equal version, which has already been compared with the remaining ones.
             if !self.spend(self.writers.len()) || self.compare([change, other])? {
                 break;
             }
@@ -144,7 +144,7 @@ impl<R: ReadDoc> Replay<'_, R> {
         Ok(())
     }
 
-    /// Notes what a change declared, and returns concurrent changes that declared some of it too.
+    /// Records the values that a change declared, and returns concurrent changes that declared any of them too.
     fn wrote_the_same(&mut self, change: NodeRef, own: &[OpRef]) -> Vec<NodeRef> {
         let (scope, index, is_text) = (self.scope, self.scope.index, self.is_text);
         let mut found = BTreeSet::new();
@@ -174,7 +174,7 @@ impl<R: ReadDoc> Replay<'_, R> {
         self.scope.index.covers(&side.clock, self.scope.change(op))
     }
 
-    /// Compares everything that only one of two changes knows. Returns whether their versions are equal.
+    /// Compares the operations that only one of two changes has seen. Returns true if their versions are equal.
     fn compare(&mut self, changes: [NodeRef; 2]) -> Result<bool, Crashed> {
         let sides = self.sides(changes);
         let mut sites = Vec::new();
@@ -219,7 +219,7 @@ impl<R: ReadDoc> Replay<'_, R> {
         sides.iter().all(|side| self.shown(side, group).is_some())
     }
 
-    /// The gaps in which the declarative ones of these operations lie.
+    /// Returns the gaps that contain the declarative operations among `sites`.
     fn gaps(&self, sides: &[Side; 2], sites: &[OpRef]) -> Vec<Vec<GroupRef>> {
         let (mut gaps, mut visited) = (Vec::new(), BTreeSet::new());
         for group in self.groups(sites.iter().copied().filter(|op| self.scope.is_declared(*op))) {
@@ -251,7 +251,7 @@ impl<R: ReadDoc> Replay<'_, R> {
         found
     }
 
-    /// What each side declared in a gap without the other side knowing.
+    /// For each side, returns the values it declared in a gap that the other side has not seen.
     fn additions(&self, sides: &[Side; 2], gap: &[GroupRef]) -> [Additions; 2] {
         [0, 1].map(|side| {
             let is_new = |(group, op): &(GroupRef, OpRef)| {
@@ -279,7 +279,8 @@ impl<R: ReadDoc> Replay<'_, R> {
             let paired: BTreeSet<GroupRef> = pairs.iter().flatten().copied().collect();
             let ranks: BTreeMap<GroupRef, usize> = gap.into_iter().zip(0..).collect();
             for pair in pairs {
-                // The earlier copy moves to the later one with what was inserted behind it, which keeps both orders.
+                // Move the earlier copy, with the elements inserted after it, to the later one. This preserves both
+                // orders.
                 let later = usize::from(ranks[&pair[1]] > ranks[&pair[0]]);
                 let moved = self.order.ops(pair[1 - later]);
                 let is_behind = |op: &OpRef| {
@@ -297,7 +298,7 @@ impl<R: ReadDoc> Replay<'_, R> {
         Ok(())
     }
 
-    /// The ranks of the additions that are copies of each other.
+    /// Returns the index pairs of additions that are copies of each other.
     fn pair(&self, sides: &[Side; 2], added: &[Additions; 2]) -> Result<Vec<[usize; 2]>, Crashed> {
         let content = |op: OpRef| self.scope.index.op(op).content;
         let contents: [Vec<u64>; 2] =
@@ -308,8 +309,8 @@ impl<R: ReadDoc> Replay<'_, R> {
         let mut pairs = align::elements(&contents);
         pairs.extend(self.pair_edited(sides, added, &pairs)?);
         if !pairs.is_empty() && added.iter().all(|side| pairs.len() < side.len()) {
-            // The sides added different things. A value that the list repeats anyway, such as a flag before each
-            // argument, belongs to each of them.
+            // The sides added different things. Do not pair a value that the list repeats anyway, such as a flag before
+            // each argument: each side keeps its own.
             let common = self.order.all().filter(|group| self.both_show(sides, *group));
             let repeated: BTreeSet<u64> =
                 common.filter_map(|group| self.shown(&sides[0], group)).map(content).collect();
@@ -357,7 +358,7 @@ impl<R: ReadDoc> Replay<'_, R> {
             .collect())
     }
 
-    /// Notes a clash if both sides rewrote the same characters differently, and hides the loser's.
+    /// Records a clash if both sides rewrote the same characters differently, and hides the loser's characters.
     fn check_clash(&mut self, sides: &[Side; 2], gap: &[GroupRef]) {
         let (scope, index) = (self.scope, self.scope.index);
         let deletions = |group: GroupRef| {
@@ -375,7 +376,7 @@ impl<R: ReadDoc> Replay<'_, R> {
             gap.iter().flat_map(|group| deletions(*group)).map(|op| scope.change(op)).collect();
         let rewrote =
             added.each_ref().map(|side| side.iter().any(|(_, op)| deleters.contains(&scope.change(*op))));
-        // What a side still shows although the other side deleted it.
+        // Number of characters that each side still shows although the other side deleted them.
         let kept = [0, 1].map(|side| {
             let is_deleted = |group| deletions(group).any(|op| self.sees(&sides[1 - side], op));
             gap.iter()
@@ -394,14 +395,14 @@ impl<R: ReadDoc> Replay<'_, R> {
         if self.clashes.last() != Some(&changes) {
             self.clashes.push(changes);
         }
-        // Whoever edited the text after seeing both sides has deleted what it did not want.
+        // An edit that had seen both sides has already deleted the unwanted characters.
         let mut latest = self.writers.values().filter_map(|writer| writer.ops.last());
         if !latest.any(|op| changes.iter().all(|change| scope.knows(scope.change(*op), *change))) {
             added[1 - winner].iter().for_each(|(group, _)| self.order.hide(*group));
         }
     }
 
-    /// Whether anybody edited the version of `change` further without having seen `other`.
+    /// Returns true if any writer edited the version of `change` further without having seen `other`.
     fn went_on(&self, change: NodeRef, other: NodeRef) -> bool {
         let scope = self.scope;
         self.spend(self.writers.len());

@@ -1,4 +1,4 @@
-//! The operations of one change, while the members they change follow.
+//! Builds the operations of one fast-path change, updating the tracked fields to match.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +12,10 @@ use crate::document::write::stopgap;
 use crate::id::Actor;
 use crate::limits::COUNTER_STEP_MAX;
 
-/// Operations of one change. A change of more costs automerge hardly more than it would cost here.
+/// Maximum number of operations in one change. For a larger change, automerge is hardly slower than the fast path.
 const OPERATIONS_MAX: usize = 1_000;
 
-/// A change that is being made. Where something gives none, it takes the whole document.
+/// A change under construction. A method returns `None` if the edit needs the full document.
 pub(super) struct Draft {
     actor: ActorId,
     /// The largest operation counter so far.
@@ -24,7 +24,7 @@ pub(super) struct Draft {
 }
 
 impl Draft {
-    /// A change by `actor` on top of operations up to `last`.
+    /// Starts a change by `actor` whose operation counters follow `last`.
     pub(super) fn new(actor: Actor, last: u32) -> Self {
         Self { actor: bridge::actor_id(actor), last: u64::from(last), operations: Vec::new() }
     }
@@ -49,7 +49,7 @@ impl Draft {
         Some(OpId(self.last, self.actor.clone()))
     }
 
-    /// Makes the members of a map what is wanted.
+    /// Updates a map's fields to match `wanted`.
     pub(super) fn change_members(
         &mut self,
         map: &ObjectId,
@@ -67,13 +67,13 @@ impl Draft {
         gone.try_for_each(|key| self.remove_member(map, members, &key))
     }
 
-    /// Removes a member, which must be there.
+    /// Removes a field, which must exist.
     pub(super) fn remove_member(&mut self, map: &ObjectId, members: &mut Members, key: &str) -> Option<()> {
         let gone = members.remove(key)?;
         self.push(OpType::Delete, map, Key::Map(key.into()), Some(&gone.id)).map(|_| ())
     }
 
-    /// Makes one member of a map what is wanted.
+    /// Updates one field to match `wanted`.
     pub(super) fn change_member(
         &mut self,
         map: &ObjectId,
@@ -96,7 +96,7 @@ impl Draft {
                 return None;
             }
             (Value::Scalar(value), wanted) if value == wanted => return Some(()),
-            // Whether they are equal takes the elements.
+            // Comparing them needs the elements, which are not tracked.
             (Value::Sequence, Json::List(_) | Json::Text(_)) => return None,
             _ => {}
         }
@@ -109,7 +109,7 @@ impl Draft {
         Some(())
     }
 
-    /// Adds to a member, which must be a counter.
+    /// Adds to a field, which must be a counter.
     pub(super) fn increment(
         &mut self,
         map: &ObjectId,
@@ -125,14 +125,14 @@ impl Draft {
         Some(())
     }
 
-    /// Puts a whole value at a member, in place of what `before` put there.
+    /// Writes a whole value to a field, with `before` as its predecessor.
     fn place(&mut self, map: &ObjectId, key: &str, before: Option<&OpId>, value: &Json) -> Option<Member> {
         let id = self.push(action(value)?, map, Key::Map(key.into()), before)?;
         let value = self.fill(&id, value)?;
         Some(Member { id, value })
     }
 
-    /// Writes what is in a value that was just put. Recursion is bounded by its depth, checked before.
+    /// Writes the contents of a newly created value. Recursion is bounded by its depth, which was already checked.
     fn fill(&mut self, id: &OpId, value: &Json) -> Option<Value> {
         let made = || ObjectId::Id(id.clone());
         match value {
@@ -165,7 +165,7 @@ impl Draft {
     }
 }
 
-/// What puts a value at a place; what is in it comes after.
+/// The action that creates a value. Its contents need further operations.
 fn action(value: &Json) -> Option<OpType> {
     Some(match value {
         Json::Map(_) => OpType::Make(ObjType::Map),

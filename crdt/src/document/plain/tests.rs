@@ -42,12 +42,12 @@ fn by(actor: u8) -> Commit<'static> {
     Commit { actor: Actor([actor; 16]), time_seconds: 1_000, message: None }
 }
 
-/// A document whole and plain at once, of which both must always say the same.
+/// The same document in full and fast-path form. The two must always agree.
 #[derive(Default)]
 struct Twins {
     whole: Document,
     plain: Option<PlainDocument>,
-    /// Changes that the plain one made.
+    /// Number of changes made on the fast path.
     made: usize,
 }
 
@@ -72,7 +72,7 @@ impl Twins {
         Ok(())
     }
 
-    /// Another actor edits what it saw before the last edit, and its change arrives.
+    /// Applies another actor's change that is concurrent with the last edit.
     fn hear(&mut self, before: &mut Document, actor: u8, edit: &Edit) {
         let Ok(edited) = before.edit(by(actor), edit) else { return };
         let changes: Vec<&[u8]> = edited.changes.iter().map(|change| change.bytes.as_slice()).collect();

@@ -9,21 +9,22 @@ use crate::document::{PoisonReason, validate};
 use crate::history::Held;
 use crate::id::ChangeHash;
 
-/// Bytes and operations of the newest changes that stay outside the horizon.
+/// Maximum bytes and operations in the recent changes that stay outside the horizon.
 const RECENT_BYTES_MAX: usize = 64 * 1024;
 const RECENT_OPS_MAX: u64 = 2_048;
-/// An actor with so many times the recent changes outside the horizon has a long branch. Tests have short histories.
+/// An actor has a long branch if its changes outside the horizon exceed the number of recent changes by this factor.
+/// Tests use a smaller factor because their histories are short.
 const BRANCH_FACTOR: usize = if cfg!(test) { 2 } else { 16 };
 
 pub(crate) struct Compactor {
     index: Index,
-    /// Each operation with each of its predecessors, in order.
+    /// Sorted (operation, predecessor) pairs.
     targets: Vec<(OpRef, OpRef)>,
-    /// What the operations of the snapshot write.
+    /// The action of each operation in the base snapshot.
     actions: Vec<KeptAction>,
     /// The changes after the snapshot.
     added: Vec<(ChangeChunk, Vec<u8>)>,
-    /// Whether any of them was concurrent with another change.
+    /// True if any added change was concurrent with another change.
     is_shared: bool,
 }
 
@@ -38,7 +39,7 @@ impl Compactor {
         }
     }
 
-    /// None for a snapshot that makes no sense.
+    /// Continues from a snapshot. Returns `None` if the snapshot is inconsistent.
     pub(crate) fn resume(snapshot: &Snapshot) -> Option<Self> {
         let index = std::panic::catch_unwind(|| Index::restore(snapshot, Aliases::default())).ok()??;
         let targets = (0..)
@@ -48,12 +49,12 @@ impl Compactor {
         Some(Self { index, targets: targets.collect(), actions, added: Vec::new(), is_shared: false })
     }
 
-    /// Totals of what is in memory.
+    /// Totals of the part of the history that is in memory.
     pub(crate) fn working(&self) -> &Held {
         self.index.working()
     }
 
-    /// Whether the whole history would give this refusal too.
+    /// Returns true if a rejection is final, meaning that the whole history would give it too.
     pub(crate) fn is_verdict(&self, reason: PoisonReason) -> bool {
         use PoisonReason::{Dependency, Predecessor, UnknownElement, UnknownObject};
         self.index.base().is_none()
@@ -71,8 +72,9 @@ impl Compactor {
         Ok(())
     }
 
-    /// Its horizon is what both the `recent` newest changes and the changes with the `upcoming` dependencies have seen.
-    /// With concurrent writers more changes count as recent, because the next one may lag behind.
+    /// Takes a snapshot. The horizon is the common causal past of the `recent` newest changes and of the upcoming
+    /// changes, whose dependencies are in `upcoming`. With concurrent writers more changes count as recent, because the
+    /// next change may lag behind.
     pub(crate) fn snapshot<'a>(
         &self,
         recent: usize,
@@ -117,7 +119,7 @@ impl Compactor {
         Some(Snapshot { has_branches, ..snapshot })
     }
 
-    /// What each operation of a change in the index writes.
+    /// The action of each operation of an indexed change.
     fn actions(&self, change: NodeRef) -> Option<Vec<KeptAction>> {
         let Some(added) = (change as usize + self.added.len()).checked_sub(self.index.changes()) else {
             return Some(self.index.ops_of(change).map(|op| self.actions[op as usize].clone()).collect());

@@ -54,7 +54,7 @@ pub(super) fn snapshot(
     for change in 0..index.changes() as NodeRef {
         let below = match index.dependencies(change) {
             [only] => nearest[*only as usize].clone(),
-            // Finding the latest takes clocks, and is only needed to keep the lists of dropped changes short.
+            // Skip `latest` here: it needs clocks, and only serves to keep the lists of dropped changes short.
             several if several.iter().chain([&change]).all(|one| from.changes.of(*one).is_some()) => {
                 several.into()
             }
@@ -91,9 +91,10 @@ pub(super) fn snapshot(
     })
 }
 
-/// Keeps each actor's changes from its last one within the horizon on, or retires the actor. Returns all that are retired.
+/// Keeps each actor's changes from its last one within the horizon onwards, or retires the actor. Returns all retired
+/// actors.
 fn keep_tips(index: &Index, horizon: &Clock, kept: &mut BTreeSet<NodeRef>) -> Frontier {
-    // The heads of the horizon stay, since they tell whether a change has seen it.
+    // Keep the heads of the horizon, which are needed to check that a change has seen it.
     let mut is_inner = vec![false; index.changes()];
     for change in (0..index.changes() as NodeRef).filter(|change| index.covers(horizon, *change)) {
         index.dependencies(change).iter().for_each(|below| is_inner[*below as usize] = true);

@@ -1,7 +1,8 @@
-//! Decides which operations a snapshot keeps.
+//! Pruning: decides which operations a snapshot keeps.
 //!
 //! A value *expires* once a change within the horizon has removed it, unless it has a lost edit. No later change can
-//! name it. The merge rules still look at expired operations that a remaining value had not seen, so some of those stay.
+//! refer to it. The merge rules still examine expired operations that a remaining value had not seen, so some of those
+//! are kept.
 
 mod counters;
 mod sequence;
@@ -13,7 +14,7 @@ use crate::document::conflicts::Revival;
 use crate::document::index::{Clock, Effect, Index, Kind, NONE, NodeRef, ObjectRef, OpRef, ROOT};
 use crate::document::merge::Scope;
 
-/// Values at one place up to which each is compared with each expired operation there.
+/// Maximum number of values at one place to compare with each expired operation there.
 const COMPARED_MAX: usize = 256;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,24 +27,24 @@ pub(super) enum Keep {
 
 #[derive(Default)]
 pub(super) struct Pruned {
-    /// By operation.
+    /// The decision for each operation.
     pub(super) keep: Vec<Keep>,
     /// Each kept operation with each kept value that it replaces, directly or through dropped ones, or increments.
     pub(super) predecessors: BTreeSet<(OpRef, OpRef)>,
-    /// Increments that stand for dropped ones too, with the sum.
+    /// Increments that have absorbed dropped ones, with their sums.
     pub(super) sums: BTreeMap<OpRef, u64>,
-    /// Insertions behind a dropped element, with the element that takes its place.
+    /// Insertions whose anchor element was dropped, with their new anchors.
     pub(super) anchors: BTreeMap<OpRef, OpRef>,
     /// Removed values that may have a lost edit.
     pub(super) raced: BTreeSet<OpRef>,
-    /// Objects and counters, each with an actor's last edit of it that a later edit stands for.
+    /// Objects and counters, each with an actor's last edit of it that a later edit supersedes.
     pub(super) old_edits: BTreeSet<(OpRef, NodeRef)>,
 }
 
-/// What may be dropped in one part of the document.
+/// Limit on pruning in one part of the document.
 struct Bound {
     horizon: Clock,
-    /// In a list or text the merge rules read earlier versions too.
+    /// True inside a list or text, where the merge rules also read earlier versions.
     in_sequence: bool,
 }
 
@@ -55,12 +56,12 @@ struct Pruner<'a> {
     removals: Vec<(OpRef, OpRef)>,
     /// The clocks of the first and last change of each run that has not seen the horizon. Their versions must survive.
     laggards: Vec<[Rc<Clock>; 2]>,
-    /// For each expired value, a removal that all laggards who saw the value saw too.
+    /// For each expired value, a removal seen by every laggard that saw the value.
     expiry: Vec<OpRef>,
     pruned: Pruned,
 }
 
-/// `targets` holds each operation with each of its predecessors, in order.
+/// Decides which operations to keep. `targets` holds the sorted (operation, predecessor) pairs.
 pub(super) fn prune(index: &Index, horizon: &Clock, targets: &[(OpRef, OpRef)]) -> Pruned {
     let scope = Scope::new(index, None);
     let counts =
@@ -110,7 +111,7 @@ impl Pruner<'_> {
         self.effect(op).is_value() && partners(&self.removals, op).next().is_none()
     }
 
-    /// Whether every version that still matters and has `earlier` has `later` too.
+    /// Returns true if every version that still matters and includes `earlier` also includes `later`.
     fn supersedes(&self, bound: &Bound, later: OpRef, earlier: OpRef) -> bool {
         self.change_supersedes(bound, self.scope.change(later), self.scope.change(earlier))
     }
@@ -121,7 +122,8 @@ impl Pruner<'_> {
             && self.laggards.iter().all(|[first, last]| covers(first, later) || !covers(last, earlier))
     }
 
-    /// Forgets all but the latest editors of a value among the `ops` of its place, unless a conflict may list them.
+    /// Drops all but the latest editors of a value, unless a conflict may list them. `ops` are the operations at its
+    /// place.
     fn forget_editors(&mut self, value: OpRef, ops: &[OpRef], bound: &Bound) {
         let (index, scope) = (self.index, &self.scope);
         let edits: BTreeSet<_> =
@@ -140,7 +142,7 @@ impl Pruner<'_> {
         self.pruned.old_edits.extend(old.into_iter().map(|edit| (value, edit)));
     }
 
-    /// Maps at one path are taken together, since they may read as one. Recursion is bounded by the depth rule.
+    /// Prunes the maps at one path together, since they may merge into one. Recursion is bounded by the depth limit.
     fn maps(&mut self, maps: &[ObjectRef], bound: &Bound) {
         let index = self.index;
         self.places(maps.iter().flat_map(|map| index.ops_in(*map)), bound, |_, _| false);
@@ -180,7 +182,7 @@ impl Pruner<'_> {
         self.sum_increments(ops, bound);
     }
 
-    /// Returns whether an operation has expired.
+    /// Returns true if an operation has expired, and records the removal that expired it.
     fn expire(&mut self, op: OpRef, bound: &Bound) -> bool {
         let (index, scope) = (self.index, &self.scope);
         if !self.effect(op).is_value() {
@@ -204,8 +206,8 @@ impl Pruner<'_> {
         removal.is_some()
     }
 
-    /// Of the expired operations that some value had not seen, leaves those that the merge rules can tell from absent
-    /// ones: possible copies of a value, each actor's first write after a value or copy, and its last write and removal.
+    /// Reduces `unseen`, the expired operations that some value had not seen, to those that can affect the merge rules:
+    /// possible copies of a value, each actor's first write after a value or copy, and its last write and last removal.
     fn thin(&self, ops: &[OpRef], mut values: Vec<OpRef>, unseen: &mut Vec<OpRef>) {
         let (index, scope) = (self.index, &self.scope);
         if values.len() > COMPARED_MAX {
@@ -290,7 +292,7 @@ impl Pruner<'_> {
         self.pruned
     }
 
-    /// Follows the removals of an expired value to the first one that is kept or is no value.
+    /// Follows the chain of removals from an expired value to the first operation that is kept or is not a value.
     fn last_removal(&self, mut op: OpRef) -> Option<OpRef> {
         loop {
             op = Some(self.expiry[op as usize]).filter(|removal| *removal != NONE)?;

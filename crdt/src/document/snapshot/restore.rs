@@ -1,4 +1,4 @@
-//! Feeds a snapshot to automerge as synthetic changes, and fits later changes onto them.
+//! Loads a snapshot into automerge as synthetic changes, and rewrites later changes to depend on them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
@@ -13,8 +13,8 @@ use crate::document::index::Kind;
 use crate::id::{Actor, ChangeHash};
 use crate::limits::APPLY_OPS_MAX;
 
-/// How automerge knows the changes of a trimmed document. Their operations are the real ones; their sequence numbers,
-/// dependencies and hashes are not.
+/// Mapping from the real changes of a trimmed document to their synthetic counterparts in automerge. These have the
+/// real operations, but different sequence numbers, dependencies and hashes.
 #[derive(Debug, Clone, Default)]
 pub(in crate::document) struct Aliases {
     hashes: BTreeMap<ChangeHash, automerge::ChangeHash>,
@@ -26,7 +26,7 @@ impl Aliases {
         self.hashes.get(hash).copied()
     }
 
-    /// What to give to automerge for a received change.
+    /// Converts a received change to its synthetic counterpart.
     pub(in crate::document) fn translate(&mut self, chunk: &ChangeChunk, change: &Change) -> Change {
         let mut deps: Vec<_> = chunk.dependencies.iter().filter_map(|hash| self.of(hash)).collect();
         deps.sort_unstable();
@@ -41,7 +41,7 @@ impl Aliases {
         alias
     }
 
-    /// Notes a local change, which automerge committed under another hash.
+    /// Records a local change, which automerge committed under a different hash.
     pub(in crate::document) fn committed(&mut self, chunk: &ChangeChunk, alias: automerge::ChangeHash) {
         self.next_seq(chunk.actor);
         self.hashes.insert(chunk.hash, alias);
@@ -101,7 +101,8 @@ pub(super) fn automerge(snapshot: &Snapshot) -> Option<(Automerge, Aliases)> {
     Some((automerge, aliases))
 }
 
-/// In an order in which every operation follows those that it names. Every change has at least one.
+/// Splits the snapshot into runs, ordered so that every operation follows those it refers to. Every change has at least
+/// one run.
 fn runs(snapshot: &Snapshot, highest: Option<u32>) -> Option<Vec<Run>> {
     let ids = snapshot
         .changes

@@ -12,7 +12,7 @@ use crate::document::{BlameRange, Commit, Deletion, Edit, Json, LocalChange, Poi
 const START: &str =
     r#"{"a":1,"m":{"a":1},"n":{"$counter":1},"l":[{"id":1},2,{"$counter":0}],"t":{"$text":"a b"}}"#;
 
-/// Each run of a node is three actors further.
+/// Commit metadata for an actor. A node's actor number increases by three at each restart.
 fn commit(actor: usize) -> Commit<'static> {
     Commit {
         actor: Actor([(actor as u8).wrapping_mul(101).wrapping_add(1); 16]),
@@ -62,7 +62,7 @@ impl Pair {
         self.compare();
     }
 
-    /// Replays what the snapshot lacks, and trims after every other change.
+    /// Replays the changes after the snapshot, trimming after every second change.
     fn trim(&mut self, recent: usize) {
         let mut rest =
             self.log[self.snapshot.as_ref().map_or(0, |snapshot| snapshot.held.changes as usize)..].to_vec();
@@ -86,7 +86,8 @@ impl Pair {
         }
     }
 
-    /// The last change, made to name another operation, gets the whole history's verdict or none.
+    /// Forges a change that refers to a different operation. The trimmed document must give the same verdict as the
+    /// whole history, or no final verdict.
     fn forge(&self, actor: usize, edit: &Edit, (part, counter, author): (u8, u64, usize)) {
         let Some(change) =
             self.whole.clone().edit(commit(actor), edit).ok().and_then(|mut edited| edited.changes.pop())
@@ -148,7 +149,7 @@ impl Pair {
     }
 }
 
-/// Edits at the places that match a pattern. Few places make many races.
+/// Generates edits at the pointers that match a pattern. Fewer pointers give more races.
 fn edit(places: &'static str) -> impl Strategy<Value = Edit> {
     let place = move || places.prop_map(|text| at(&text));
     let values = &[
@@ -182,7 +183,7 @@ fn edit(places: &'static str) -> impl Strategy<Value = Edit> {
 
 #[derive(Debug, Clone)]
 enum Step {
-    /// On each node whose bit is set.
+    /// Makes the edit on each node whose bit is set.
     Edit(usize, Edit),
     Receive {
         to: usize,
@@ -265,7 +266,8 @@ proptest! {
     }
 }
 
-/// Runs rounds on three nodes. The last one is cut off after its `late` edit. Returns the first one's size at the end.
+/// Runs rounds of edits on three nodes, with the third partitioned after its `late` edit. Returns the final size of the
+/// first node's trimmed document.
 fn size_after(rounds: usize, late: &Edit, round: impl Fn(usize, usize) -> Edit) -> (u32, usize) {
     let mut pairs = vec![Pair::default(); 3];
     pairs[0].edit(0, &set("", START));
@@ -323,7 +325,7 @@ fn restarts_do_not_make_a_document_grow() {
             pair.trim(0);
         }
         let size = (pair.size(), pair.trimmed.index.working().actors);
-        // A node that has run for long writes again.
+        // A retired actor, such as a long-running idle node, writes again.
         assert!(
             pair.snapshot.as_ref().is_some_and(|snapshot| snapshot.retired.contains_key(&commit(1).actor))
         );

@@ -1,10 +1,10 @@
-//! Values that a change makes and fills, put together operation by operation.
+//! Reconstructs the values that a change creates, one operation at a time.
 
 use std::collections::BTreeMap;
 
 use crate::document::json::Json;
 
-/// A value in the making. Parts are places in [`Drafts`].
+/// A value under construction. Children are indexes into [`Drafts`].
 pub(super) enum Value {
     Scalar(Json),
     Map(BTreeMap<String, usize>),
@@ -14,26 +14,26 @@ pub(super) enum Value {
     Text(Vec<(u64, String)>),
 }
 
-/// Where in a list or text an operation acts: by the counter of the operation that inserted the element,
-/// or none for the beginning.
+/// Target of an operation in a list or text: the counter of the operation that inserted the element, or `None` for the
+/// start.
 #[derive(Clone, Copy)]
 pub(super) enum Spot {
-    /// A new element right behind that one.
+    /// A new element directly after the given one.
     Behind(Option<u64>),
-    /// That element itself.
+    /// The given element itself.
     On(Option<u64>),
 }
 
-/// Every value that one change makes.
+/// All values that one change creates.
 #[derive(Default)]
 pub(super) struct Drafts {
     values: Vec<Value>,
-    /// Which operation made which container.
+    /// Index of each container, keyed by the counter of the operation that created it.
     made: BTreeMap<u64, usize>,
 }
 
 impl Drafts {
-    /// Enters the value that the operation `own` makes.
+    /// Adds the value that operation `own` creates, and returns its index.
     pub(super) fn make(&mut self, own: u64, value: Value) -> usize {
         let place = self.values.len();
         if !matches!(value, Value::Scalar(_)) {
@@ -43,12 +43,12 @@ impl Drafts {
         place
     }
 
-    /// The container that an operation of this change made.
+    /// The container that an operation of this change created.
     pub(super) fn made(&self, counter: u64) -> Option<usize> {
         self.made.get(&counter).copied()
     }
 
-    /// Puts a member into a map, or takes it away.
+    /// Sets or removes a map field.
     pub(super) fn member(&mut self, holder: usize, key: &str, own: u64, value: Option<Value>) {
         let part = value.map(|value| self.make(own, value));
         if let Some(Value::Map(members)) = self.values.get_mut(holder) {
@@ -59,7 +59,7 @@ impl Drafts {
         }
     }
 
-    /// Inserts an element, or puts another value in its place, or takes it away.
+    /// Inserts, replaces or removes an element.
     pub(super) fn element(&mut self, holder: usize, spot: Spot, own: u64, value: Option<Value>) {
         if let Some(Value::Text(characters)) = self.values.get_mut(holder) {
             match (spot, value) {
@@ -107,7 +107,7 @@ impl Drafts {
     }
 }
 
-/// Where an element lies; most are looked for right after they were inserted.
+/// Finds an element's position. Searches from the end, because most lookups are for the element just inserted.
 fn place<T>(elements: &[(u64, T)], key: Option<u64>) -> Option<usize> {
     elements.iter().rposition(|(counter, _)| Some(*counter) == key)
 }

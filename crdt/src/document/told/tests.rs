@@ -1,4 +1,4 @@
-//! What changes are told to have done.
+//! Tests for change descriptions.
 
 use super::*;
 use crate::document::{Commit, Edit};
@@ -56,7 +56,7 @@ fn each_kind_of_operation_is_told_at_its_place() {
     assert!(before.apply(&all).is_empty());
     let told: Vec<_> = before.tell(&all).expect("sound").iter().map(words).collect();
     assert_eq!(told[0], [r#"/a set {"b":[1,{"c":null}],"t":{"$text":"héllo"}}"#, r#"/n set {"$counter":2}"#]);
-    // The element that was at 1 lies there again: one came before it, one went.
+    // The element is at position 1 again, after one insertion and one removal before it.
     assert_eq!(told[1], ["/a/b/1/c set 7"]);
     assert_eq!(told[2], ["/n add -3"]);
     assert_eq!(told[3], ["/a/b insert [0]"]);

@@ -1,4 +1,4 @@
-//! The difference between two versions of a list, carried over from what the client read to the present.
+//! List updates: diffs the version a client read against its new one, and applies the result to the current list.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,10 +12,10 @@ use crate::document::read::Entry;
 use crate::document::record;
 use crate::limits::SEQUENCE_DIFF_EDITS_MAX;
 
-/// What to do with the present elements, by position.
+/// Planned edits to the current list, by position.
 #[derive(Default)]
 struct Plan {
-    /// Edited in place, each from the element that the client read at the given position.
+    /// In-place edits, each with the element's position in the version that the client read.
     edits: BTreeMap<usize, (usize, Json)>,
     overwrites: BTreeMap<usize, Json>,
     removals: BTreeSet<usize>,
@@ -36,7 +36,7 @@ impl Writer<'_, '_> {
             Planner::new(&old, wanted, present.as_deref().unwrap_or(&old), &drift, self.replaced(now)?)
                 .plan();
         let slot = |position| Slot::Element { lists: now.to_vec(), position };
-        // From the end to the start, so that positions further left stay what they are.
+        // Work backwards, so that earlier positions stay valid.
         for position in (0..=drift.length).rev() {
             if let Some((from, value)) = plan.edits.remove(&position) {
                 let entry = self.view().element(now, position)?;
@@ -53,7 +53,7 @@ impl Writer<'_, '_> {
         Ok(())
     }
 
-    /// Makes one element what the client wants: in place if it stays the same record, otherwise by replacing it.
+    /// Sets one element: in place if it remains the same record, otherwise by replacing it.
     pub(in crate::document) fn set_element(
         &mut self,
         lists: &[ObjId],
@@ -69,7 +69,7 @@ impl Writer<'_, '_> {
         if is_same { self.change(&slot, Some(now), Some(now), wanted) } else { self.replace(&slot, wanted) }
     }
 
-    /// The positions whose object the client has not read.
+    /// Positions that do not hold an object from the version that the client read.
     fn replaced(&self, lists: &[ObjId]) -> Result<BTreeSet<usize>, WriteError> {
         let Some(base) = self.base else { return Ok(BTreeSet::new()) };
         let is_read = |id: &ObjId| base.op(id).is_some_and(|op| base.includes(base.change(op)));
@@ -89,9 +89,10 @@ struct Planner<'a> {
     new: &'a [Json],
     present: &'a [Json],
     drift: &'a Drift,
-    /// Elements that others declared since, by position, while nothing the client wants was matched with them.
+    /// Positions of elements that other declarative writes have added since, and that match none of the client's
+    /// additions yet.
     declared: BTreeSet<usize>,
-    /// For each old element that others moved since, where it is now.
+    /// Current position of each old element that others have moved since.
     relocated: BTreeMap<usize, usize>,
     /// Positions at which others have put a new value since.
     replaced: BTreeSet<usize>,
@@ -135,7 +136,7 @@ impl<'a> Planner<'a> {
         for Hunk { old, new } in hunks.into_iter().chain([last]) {
             (done.0..old.start).zip(done.1..).for_each(|(from, to)| self.edit(from, to));
             let (mut replaceable, mut behind) = (old.clone().filter(|from| !moved.contains(from)), old.start);
-            // Where the lengths differ, nothing says which plain value took the place of which.
+            // If the lengths differ, there is no way to know which scalar replaced which.
             let is_plain = self.old[old.clone()]
                 .iter()
                 .all(|value| value.depth() == 0 && !matches!(value, Json::Counter(_)));
@@ -160,7 +161,7 @@ impl<'a> Planner<'a> {
         self.drift.positions[from].or_else(|| self.relocated.get(&from).copied())
     }
 
-    /// Where an element is now, unless others have put another record in its place.
+    /// Current position of an element, unless others have replaced it with a different record.
     fn position_of_record(&self, from: usize) -> Option<usize> {
         let old = &self.old[from];
         self.position(from).filter(|at| {
@@ -194,12 +195,12 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// An element that others changed since stays.
+    /// Removes an element, unless others have changed it since.
     fn remove(&mut self, from: usize) {
         self.plan.removals.extend(self.position(from).filter(|at| self.present[*at] == self.old[from]));
     }
 
-    /// Inserts behind the first `behind` old elements, unless another write has put the same there since.
+    /// Inserts after the first `behind` old elements, unless another write has since inserted the same value there.
     fn insert(&mut self, to: usize, behind: usize) {
         let gap = self.drift.gap(&(behind..behind));
         match self.declared.range(gap.clone()).copied().find(|at| self.present[*at] == self.new[to]) {
@@ -217,8 +218,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Automerge has no move, so the element is removed and inserted again. That would drop what others did with it
-    /// since, so such an element stays where they left it.
+    /// Moves an element by removing and reinserting it, since automerge has no move. That would lose edits that others
+    /// have made since, so an element that they changed is left where it is.
     fn relocate(&mut self, from: usize, to: usize, behind: usize) {
         if self.drift.positions[from].is_some_and(|at| self.present[at] == self.old[from]) {
             self.remove(from);
@@ -229,13 +230,13 @@ impl<'a> Planner<'a> {
     }
 }
 
-/// Whether positions identify the elements: the length stays, and values repeat, as in a row of flags.
+/// Returns true if positions identify the elements: the length is unchanged and values repeat, as in a row of flags.
 fn is_tuple(old: &[u64], new: &[u64]) -> bool {
     old.len() == new.len()
         && [old, new].iter().any(|keys| keys.iter().collect::<BTreeSet<_>>().len() < keys.len())
 }
 
-/// The shortest difference. Where comparing position by position is as short, that one.
+/// Returns the shortest diff, preferring a position-by-position diff if that is equally short.
 fn hunks(old: &[u64], new: &[u64]) -> Vec<Hunk> {
     let shortest = diff::hunks(old, new, SEQUENCE_DIFF_EDITS_MAX);
     let differing = (0..old.len().min(new.len())).filter(|at| old[*at] != new[*at]);

@@ -11,23 +11,23 @@ use crate::document::json::Json;
 use crate::document::merge::{Layout, Spot};
 use crate::limits::CHANGE_OPS_MAX;
 
-/// How a list or text changed since the client read it.
+/// Changes to a list or text since the client read it.
 pub(super) struct Drift {
-    /// Where each element that the client read is now; none for those deleted since.
+    /// Current position of each element that the client read; `None` if it has been deleted since.
     pub(super) positions: Vec<Option<usize>>,
     /// Positions of the elements that declarative writes added since, ascending.
     pub(super) declared: Vec<usize>,
-    /// The present length.
+    /// The current length.
     pub(super) length: usize,
 }
 
 impl Drift {
-    /// Where something goes that follows the first `count` elements the client read.
+    /// Current position just after the first `count` elements that the client read.
     pub(super) fn after(&self, count: usize) -> usize {
         self.positions[..count].iter().rev().find_map(|position| *position).map_or(0, |position| position + 1)
     }
 
-    /// What now lies between the neighbours of a range that the client read.
+    /// Current range between the neighbours of a range that the client read.
     pub(super) fn gap(&self, read: &Range<usize>) -> Range<usize> {
         let start = self.after(read.start);
         let end = self.positions[read.end..].iter().find_map(|position| *position).unwrap_or(self.length);
@@ -36,7 +36,7 @@ impl Drift {
 }
 
 impl Writer<'_, '_> {
-    /// Follows elements by the operations that inserted them.
+    /// Computes the drift, matching elements by the operations that inserted them.
     pub(super) fn drift(&self, read: &[ObjId], now: &[ObjId]) -> Result<Drift, WriteError> {
         let length = self.view().length(now)?;
         let Some(base) = self.base else {
@@ -54,7 +54,8 @@ impl Writer<'_, '_> {
         Ok(Drift { positions, declared, length })
     }
 
-    /// Whether the client's version of a list or text can be applied as a difference. Otherwise it replaces the object.
+    /// Returns true if the client's version of a list or text can be applied as a diff. Otherwise it replaces the
+    /// object.
     pub(super) fn takes_difference(&self, read: &[ObjId], now: &[ObjId]) -> Result<bool, WriteError> {
         let is_sound = |layout: &Layout| {
             let copies: usize = layout.elements.iter().map(|element| element.spots.len() - 1).sum();
@@ -70,13 +71,13 @@ impl Writer<'_, '_> {
         self.place(&Target::Insert(&lists[spot.copy], spot.position), value)
     }
 
-    /// Removes elements of a list, which must be there.
+    /// Removes a range of list elements, which must exist.
     pub(in crate::document) fn remove_elements(&mut self, lists: &[ObjId], range: Range<usize>) -> Written {
         let gone = self.take(lists, range)?;
         self.delete(lists, &gone)
     }
 
-    /// Replaces characters of a text, which must be there.
+    /// Replaces a range of characters in a text, which must exist.
     pub(in crate::document) fn splice(
         &mut self,
         texts: &[ObjId],
@@ -115,7 +116,7 @@ impl Writer<'_, '_> {
         Ok(self.spots(lists, position)?[0])
     }
 
-    /// Returns where to insert `count` elements that are to be shown from `position` on.
+    /// Updates the layout for `count` new elements visible from `position` on, and returns the spot to insert them at.
     fn open(&self, sequences: &[ObjId], position: usize, count: usize) -> Result<Spot, WriteError> {
         let before = position.checked_sub(1).map(|before| self.spots(sequences, before)).transpose()?;
         let spot = before.map_or(Spot { copy: 0, position: 0 }, |spots| Spot {
@@ -126,7 +127,7 @@ impl Writer<'_, '_> {
         Ok(spot)
     }
 
-    /// Returns what to delete so that a range is no longer shown.
+    /// Removes a visible range from the layout, and returns the spots to delete.
     fn take(&mut self, sequences: &[ObjId], range: Range<usize>) -> Result<Vec<Spot>, WriteError> {
         let gone = self.view().rearrange(sequences, |layout| layout.remove(range.clone()))?;
         let gone = gone.unwrap_or_else(|| range.map(|position| Spot { copy: 0, position }).collect());

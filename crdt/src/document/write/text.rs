@@ -1,4 +1,4 @@
-//! The difference between two versions of a text, word by word, so that a merge never invents a word.
+//! Text updates. Versions are diffed word by word, so that a merge never produces a word that neither side wrote.
 
 use std::ops::Range;
 
@@ -8,7 +8,7 @@ use super::{Writer, Written};
 use crate::document::diff::{self, Hunk};
 use crate::limits::SEQUENCE_DIFF_EDITS_MAX;
 
-/// From here on are the scripts that do not put spaces between words.
+/// Start of the CJK scripts, which do not put spaces between words.
 const CJK_START: char = '\u{2e80}';
 
 impl Writer<'_, '_> {
@@ -20,7 +20,7 @@ impl Writer<'_, '_> {
         }
         let drift = self.drift(read, now)?;
         let present: Vec<char> = self.view().text(now)?.chars().collect();
-        // From the end to the start, so that positions further left stay what they are.
+        // Work backwards, so that earlier positions stay valid.
         let mut end = present.len();
         for hunk in hunks(&old, &new).into_iter().rev() {
             let gap = drift.gap(&hunk.old);
@@ -30,7 +30,7 @@ impl Writer<'_, '_> {
             if declared.iter().map(|at| present[*at]).eq(inserted.chars()) {
                 inserted.clear();
             } else if gone.len() < hunk.old.len() && !inserted.is_empty() {
-                // Somebody rewrote the same words since. As for any other value, the later write wins.
+                // Another write has since rewritten the same words. As for any other value, the later write wins.
                 gone.extend(declared);
             }
             gone.retain(|at| (gap.start..end).contains(at));
@@ -46,7 +46,8 @@ impl Writer<'_, '_> {
     }
 }
 
-/// What differs, in characters. Lines are compared first, so that a new line is not pieced together from old ones.
+/// Diffs two texts and returns character ranges. Lines are compared first, so that a new line is not pieced together
+/// from old ones.
 fn hunks(old: &[char], new: &[char]) -> Vec<Hunk> {
     let whole = Hunk { old: 0..old.len(), new: 0..new.len() };
     let lines = refine(old, new, &whole, |text, at| text[at - 1] == '\n');
@@ -85,7 +86,7 @@ fn pair_lines(old: &[char], new: &[char], hunk: &Hunk) -> Vec<Hunk> {
     lines.into_iter().map(in_characters).collect()
 }
 
-/// The differences within a hunk, in units that end where `is_boundary` says.
+/// Diffs the contents of a hunk in tokens delimited by `is_boundary`.
 fn refine(old: &[char], new: &[char], hunk: &Hunk, is_boundary: fn(&[char], usize) -> bool) -> Vec<Hunk> {
     let cuts = |text: &[char], range: &Range<usize>| -> Vec<usize> {
         (range.start..=range.end)

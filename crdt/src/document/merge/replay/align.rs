@@ -1,4 +1,4 @@
-//! Which of the values that two sides put into one gap are the same. Values are given as digests.
+//! Alignment of the values that two sides inserted into one gap. Values are given as digests.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -6,7 +6,7 @@ use crate::document::index::{Effect, Index, NONE, NodeRef, Op, OpRef};
 
 pub(super) type GroupRef = usize;
 
-/// Stands before the first group and after the last.
+/// Sentinel before the first group and after the last.
 const END: GroupRef = 0;
 
 /// One element and its copies.
@@ -14,7 +14,7 @@ const END: GroupRef = 0;
 pub(in crate::document::merge) struct Group {
     /// Their insertions, overwrites and deletions.
     pub(in crate::document::merge) ops: Vec<OpRef>,
-    /// Whether it is hidden because it lost a clash.
+    /// True if the group is hidden because it lost a clash.
     pub(in crate::document::merge) is_loser: bool,
     /// The retired groups directly before it.
     retired: Vec<GroupRef>,
@@ -47,7 +47,7 @@ impl Order {
         } else {
             self.group_of(op.key)
         };
-        // A change deletes every copy, and one of those deletions says it all.
+        // A change deletes every copy; recording one of those deletions is enough.
         if op.effect != Effect::Delete || self.deleted.insert((group, op.change)) {
             self.groups[group].ops.push(id);
         }
@@ -56,8 +56,9 @@ impl Order {
         }
     }
 
-    /// Hides from the comparison what a snapshot may have dropped, so that it gives the same result with and without:
-    /// values that all versions know to be overwritten, and elements that all know to be removed and none names.
+    /// Excludes from the comparison anything that a snapshot may have dropped, so that trimming cannot change the
+    /// result: values overwritten in all versions, and elements removed in all versions that no compared operation
+    /// refers to.
     pub(super) fn retire(
         &mut self,
         index: &Index,
@@ -105,13 +106,13 @@ impl Order {
         ring.skip(1).take_while(|group| *group != END)
     }
 
-    /// The nearest first.
+    /// The groups before `group`, nearest first.
     pub(super) fn before(&self, group: GroupRef) -> impl Iterator<Item = GroupRef> {
         let ring = std::iter::successors(Some(group), |group| Some(self.groups[*group].before));
         ring.skip(1).take_while(|group| *group != END)
     }
 
-    /// Makes `group` part of `target`, and moves `followers` behind it.
+    /// Merges `group` into `target`, and moves `followers` to just after it.
     pub(super) fn join(&mut self, group: GroupRef, target: GroupRef, followers: &[GroupRef]) {
         self.unlink(group);
         for op in std::mem::take(&mut self.groups[group].ops) {

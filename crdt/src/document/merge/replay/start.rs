@@ -1,4 +1,4 @@
-//! Where the search for copies starts in a list or text. Snapshots drop removed elements only before that point.
+//! Starting point of the search for copies in a list or text. Snapshots drop removed elements only before that point.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,10 +14,10 @@ impl Scope<'_> {
         ops
     }
 
-    /// The rank of the first of these operations that is concurrent with another, where one of the two is declarative.
-    /// Without such a pair, their number.
+    /// Returns the index of the first operation in `ops` that is concurrent with another, where at least one of the two
+    /// is declarative. Returns `ops.len()` if there is no such pair.
     pub(in crate::document) fn first_compared(&self, ops: &[OpRef]) -> usize {
-        // Each actor's ranks so far: the declarative ones, and all.
+        // For each actor, the indexes so far of its declarative operations and of all its operations.
         let (mut earlier, mut first) = (BTreeMap::<ActorRef, [Vec<usize>; 2]>::new(), ops.len());
         for (rank, op) in ops.iter().copied().enumerate() {
             let (is_declared, is_seen) = (self.is_declared(op), |rank: &usize| self.saw(op, ops[*rank]));

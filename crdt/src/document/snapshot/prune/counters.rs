@@ -27,7 +27,7 @@ impl Pruner<'_> {
         groups.into_values().for_each(|group| self.sum_group(&group, bound));
     }
 
-    /// Goes from the newest to the oldest, so that only the increments that stay need their clocks.
+    /// Sums from newest to oldest, so that clocks are needed only for the increments that are kept.
     fn sum_group(&mut self, group: &[OpRef], bound: &Bound) {
         let mut sums: Vec<OpRef> = Vec::new();
         for &op in group.iter().rev() {

@@ -6,7 +6,7 @@ use super::{Bound, Keep, Pruner};
 use crate::document::index::{Clock, Effect, NONE, NodeRef, ObjectRef, OpRef};
 
 impl Pruner<'_> {
-    /// Returns what could be dropped in it.
+    /// Prunes a list or text, and returns the bound used inside it.
     pub(super) fn sequence(&mut self, object: ObjectRef, outer: &Bound, has_copies: bool) -> Bound {
         let index = self.index;
         let horizon =
@@ -29,7 +29,8 @@ impl Pruner<'_> {
         bound
     }
 
-    /// What every version of a list or text has seen that the merge rules compare, now or after further changes.
+    /// Returns the common causal past of all versions of a list or text that the merge rules compare, or may compare
+    /// after further changes.
     fn sequence_horizon(&self, object: ObjectRef, horizon: &Clock) -> Clock {
         let (index, scope) = (self.index, &self.scope);
         let (ops, maker) = (scope.sequence_ops(&[object]), index.object(object).maker);
@@ -59,7 +60,7 @@ impl Pruner<'_> {
         let objects: BTreeSet<_> =
             (0..index.next_op()).filter(is_adrift).map(|op| index.op(op).object).collect();
         for object in objects {
-            // Taken in the order of their ids, each element goes directly behind its anchor.
+            // In ID order, each element is inserted directly after its anchor.
             let mut next = BTreeMap::new();
             for op in self.scope.sequence_ops(&[object]).into_iter().filter(|op| index.op(*op).insert) {
                 let follower = next.insert(index.op(op).link, op);
