@@ -16,9 +16,11 @@ const UNHASHED_BYTES: usize = 8;
 
 /// Version of the validation rules, including automerge's own. Raise it in any release that changes a rule or fixes a
 /// validation bug, so that changes quarantined by earlier releases are validated again.
+#[doc(alias = "VALIDATION_VERSION")]
 pub const RULES: u32 = 3;
 
 /// A rejected change, which was left out when the document was built.
+#[doc(alias = "RejectedChange")]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Poison {
     /// Hash of the change.
@@ -29,6 +31,7 @@ pub struct Poison {
 
 /// Reason for rejecting a change. Every reason except [`PoisonReason::Fork`], [`PoisonReason::NoRoom`] and
 /// [`PoisonReason::Crash`] depends only on the change and its causal past, so all nodes agree on it.
+#[doc(alias = "RejectionReason")]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum PoisonReason {
     /// The change depends on a change that is not part of the document.
@@ -78,6 +81,7 @@ pub enum PoisonReason {
     #[error("nested too deep")]
     TooDeep,
     /// The document has reached its size limit. The result depends on arrival order.
+    #[doc(alias = "SizeLimit")]
     #[error("would exceed the document's size limit")]
     NoRoom,
     /// Automerge failed on a change that the validator accepts. This is a bug in Starling. The failure is local, so

@@ -141,6 +141,7 @@ pub enum Edit {
 
 impl Edit {
     /// Estimated memory use in bytes.
+    #[doc(alias = "estimated_size")]
     pub fn weight(&self) -> usize {
         match self {
             Self::Put { value, .. } | Self::Set { value, .. } | Self::Insert { value, .. } => value.weight(),

@@ -78,6 +78,7 @@ impl Json {
     }
 
     /// Estimated memory use in bytes.
+    #[doc(alias = "estimated_size")]
     pub fn weight(&self) -> usize {
         let own = std::mem::size_of::<Self>();
         match self {

@@ -129,6 +129,7 @@ impl Patch {
     }
 
     /// Estimated memory use in bytes.
+    #[doc(alias = "estimated_size")]
     pub fn weight(&self) -> usize {
         let pointer = |pointer: &Pointer| pointer.steps().iter().map(|step| 24 + step.len()).sum::<usize>();
         let of_step = |step: &PatchStep| match step {

@@ -34,6 +34,7 @@ const PLAIN_BYTES: usize = 1024;
 /// Writer state for the fast path, which edits map fields without building the automerge document.
 ///
 /// It produces the same changes as a full document, and declines edits that it cannot handle.
+#[doc(alias = "fast path")]
 #[derive(Debug)]
 pub struct PlainDocument {
     index: Index,

@@ -70,6 +70,7 @@ impl Document {
     }
 
     /// The earliest timestamp of any change, in seconds since 1970.
+    #[doc(alias = "earliest_timestamp")]
     pub fn earliest_claim(&self) -> Option<i64> {
         self.index.earliest_claim()
     }

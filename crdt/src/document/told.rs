@@ -21,6 +21,7 @@ use crate::id::Actor;
 use draft::{Drafts, Spot, Value};
 
 /// Maximum number of operations described per change. The rest are only counted.
+#[doc(alias = "DESCRIBED_OPS_MAX")]
 pub const TOLD_OPS_MAX: usize = 1_000;
 /// Maximum total pointer size in bytes for one call. Beyond it, the change's remaining operations are only counted and
 /// later changes are left out.
@@ -29,6 +30,7 @@ const TOLD_PLACES_BYTES_MAX: usize = 4 * 1024 * 1024;
 const PLACES_MAX: usize = 10_000;
 
 /// Description of one operation in a change.
+#[doc(alias = "OperationDescription")]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Told {
     /// Location of the operation. For an insertion, this is the list.
@@ -40,6 +42,7 @@ pub struct Told {
 }
 
 /// The action of a change at one location.
+#[doc(alias = "Action")]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Deed {
     /// Set a value.
@@ -57,6 +60,7 @@ pub enum Deed {
 }
 
 /// Description of one change.
+#[doc(alias = "ChangeDescription")]
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Telling {
     /// The described operations, in order.
@@ -71,6 +75,7 @@ impl Document {
     ///
     /// # Errors
     /// [`ReadError`] if an input is not a valid change, or automerge fails.
+    #[doc(alias = "describe")]
     pub fn tell(&self, changes: &[&[u8]]) -> Result<Vec<Telling>, ReadError> {
         self.viewed(None, |view| {
             let mut places =
