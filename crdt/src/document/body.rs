@@ -1,7 +1,8 @@
 //! Parsers for request bodies: a single-document operation, a batch line, a patch or a whole document.
 //!
-//! Any input yields an edit or an error. Unknown fields are errors, so a misspelt field is never ignored. An edit is
-//! checked against the document only when it is applied.
+//! Any input yields an edit or an error. Unknown fields in an operation or batch line are errors, so a misspelt field
+//! is not ignored. JSON Patch steps are the exception, as RFC 6902 requires. An edit is checked against the document
+//! only when it is applied.
 
 use std::collections::BTreeMap;
 
