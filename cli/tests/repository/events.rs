@@ -1,4 +1,4 @@
-//! Log lines: each has an event with a stable name, and `docs/events.md` lists them all.
+//! Checks that every log line has a stable event name, and that `docs/events.md` lists them all.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use crate::tree::{Source, files};
 
 const LEVELS: [&str; 4] = ["error", "warn", "info", "debug"];
 
-/// Event and level of each log line of a source, or where a line has no event.
+/// Returns the event and level of each log line in a source, or an error for a line without an event.
 fn events(source: &Source) -> Vec<Result<(String, String), String>> {
     let code = source.text.split("#[cfg(test)]\nmod tests").next().unwrap_or_default();
     let mut found = Vec::new();

@@ -1,20 +1,20 @@
-//! Who may import whom, read from manifests and sources.
+//! Checks the import rules against manifests and sources.
 //!
-//! A checker takes files and gives complaints; each is run on this repository, where it must find
-//! nothing, and on a planted text, where it must find something.
+//! Each checker takes files and returns violations. It must find none in this repository, and must find an injected
+//! one.
 
 mod text;
 
 use crate::tree::{Source, files};
 
-/// Whether `path` lies in one of the `places`, each a file or the start of a path.
+/// Returns true if `path` starts with one of `places`.
 fn lies_in(path: &str, places: &[&str]) -> bool {
     places.iter().any(|place| path.starts_with(place))
 }
 
 // Manifests
 
-/// Members, and the fuzz targets beside them, and the members each may depend on.
+/// The workspace members and the fuzz crate, each with the members that it may depend on.
 const MEMBERS: [(&str, &str, &[&str]); 9] = [
     ("crdt/Cargo.toml", "starling-crdt", &["starling-testkit"]),
     ("crdt/testkit/Cargo.toml", "starling-testkit", &["starling-crdt"]),
@@ -50,7 +50,7 @@ const MEMBERS: [(&str, &str, &[&str]); 9] = [
     ("fuzz/Cargo.toml", "starling-fuzz", &["starling-crdt", "starling-simulations", "starling-testkit"]),
 ];
 
-/// Libraries that one member alone may depend on.
+/// Libraries that only one member may depend on.
 const LIBRARIES: [(&str, &str); 4] = [
     ("libp2p", "node/Cargo.toml"),
     ("redb", "node/store/Cargo.toml"),
@@ -58,7 +58,7 @@ const LIBRARIES: [(&str, &str); 4] = [
     ("prometheus-client", "node/Cargo.toml"),
 ];
 
-/// The packages a manifest depends on, in whatever section, with their line.
+/// Returns a manifest's dependencies from all sections, with line numbers.
 fn dependencies(manifest: &str) -> Vec<(usize, String)> {
     let (mut found, mut inside) = (Vec::new(), false);
     for (number, line) in manifest.lines().enumerate() {
@@ -138,7 +138,7 @@ fn a_planted_dependency_is_found() {
 
 // Names in sources
 
-/// A crate, where the rule holds, and the places there that may name it.
+/// A crate that, under the path `within`, may be named only in `places`.
 struct Confined {
     name: &'static str,
     within: &'static str,
@@ -153,7 +153,7 @@ const CLI_ON_THE_CORE: &[&str] = &[
     "cli/src/commands/offline/",
 ];
 
-/// The same, and the file readers, which check documents by the core's rules without a node.
+/// `CLI_ON_THE_CORE` plus the file readers, which check documents by the core's rules without a node.
 const CLI_ON_DOCUMENT_RULES: &[&str] = &[
     "cli/src/commands/up.rs",
     "cli/src/commands/demo",
@@ -183,7 +183,7 @@ fn names_out_of_place(sources: &[Source]) -> Vec<String> {
     for Source { path, text } in sources {
         let code = text::code(text);
         for (line, word, after) in text::words(&code) {
-            // `libp2p_core` is as much libp2p as libp2p is. A field or a method of that name is not.
+            // Match `libp2p_core` as well as `libp2p`, but not a field or method of that name.
             let named = |rule: &&Confined| word == rule.name || word.starts_with(&format!("{}_", rule.name));
             let rest = after.trim_start();
             let is_path = after.starts_with("::") || rest.starts_with(';') || rest.starts_with("as ");
@@ -283,7 +283,7 @@ fn http_depends_on_the_service_and_never_the_reverse() {
 
 // The core's layers
 
-/// The core's modules from the top down. A module may import what stands in a later row.
+/// The core's modules from the top down. A module may import those in later rows.
 const LAYERS: [&[&str]; 21] = [
     &["replica", "backup"],
     &["verify", "admin"],
@@ -312,7 +312,7 @@ fn layer(module: &str) -> Option<usize> {
     LAYERS.iter().position(|layer| layer.contains(&module))
 }
 
-/// Whether a source holds tests only: those may use whatever makes what they test.
+/// Returns true for a file of tests, which may import any layer.
 fn is_test(inner: &str) -> bool {
     inner.ends_with("/tests.rs") || inner.contains("/tests/")
 }

@@ -1,10 +1,10 @@
-//! Prose names files that exist: every path in backticks in a Markdown file.
+//! Checks that every file path in backticks in a Markdown file exists.
 
 use std::path::Path;
 
 use crate::tree::{Source, files, root};
 
-/// Endings by which a word in backticks is taken for a file.
+/// Extensions that mark a word in backticks as a file.
 const FILE_ENDINGS: [&str; 16] = [
     ".rs", ".toml", ".md", ".sh", ".json", ".ndjson", ".yml", ".yaml", ".cddl", ".service", ".html", ".css",
     ".js", ".py", ".lock", ".txt",

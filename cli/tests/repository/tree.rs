@@ -1,4 +1,4 @@
-//! The repository as files.
+//! Reads the repository's files.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ pub struct Source {
 }
 
 impl Source {
-    /// A text that is in no file.
+    /// An in-memory source, for injecting a violation.
     pub fn planted(path: &str, text: &str) -> Self {
         Self { path: path.to_owned(), text: text.to_owned() }
     }
@@ -21,7 +21,7 @@ pub fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the member `cli` lies in the workspace").to_owned()
 }
 
-/// Every file with this extension, apart from what builds leave and git keeps.
+/// Returns every file with this extension, except under `target`, `.git` and `node_modules`.
 pub fn files(extension: &str) -> Vec<Source> {
     let (root, mut found, mut directories) = (root(), Vec::new(), vec![root()]);
     while let Some(directory) = directories.pop() {

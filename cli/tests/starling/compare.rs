@@ -1,4 +1,4 @@
-//! Comparing real nodes through the command line.
+//! Tests `starling compare` against real nodes.
 
 use std::fs;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use crate::schema::fits;
 use crate::support::{Node, run_with_input, until};
 
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Documents written while the nodes are apart.
+/// Documents written during the partition.
 const DOCUMENTS: usize = 2_000;
 
 fn compare(node: &Node, args: &[&str]) -> (Option<i32>, Value) {
@@ -30,14 +30,14 @@ fn two_nodes_are_compared_while_they_repair_each_other_and_apart() {
     let two = Node::start(there.path(), &["--name", "two"]);
     run_with_input(two.command(&["join", "-"]), &ticket.stdout).expect(0);
     until("they are equal", PATIENCE, || one.run(&["compare", "two"]).code == Some(0));
-    // A node goes by its key until its first beacon says its name.
+    // A node is known only by its key until its first heartbeat announces its name.
     until("each knows the other's name", PATIENCE, || two.run(&["compare", "one"]).code == Some(0));
     let (code, told) = compare(&two, &["one"]);
     assert_eq!((code, &told["items"][0]["outcome"]), (Some(0), &json!("equal")), "{told}");
     assert_eq!(told["items"][0]["round_trips"], 1, "{told}");
     compare(&one, &["--doc", "two", "two"]);
 
-    // Names that stand for nobody, for this node, or for two things.
+    // Invalid arguments: an unknown name, this node, and an ambiguous name.
     one.run(&["compare", "nobody"]).expect(3);
     one.run(&["compare", "one"]).expect(2);
     one.run(&["compare", "two", "two"]).expect(2);
@@ -56,7 +56,7 @@ fn two_nodes_are_compared_while_they_repair_each_other_and_apart() {
     fs::write(&file, records).expect("a file");
     one.run(&["import", "--key-field", "id", &file.display().to_string()]).expect(0);
     one.run(&["peers", "unblock", &peer]).expect(0);
-    // Repair may be over before the first look: then no difference shows.
+    // Anti-entropy may finish before the first comparison, so a difference is not required.
     until("the nodes are equal again", PATIENCE, || {
         let (code, told) = compare(&one, &["two"]);
         assert!(matches!(code, Some(0 | 7 | 8)), "{code:?}: {told}");

@@ -1,4 +1,4 @@
-//! No acknowledged write is lost, however often the node is killed in the middle of writes.
+//! Tests that no acknowledged write is lost when the node is killed repeatedly during writes.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,19 +12,19 @@ use starling_api::{Client, NodeAddress};
 
 use crate::support::{LOOK_PAUSE, Node, run, until};
 
-/// Kills in every run of the tests; `STARLING_TEST_CRASH_ROUNDS` asks for more.
+/// Default number of kills. `STARLING_TEST_CRASH_ROUNDS` overrides it.
 const ROUNDS: usize = 10;
 const WRITERS: usize = 8;
-/// Acknowledged writes after which the first node is killed; each later one lives a little longer or
-/// shorter, so that the kills meet different moments of the writers' turns.
+/// Acknowledged writes before the first kill. Later rounds vary the count, so that kills hit different stages of a
+/// write.
 const ACKNOWLEDGED_MIN: usize = 20;
 const ACKNOWLEDGED_SPREAD: usize = 23;
 const ROUND_TIME_MAX: Duration = Duration::from_secs(60);
-/// What a round may take on average, from the start of its node to the check of its store. Fifty are to take no more
-/// than 90 s, and a machine may be three times as slow as usual.
+/// Limit on a round's mean duration, from node start to store check. Fifty rounds should take at most 90 s, and a
+/// machine may be three times slower than usual.
 const ROUND_TIME_MEAN_MAX: Duration = Duration::from_secs(6);
 
-/// What each document was last acknowledged to hold.
+/// The last acknowledged number of each document.
 type Acknowledged = BTreeMap<String, u64>;
 
 #[test]
@@ -43,7 +43,7 @@ fn kills_under_eight_writers_lose_no_acknowledged_write() {
         let node = Node::start(directory.path(), &[]);
         let space =
             space.get_or_insert_with(|| node.run(&["space", "create", "crash"]).expect(0).line().to_owned());
-        // What the kill interrupted, each time; everything, at the end.
+        // Check the previous round's writes now, and all writes at the end.
         let missing = runtime.block_on(missing(directory.path(), space, &last));
         assert_eq!(missing, Vec::<String>::new(), "after round {round}");
         last = runtime.block_on(write_until_killed(directory.path(), space, round, node));
@@ -60,7 +60,7 @@ fn kills_under_eight_writers_lose_no_acknowledged_write() {
     assert!(all.len() >= rounds * ACKNOWLEDGED_MIN);
 }
 
-/// The killed node's store opens, and every signature and row of it is right.
+/// Asserts that the killed node's store opens and passes `verify`.
 fn sound(directory: &Path, round: usize) {
     let ran = run(["--data-dir", &directory.display().to_string(), "verify"]);
     assert_eq!(ran.code, Some(0), "round {round}: {}{}", ran.stdout, ran.stderr);
@@ -71,8 +71,8 @@ fn client(directory: &Path) -> Client {
     Client::new(NodeAddress::Unix(directory.join(SOCKET_FILE)))
 }
 
-/// What was acknowledged and is not there, or is older. A later write of the same document may be durable
-/// although its acknowledgement never arrived.
+/// Returns the documents that are missing or older than their last acknowledged write. A newer value is allowed: a
+/// write can be durable although its acknowledgement never arrived.
 async fn missing(directory: &Path, space: &str, acknowledged: &Acknowledged) -> Vec<String> {
     let client = client(directory);
     let mut missing = Vec::new();
@@ -85,7 +85,7 @@ async fn missing(directory: &Path, space: &str, acknowledged: &Acknowledged) -> 
     missing
 }
 
-/// Eight writers write until the node is gone; it is killed after enough acknowledgements.
+/// Runs eight writers, and kills the node after enough acknowledgements.
 async fn write_until_killed(directory: &Path, space: &str, round: usize, node: Node) -> Acknowledged {
     let enough = ACKNOWLEDGED_MIN + round * 7 % ACKNOWLEDGED_SPREAD;
     let acknowledged = Mutex::new(Acknowledged::new());
@@ -95,7 +95,7 @@ async fn write_until_killed(directory: &Path, space: &str, round: usize, node: N
         async move {
             let client = client(directory);
             for number in 0_u64.. {
-                // Some documents are written for the first time, some again and again.
+                // Mix new documents with overwrites.
                 let name = format!("round-{round}/{writer}/{}", number % 16);
                 let json = format!("{{\"number\":{number}}}");
                 if client.put(space, &name, json, &WriteOptions::default()).await.is_err() {
@@ -123,7 +123,7 @@ async fn write_until_killed(directory: &Path, space: &str, round: usize, node: N
 #[test]
 fn a_node_whose_parent_is_gone_stops_by_itself() {
     let directory = tempfile::tempdir().expect("a directory");
-    // Standard input is /dev/null, which is at its end from the beginning.
+    // Standard input is /dev/null, which gives EOF immediately.
     let mut node = Node::spawn(directory.path(), &["--exit-with-parent"]);
     until("the node ends", Duration::from_secs(30), || {
         node.process().try_wait().expect("a child can be waited for").is_some()

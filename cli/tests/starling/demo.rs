@@ -1,4 +1,4 @@
-//! The demo as a person or a script runs it: every claim holds, and nothing is left behind.
+//! Tests `starling demo`: every claim holds, and no process or file is left behind.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -11,11 +11,11 @@ use serde_json::Value;
 use crate::schema::fits;
 use crate::support::{starling, until, wait_for};
 
-/// What the demo promises on an idle machine, and what a busy one is granted here.
+/// The demo's advertised duration on an idle machine, and the allowance for a busy one.
 const DEMO_TIME_MAX: Duration = Duration::from_secs(60);
 const BUSY_FACTOR: u32 = 3;
 
-/// Children are asked, then given five seconds each at once, then killed.
+/// Timeout for cleanup: the demo signals all nodes, waits five seconds, then kills them.
 const CLEAN_UP_TIME_MAX: Duration = Duration::from_secs(15);
 
 struct Demo {
@@ -58,13 +58,13 @@ impl Demo {
 
 impl Drop for Demo {
     fn drop(&mut self) {
-        // One that ended by itself needs no killing.
+        // It may have exited already.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
 }
 
-/// Command lines of processes that name something below this directory.
+/// Returns the command lines of processes that mention this directory.
 fn processes_below(directory: &Path) -> Vec<String> {
     let needle = directory.display().to_string();
     let entries = fs::read_dir("/proc").expect("Linux").filter_map(Result::ok);

@@ -1,4 +1,4 @@
-//! `doctor` against real nodes and directories: a healthy one passes, and each planted fault is named.
+//! Tests `doctor` against real nodes and directories: a healthy node passes, and each injected fault is reported.
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -14,7 +14,7 @@ use crate::support::{Node, Ran, run, run_with_input, until};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The report, which fits its schema whatever it says.
+/// Parses the report and validates it against its schema.
 #[track_caller]
 fn report(ran: &Ran) -> Value {
     let report = ran.json();
@@ -22,7 +22,7 @@ fn report(ran: &Ran) -> Value {
     report
 }
 
-/// State and message of the first check of that code which is not ok, else of the first.
+/// Returns the state, message and command of a check with this code, preferring one that did not pass.
 #[track_caller]
 fn check(report: &Value, code: &str) -> (String, String, Option<String>) {
     let checks = report["checks"].as_array().expect("checks");
@@ -120,7 +120,7 @@ fn a_stopped_nodes_directory_is_checked() {
         let at = at.display().to_string();
         run(["--data-dir", &at, "--output", "json", "doctor"].iter().chain(args).copied())
     };
-    // A port of its own, for 4710 may be taken on the host that runs this.
+    // Use a free port, because 4710 may be taken on this host.
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = listener.local_addr().expect("an address").port();
     fs::write(at.join("starling.toml"), format!("listen = [\"/ip4/127.0.0.1/tcp/{port}\"]\n"))
@@ -162,7 +162,7 @@ fn a_node_that_hangs_is_told_from_one_that_does_not_run() {
     let directory = tempfile::tempdir().expect("a directory");
     let at = directory.path().display().to_string();
     run(["--data-dir", &at, "id"]).expect(0);
-    // The kernel takes connections for a process that stands still.
+    // Simulate a hung node: the kernel accepts connections, but nothing responds.
     let _stands_still = UnixListener::bind(directory.path().join("api.sock")).expect("a socket");
     let hanging = report(&run(["--data-dir", &at, "--output", "json", "doctor"]).expect(8));
     fails(&hanging, "node", "the node is hung");
@@ -180,7 +180,7 @@ fn the_files_of_a_node_that_cannot_say_how_it_is_are_looked_at() {
         let problem =
             json!({ "title": "t", "status": 500, "detail": detail, "code": "store-failed" }).to_string();
         for mut stream in listener.incoming().flatten() {
-            // Whoever only looks whether somebody listens has hung up.
+            // A connection that only probes the socket sends no request.
             if stream.read(&mut [0; 4096]).is_ok_and(|read| read > 0) {
                 let head = format!("HTTP/1.1 500 Failed\r\ncontent-length: {}\r\n\r\n", problem.len());
                 let _ = stream.write_all((head + &problem).as_bytes());

@@ -1,4 +1,4 @@
-//! Documents through the command line, at one node: write, read, list, watch, import, delete.
+//! Tests the document commands: write, read, list, watch, import and delete.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -165,7 +165,7 @@ fn a_watch_gives_every_change_once_and_survives_a_restart_of_the_node() {
         }
     });
     let patience = Duration::from_secs(30);
-    // The watcher begins at some moment: write until it sees one.
+    // The watch's start time is unknown, so write until it reports a change.
     let mut number = 0;
     until("the watcher sees a write", patience, || {
         number += 1;

@@ -1,5 +1,4 @@
-//! Parts of documents changed through the command line: patches, texts, lists, lines of a batch, and what
-//! a write says of other nodes.
+//! Tests partial edits (patches, text and lists), batches, write confirmation and `bench`.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -111,7 +110,7 @@ fn a_batch_sent_again_under_its_request_id_writes_only_what_is_missing() {
     let add = |by: u32| format!("{{\"op\":\"increment\",\"doc\":\"a\",\"pointer\":\"/n\",\"by\":{by}}}\n");
     let send = |id: &str, lines: &str| run_with_input(node.command(&["batch", "--request-id", id]), lines);
     let count = || node.run(&["get", "a", "/n"]).expect(0).json()["$counter"].clone();
-    // The line in the middle is wrong, and keeps its number until it is mended.
+    // The invalid line in the middle keeps its number, so it can be fixed for the retry.
     send("nightly", &[&add(1), "\n", "{\n", &add(10)].concat()).expect(2);
     assert_eq!(count(), 11);
     let mended = [&add(1), "\n", &add(100), &add(10), &add(1_000)].concat();
@@ -119,7 +118,7 @@ fn a_batch_sent_again_under_its_request_id_writes_only_what_is_missing() {
         assert_eq!(send("nightly", &mended).expect(0).stdout.lines().count(), 4);
         assert_eq!(count(), 1_111);
     }
-    // Another line under a number that was used is no repetition.
+    // A different line under a used number is rejected, not treated as a retry.
     let refused = send("nightly", &add(5)).expect(2);
     assert!(refused.stderr.contains("request id"), "{}", refused.stderr);
     assert_eq!(count(), 1_111);
@@ -157,7 +156,7 @@ fn a_batch_of_many_lines_is_answered_to_the_last() {
     assert_eq!(ran.stdout.lines().count(), 20_000);
     assert_eq!(node.run(&["get", "d7", "/n"]).expect(0).line(), "19957");
 
-    // Nobody has to read the answers.
+    // The batch completes even if its output is closed.
     let file = directory.path().join("lines.ndjson");
     fs::write(&file, lines.replace("/n", "/m")).expect("a file");
     let mut command = node.command(&["batch", &file.display().to_string()]);
@@ -181,7 +180,7 @@ fn each_of_many_wrong_lines_says_why() {
 #[test]
 fn bulk_work_goes_on_although_nobody_reads_what_it_says() {
     let (directory, node) = node_with_shop("one");
-    // More than are asked for, or sent, at once.
+    // More records than fit in one page or batch.
     let records: String = (0..1_100).map(|number| format!("{{\"id\":\"r/{number}\"}}\n")).collect();
     let at = |name: &str| directory.path().join(name).display().to_string();
     let (file, files) = (at("records.ndjson"), at("files"));

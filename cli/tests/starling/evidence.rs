@@ -1,5 +1,4 @@
-//! What is kept out of documents, and proven forks, through the command line: of a store in which one author
-//! signed two changes with one number, and changes that no node writes.
+//! Tests `quarantine`, `forks` and `verify --proof` on a store with a fork and invalid changes.
 
 use std::fs;
 use std::path::Path;
@@ -73,9 +72,8 @@ fn now(seconds: u64) -> Now {
     Now { monotonic: Moment(seconds * 1_000_000), wall: WallTime(wall) }
 }
 
-/// A directory whose store holds a fork of its own author, as two runs of one identity make it, and two
-/// changes kept out of a document, one of which only rests on the other. Gives the forked changes, the one
-/// held here first.
+/// Creates a store with a fork by its own identity, as a cloned node would cause, and two quarantined changes: an
+/// invalid one and its descendant. Returns the fork's two changes, the stored one first.
 fn directory_with_evidence(directory: &Path) -> [ChangeHash; 2] {
     let mut stepped = Stepped::open(directory);
     let space = stepped.make_space();
@@ -90,15 +88,15 @@ fn directory_with_evidence(directory: &Path) -> [ChangeHash; 2] {
     let bad = rogue.change(2, 2, &[good.hash], vec![poison(rogue.actor())]);
     let above = rogue.change(3, 3, &[bad.hash], vec![put("more", 1)]);
     stepped.take(&rogue, "config/db", &[&good, &bad, &above]);
-    // Documents that others changed are built when a node rests.
+    // Remotely changed documents are built when the node is idle.
     for _ in 0..3 {
         stepped.step(Vec::new());
     }
     [first.hash, second.hash]
 }
 
-/// A directory whose store holds a conflict, a fork and a change that is kept out, in `conflict`, `fork` and
-/// `kept` below this name, with this text wherever an author may put one.
+/// Creates a store with a conflict, a fork and a quarantined change, in the documents `conflict`, `fork` and `kept`
+/// under the prefix `below`. `text` is used for keys and values.
 pub fn hostile_directory(directory: &Path, below: &str, text: &str) {
     let mut stepped = Stepped::open(directory);
     let space = stepped.make_space();
@@ -162,7 +160,7 @@ fn evidence_is_told_of_a_stopped_node_and_a_running_one_and_proven_without_eithe
     stopped(&["forks", "config/db", "--fail-if-any"]).expect(0);
     stopped(&["forks", "--fail-if-any"]).expect(8);
 
-    // What is said of one document is not said of all, and nothing of one that is not there.
+    // An empty result names the selected document, and an unknown document is an error.
     for (command, doc, said) in
         [("quarantine", "config/ok", "in config/ok"), ("forks", "config/db", "of config/db found")]
     {

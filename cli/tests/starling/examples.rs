@@ -1,5 +1,4 @@
-//! What programs are shown: the examples of the client, and the curl lines of `docs/api.md`, against real
-//! nodes.
+//! Runs the Rust client's examples and the curl commands of `docs/api.md` against real nodes.
 
 use std::ops::ControlFlow;
 use std::process::{Command, Stdio};
@@ -106,7 +105,7 @@ fn notes_written_apart_meet() {
         runtime.block_on(offline_notes::held_by(&client(&ship), "shop", &name, patience)).expect("an answer");
     assert!(!held.satisfied && held.missing.len() == 1, "{held:?}");
     let shore = Node::start(&directory.path().join("shore"), &["--name", "shore"]);
-    // A test's node listens at another port each time, as no host's would.
+    // Unlike a real host, a test node gets a new port on each start.
     let status = shore.run(&["--output", "json", "status"]).expect(0).json();
     ship.run(&["peers", "add", status["listen"][0].as_str().expect("an address")]).expect(0);
     write(&shore, "ashore");
@@ -119,7 +118,7 @@ fn notes_written_apart_meet() {
     }
 }
 
-/// The commands of the blocks that begin with `sh`.
+/// Extracts the commands from `sh` code blocks.
 fn commands(guide: &str) -> String {
     let blocks = guide.split("```sh\n").skip(1);
     blocks.filter_map(|block| block.split_once("```")).map(|(block, _)| block).collect()

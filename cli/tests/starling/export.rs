@@ -1,5 +1,5 @@
-//! Documents written out: as JSON, as lines, as automerge files that another automerge opens; from a node
-//! that runs and from one that does not.
+//! Tests `export` as JSON, NDJSON and Automerge files, on running and stopped nodes. Automerge for JavaScript must open
+//! the files.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::skip::skip;
 use crate::support::{Node, run, run_with_input};
 
-/// A name that must not become a path of its own, and one of every kind of value.
+/// Test documents, with a path traversal name and every kind of value.
 fn documents() -> BTreeMap<&'static str, Value> {
     BTreeMap::from([
         (
@@ -43,7 +43,7 @@ fn node_with_documents(directory: &Path) -> Node {
     node
 }
 
-/// Files below a directory, by their path in it.
+/// Lists the files under a directory as relative paths.
 fn files(directory: &Path) -> Vec<String> {
     let mut found = Vec::new();
     let mut open = vec![directory.to_owned()];
@@ -125,7 +125,7 @@ fn what_is_exported_is_what_is_read_back_running_or_stopped() {
     }
 }
 
-/// Runs a command, or says why it cannot.
+/// Runs a command, and returns its output or the error.
 fn succeeds(command: &mut Command) -> Result<String, String> {
     let shown = format!("{command:?}");
     let output = command.output().map_err(|error| format!("{shown}: {error}"))?;
@@ -135,8 +135,8 @@ fn succeeds(command: &mut Command) -> Result<String, String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// The check's program with the library it needs, in a directory of its own; nothing, said and counted,
-/// where node.js or its registry cannot be reached, unless `STARLING_TEST_REQUIRE` names `node`.
+/// Installs the JavaScript checker in a temporary directory. Skips the test if Node.js or its registry is unavailable,
+/// unless `STARLING_TEST_REQUIRE` names `node`.
 fn javascript() -> Option<tempfile::TempDir> {
     let directory = tempfile::tempdir().expect("a directory");
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/automerge-js");

@@ -1,7 +1,7 @@
-//! The API for a group: its members reach the socket in the data directory, and nothing else there.
+//! Tests `--api-socket-group`: the group's members can use the socket, but no other file in the data directory.
 //!
-//! Only root can become somebody else: without, the test is skipped with a line that says so, unless
-//! `STARLING_TEST_REQUIRE` names `root`.
+//! Switching users needs root. Otherwise the test is skipped with a message, unless `STARLING_TEST_REQUIRE` names
+//! `root`.
 
 use std::fs;
 use std::os::unix::{fs::PermissionsExt as _, process::CommandExt as _};
@@ -10,7 +10,7 @@ use std::process::Command;
 use crate::skip::skip;
 use crate::support::Node;
 
-/// Groups that need no name.
+/// Numeric IDs, which need no entry in the group or user database.
 const OPERATORS: u32 = 47_110;
 const OTHERS: u32 = 47_111;
 const NOBODY: u32 = 65_534;
@@ -24,7 +24,7 @@ fn the_group_that_is_named_uses_the_api_and_opens_no_file() {
         return skip("curl", "it is not installed");
     }
     let directory = tempfile::tempdir().expect("a directory");
-    // As the node makes it.
+    // Use the mode that the node gives a new directory.
     fs::set_permissions(directory.path(), fs::Permissions::from_mode(0o700)).expect("a mode");
     let node = Node::start(directory.path(), &["--api-socket-group", &OPERATORS.to_string()]);
     let succeeds = |group: u32, program: &str, args: &[&str], file: &str| {
@@ -36,7 +36,7 @@ fn the_group_that_is_named_uses_the_api_and_opens_no_file() {
         |group| succeeds(group, "curl", &["-sf", "http://localhost/v1/status", "--unix-socket"], "api.sock");
     assert!(asks(OPERATORS), "{}", node.log());
     assert!(!asks(OTHERS), "another group has no business here");
-    // `support` made the log with a mode that lets everybody read.
+    // `support` created the log world-readable.
     for file in ["log", "identity.pem", "store.redb"] {
         assert!(!succeeds(OPERATORS, "cat", &[], file), "{file}");
     }

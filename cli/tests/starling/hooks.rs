@@ -1,5 +1,4 @@
-//! `watch --exec` and `--resume` against a real node: what a command is told, when it runs again, where
-//! a watch goes on, and that nothing is left running.
+//! Tests `watch --exec` and `--resume` against a real node: the command's input, retries, resuming and cleanup.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,7 +12,7 @@ use crate::support::{Node, run_with_input, starling, until, wait_for};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A node with a space, and a directory for what commands leave.
+/// A node with a space, and a working directory for commands.
 struct Place {
     directory: tempfile::TempDir,
     node: Node,
@@ -35,8 +34,7 @@ impl Place {
         fs::read_to_string(self.path(name)).unwrap_or_default()
     }
 
-    /// Starts a watch whose commands run here, with its standard error in `watch.log` and its standard
-    /// output in `watch.out`.
+    /// Starts a watch in the working directory, with stderr in `watch.log` and stdout in `watch.out`.
     fn watch(&self, args: &[&str]) -> Watch {
         let mut command = self.node.command(&[]);
         command.args(args).current_dir(self.directory.path());
@@ -48,13 +46,13 @@ impl Place {
     }
 }
 
-/// Waits until every process of a group is gone; what was killed goes when its parent has looked.
+/// Waits until every process of a group is gone. A killed process remains until its parent reaps it.
 #[track_caller]
 fn nothing_runs_of(group: &str) {
     until("nothing of the command runs", PATIENCE, || {
         let processes = fs::read_dir("/proc").expect("Linux has it").flatten();
         let mut stats = processes.filter_map(|process| fs::read_to_string(process.path().join("stat")).ok());
-        // Behind the name: state, parent, group.
+        // The fields after the name are state, parent and group.
         !stats.any(|stat| {
             stat.rsplit(") ").next().and_then(|rest| rest.split(' ').nth(2)) == Some(group.trim())
         })
@@ -90,7 +88,7 @@ impl Watch {
 
 impl Drop for Watch {
     fn drop(&mut self) {
-        // One that ended by itself needs no killing.
+        // It may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -232,7 +230,7 @@ fn a_change_that_cannot_be_handled_ends_the_watch_before_it_and_the_next_start_t
 #[test]
 fn a_command_that_hangs_is_ended_with_what_it_started() {
     let place = Place::new();
-    // The second process does not hear TERM, as a careless service would not.
+    // The background process ignores SIGTERM, like a badly behaved service.
     let command = "(trap '' TERM; echo $$ >> started; sleep 1000) & sleep 1000";
     let state = place.path("state").display().to_string();
     let mut watch = place.watch(&[
@@ -292,7 +290,7 @@ fn a_command_that_a_killed_watch_had_begun_runs_again_with_the_next() {
     until("the command runs", PATIENCE, || place.text("begun").ends_with('\n'));
     watch.0.kill().expect("it runs");
     watch.0.wait().expect("it ends");
-    // Nobody was left to end it.
+    // Clean up the killed watch's command.
     let left = place.text("begun");
     assert!(Command::new("kill").arg(left.trim()).status().expect("kill runs").success());
     let mut watch = watching("echo $STARLING_DOCUMENT >> handled");

@@ -1,4 +1,4 @@
-//! Files as people and other programs save them, read by the real program into a real node.
+//! Tests importing real-world files into a real node.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -43,7 +43,7 @@ impl Host {
         self.pipe(line, "")
     }
 
-    /// Every document. The space is empty afterwards.
+    /// Exports every document, then empties the space.
     fn take(&self) -> Value {
         let documents = self.run("export").expect(0).json();
         self.run("rm --all --yes").expect(0);

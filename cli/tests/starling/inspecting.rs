@@ -1,5 +1,5 @@
-//! The guide `docs/inspecting.md` on a real fleet: every command of it is run on a terminal, in order, and
-//! prints what the guide shows.
+//! Runs every command of `docs/inspecting.md` in order, on a terminal against a real fleet, and compares the output
+//! with the guide.
 
 pub mod fleet;
 mod told;
@@ -15,24 +15,24 @@ use told::Hashes;
 
 const GUIDE: &str = include_str!("../../../docs/inspecting.md");
 
-/// Most questions that a guide answers before it is no guide any more.
+/// Maximum questions in the guide, to keep it short.
 const QUESTIONS_MAX: usize = 12;
 
-/// The terminal that the guide was written on.
+/// The terminal width used in the guide.
 const COLUMNS: u16 = 100;
 
-/// Commands that end with something else than 0 where something is wrong, as it is in this fleet.
+/// Commands that exit with a non-zero code because of this fleet's faults.
 const EXITS: [(&str, i32); 1] = [("doctor", 8)];
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A command of the guide and what it shows below.
+/// A command in the guide and its expected output.
 struct Shown {
     command: String,
     output: String,
 }
 
-/// What the guide's blocks show, in order.
+/// Extracts the commands and their output from the guide's code blocks, in order.
 fn shown(guide: &str) -> Vec<Shown> {
     let mut all: Vec<Shown> = Vec::new();
     let mut inside = false;
@@ -76,7 +76,7 @@ fn every_command_of_the_guide_prints_what_it_shows_on_a_fleet_in_trouble() {
     assert!(found.is_empty(), "what the guide shows is not what was printed:\n\n{found}");
 }
 
-/// The live picture shows every word of the one in the guide, while somebody writes.
+/// Asserts that `top` shows every word of the guide's screenshot while a document is being written.
 fn top_shows(fleet: &Fleet, picture: &str) {
     let is_sign = |c: char| !c.is_alphabetic();
     let words: Vec<&str> =

@@ -1,4 +1,4 @@
-//! What an operator keeps a node with: its configuration, its log, its manual, the spaces it leaves.
+//! Tests operator commands: `config`, `log-level`, `man` and `space leave`.
 
 use std::fs;
 
@@ -49,7 +49,7 @@ fn a_configuration_that_cannot_work_ends_with_2_and_names_its_line() {
         ("api_socket_group = \"no such group\"\n", ":1: api_socket_group: "),
     ] {
         fs::write(&file, text).expect("a file");
-        // A service manager starts nothing again that ended with 2.
+        // A service manager does not restart a process that exits with 2.
         for command in [&["config", "check"][..], &["up"]] {
             let ran = run([command, &["--data-dir", &at]].concat()).expect(2);
             assert!(ran.stderr.contains(&format!("{}{said}", file.display())), "{}", ran.stderr);

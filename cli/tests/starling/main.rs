@@ -1,4 +1,4 @@
-//! The command line against the built program: without a node, and against real nodes.
+//! End-to-end tests of the built program, with and without real nodes.
 
 mod support;
 

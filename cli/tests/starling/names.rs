@@ -1,7 +1,7 @@
-//! A host that gets another address is found again by its name, without a restart of those who know it.
+//! Tests that a peer is found by name after its address changes, without a restart.
 //!
-//! The name stands in a hosts file of the node's own, in a mount namespace, so this needs root: without, the test is
-//! skipped with a line that says so, unless `STARLING_TEST_REQUIRE` names `root`.
+//! The node gets its own hosts file in a mount namespace, which needs root. Otherwise the test is skipped with a
+//! message, unless `STARLING_TEST_REQUIRE` names `root`.
 
 use std::fs;
 use std::path::Path;
@@ -13,11 +13,11 @@ use crate::support::{Node, run, until};
 
 const NAME: &str = "harbour.example";
 
-/// Puts the hosts file in its place and becomes the node: program, hosts file, directory, whom to stay in touch with.
+/// Mounts the hosts file and execs the node. Arguments: program, hosts file, data directory, seed.
 const NODE: &str = "mount --bind \"$1\" /etc/hosts && exec \"$0\" up --no-mdns --profile local --log-level debug \
                     --data-dir \"$2\" --join \"$3\"";
 
-/// Ends with the test, however that ends.
+/// A child process, killed on drop.
 struct Running(Child);
 
 impl Drop for Running {
@@ -27,7 +27,7 @@ impl Drop for Running {
     }
 }
 
-/// Writes into the file that is there, which is what stands in the place of `/etc/hosts`.
+/// Rewrites the hosts file in place, so that the bind mount on `/etc/hosts` sees the change.
 fn say(hosts: &Path, address: &str) {
     fs::write(hosts, format!("127.0.0.1 localhost\n{address} {NAME}\n")).expect("a hosts file");
 }
@@ -48,7 +48,7 @@ fn a_host_that_moved_is_found_again_by_its_name() {
     let seed = format!("/dns4/{NAME}/{}", tcp.expect("it listens by TCP"));
 
     let (hosts, at) = (directory.path().join("hosts"), directory.path().join("ship"));
-    // Nobody listens at this address of the loopback.
+    // Nothing listens on this loopback address.
     say(&hosts, "127.0.0.9");
     let log = directory.path().join("log");
     let out = fs::File::create(&log).expect("a log");

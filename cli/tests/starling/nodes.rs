@@ -1,4 +1,4 @@
-//! Several real nodes: on loopback, and as hosts of their own in network namespaces.
+//! Tests of several real nodes, on loopback and in network namespaces.
 
 mod asking;
 mod hosts;

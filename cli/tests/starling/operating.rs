@@ -1,10 +1,10 @@
-//! The operator's guide does what it says: its commands are run, in order, by one shell.
+//! Runs the commands of `docs/operating.md` in order, in one shell.
 
 use crate::support;
 use std::path::Path;
 use std::process::Command;
 
-/// The commands of the blocks that begin with `sh`.
+/// Extracts the commands from `sh` code blocks.
 fn commands(guide: &str) -> String {
     let mut inside = false;
     let lines = guide.lines().filter(|line| {
@@ -24,7 +24,7 @@ fn every_command_of_the_guide_works() {
     assert!(script.lines().count() > 25, "{script}");
     let program = Path::new(env!("CARGO_BIN_EXE_starling")).parent().expect("a directory").to_owned();
     let path = std::env::var("PATH").expect("a path");
-    // Whatever happens, no node outlives the shell, and a step that hangs ends with it.
+    // The trap stops all nodes when the shell exits, and `timeout` ends a step that hangs.
     let script = format!("set -euo pipefail\ntrap 'kill $(jobs -p) 2> /dev/null || true' EXIT\n{script}\n");
     let mut command = Command::new("timeout");
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"STARLING_"))

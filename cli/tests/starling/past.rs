@@ -1,5 +1,4 @@
-//! Documents through time, through the command line: history, blame, earlier states, conflicts, and the
-//! shapes of what is printed.
+//! Tests the history commands and their output: history, blame, earlier versions and conflicts.
 
 use std::fs;
 use std::os::unix::process::CommandExt as _;
@@ -138,7 +137,7 @@ fn an_ambiguous_beginning_names_the_candidates() {
     let mut digits: Vec<_> =
         items.iter().map(|item| item["change"].as_str().expect("a hash")[..4].to_owned()).collect();
     digits.sort_unstable();
-    // Of 1,501 hashes two begin alike in all but one of a thousand million runs.
+    // Among 1,501 hashes, two share a four-digit prefix in all but about one in 30 million runs.
     let twice = digits.windows(2).find(|pair| pair[0] == pair[1]).expect("a shared beginning")[0].clone();
     let failure = node.run(&["--output", "json", "get", "a", "--at", &twice]).expect(2).failure();
     assert_eq!(failure["code"], "ambiguous-heads");
@@ -146,7 +145,7 @@ fn an_ambiguous_beginning_names_the_candidates() {
     assert!(why.contains("candidates: ") && why.matches(&twice).count() >= 3, "{why}");
 }
 
-/// Writes many lines at once, each a change of its own.
+/// Applies a batch, one change per line.
 fn run_batch(node: &Node, lines: &str) {
     let socket = starling_api::NodeAddress::Unix(node.directory.join("api.sock"));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
@@ -231,7 +230,7 @@ fn what_an_edit_left_is_written_by_the_command_it_names_beside_what_others_wrote
 fn ctrl_c_in_an_editor_that_goes_on_ends_nothing() {
     let (directory, node) = node_with_space();
     let script = directory.path().join("editor");
-    // Everybody on a terminal hears it: the editor, the shell around it, and the command.
+    // Like a terminal, signal the whole group: the editor, its shell and the command.
     fs::write(&script, "trap '' INT; kill -INT 0; printf '{\"n\": 1}' >\"$1\"").expect("a file");
     let mut command = node.command(&["edit", "a"]);
     command.env_remove("VISUAL").env("EDITOR", format!("sh {}", script.display())).process_group(0);
@@ -271,7 +270,7 @@ fn a_wrong_shape_is_complained_about() {
     }
 }
 
-/// Two nodes with several documents in conflict, and the first one's data directory.
+/// Returns two nodes with conflicts in several documents, and their data directories.
 fn two_in_conflict() -> (tempfile::TempDir, Node, tempfile::TempDir, Node) {
     let (here, one) = node_with_space();
     for doc in ["a", "b", "c", "quiet"] {

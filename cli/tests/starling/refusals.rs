@@ -1,4 +1,5 @@
-//! Bad input at a real node: each has its exit code and stable code, changes nothing and stops nothing.
+//! Tests bad input to a real node. Each case has an exit code and a stable error code, changes nothing and leaves the
+//! node running.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -17,7 +18,7 @@ use crate::watched::Watched;
 fn bad_requests_have_stable_codes_and_harm_nothing() {
     let directory = tempfile::tempdir().expect("a directory");
     let node = Watched::start(directory.path(), &[]);
-    // Without any space there is nothing to ask for, and the command says so itself.
+    // Without a space, the CLI reports the error itself.
     let failure = node.run(&["--output", "json", "put", "a", "{}"]).expect(3).failure();
     assert_eq!(failure["code"], Code::UnknownSpace.name(), "{failure}");
     node.run(&["space", "create", "shop"]).expect(0);
@@ -70,7 +71,7 @@ fn requests_that_no_command_sends_are_refused_alike() {
     let node = Watched::start(directory.path(), &[]);
     node.run(&["space", "create", "shop"]).expect(0);
     let rows: &[(&str, &str, &[u8], Code)] = &[
-        // The length alone is reason enough: not one byte of the body is waited for.
+        // The length alone causes the rejection, without waiting for the body.
         ("PUT /v1/spaces/shop/docs/a", "content-length: 99999999", b"", Code::BodyTooLarge),
         ("PUT /v1/spaces/shop/docs/a", "content-length: 2", b"\xff\xfe", Code::BadJson),
         ("PUT /v1/spaces/shop/docs/a?unknown=1", "content-length: 2", b"{}", Code::BadRequest),
@@ -82,7 +83,7 @@ fn requests_that_no_command_sends_are_refused_alike() {
     for (line, header, body, code) in rows {
         node.refuses_request(line, header, body, *code);
     }
-    // What is far too long is not even sent by a command, and ends with the same code.
+    // The CLI rejects an oversized body before sending it, with the same code.
     let big = directory.path().join("big.json");
     fs::write(&big, format!("{{\"a\":\"{}\"}}", "x".repeat(3 * 1024 * 1024))).expect("a file");
     let put = ["--output", "json", "put", "a", &format!("@{}", big.display())];
@@ -114,7 +115,7 @@ fn a_ticket_that_is_used_up_is_refused_with_the_reason() {
     two.run(&["join", &ticket]).expect(0);
     until("the first has joined", Duration::from_secs(60), || two.run(&["put", "a", "{}"]).code == Some(0));
     let mut said = String::new();
-    // On a busy machine the answer may take longer than the command waits.
+    // On a busy machine the response may take longer than the command waits.
     until("the second is refused", Duration::from_secs(60), || {
         let ran = three.run(&["join", &ticket]);
         said.clone_from(&ran.stderr);
@@ -147,10 +148,10 @@ fn an_ambiguous_space_is_bad_usage_and_lists_the_candidates() {
     node.refuses(&["--space", "twin", "ls"], Code::AmbiguousSpace);
 }
 
-// A process that does not start serves no figures: of a start that is refused there are the exit code,
-// the stable code and one line on standard error to hold it to, and that nothing else was printed.
+// A node that fails to start serves no metrics. These tests check its exit code, its stable error code, and that its
+// only output is one line on stderr.
 
-/// Starts a node that must not start, and gives what it says of that.
+/// Starts a node that must fail to start, and returns its failure.
 #[track_caller]
 fn not_started(directory: &Path, more: &[&str], exit: i32, code: &str) -> Value {
     let mut command = starling(["--output", "json", "up", "--no-mdns", "--profile", "local"]);
@@ -238,7 +239,7 @@ fn a_malformed_ticket_an_unknown_flag_and_an_unknown_key_are_bad_usage() {
     fs::write(directory.path().join("starling.toml"), "nmae = \"b\"\n").expect("a file");
     let failure = not_started(directory.path(), &[], 2, "bad-config");
     assert!(failure.to_string().contains("nmae"), "{failure}");
-    // Flags that cannot be read include the one that says how to print, so this is always text.
+    // An argument error prevents parsing `--output` too, so this error is always text.
     let ran = run(["up", "--no-such-flag"]).expect(2);
     let first = ran.stderr.lines().next().unwrap_or_default();
     assert!(first.starts_with("error:") && first.contains("--no-such-flag"), "{}", ran.stderr);
@@ -269,14 +270,14 @@ fn a_command_that_is_interrupted_ends_with_130() {
         reader.read_line(&mut String::new()).expect("a line");
         reader
     });
-    // Its handler stands before it asks the node for anything, so an event shows that it stands.
+    // The signal handler is installed before the first request, so an event shows that it is ready.
     let mut number = 0;
     until("the watch shows an event", Duration::from_secs(30), || {
         number += 1;
         node.run(&["put", "a", &format!("{{\"n\":{number}}}")]).expect(0);
         seen.is_finished()
     });
-    // Held open: a watch whose reader is gone ends by itself, with 0.
+    // Keep the pipe open, or the watch would exit with 0 by itself.
     let _reader = seen.join().expect("it has read");
     let id = watch.id().to_string();
     let sent = Command::new("kill").args(["-INT", &id]).status();

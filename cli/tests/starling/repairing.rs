@@ -1,4 +1,4 @@
-//! A store put right under a running node, while it is written to.
+//! Tests repairing a running node's store during writes.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -13,7 +13,7 @@ use starling_store::{RedbStore, StoreOptions};
 use crate::restoring::{on, stop};
 use crate::support::{Node, until};
 
-/// Harms rows of a stopped node's store: a signed run, a frontier's place, and rows that follow from history.
+/// Corrupts a stopped node's store: a delta, a frontier and several derived rows.
 fn harm(directory: &Path) {
     let mut store =
         RedbStore::open(&directory.join("store.redb"), StoreOptions::existing()).expect("a store");

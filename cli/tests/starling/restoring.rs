@@ -20,13 +20,13 @@ pub fn stop(mut node: Node) {
     assert!(status.success(), "{}", node.log());
 }
 
-/// SIGTERM, by the tool every system has.
+/// Sends SIGTERM with `kill`.
 fn terminate(id: u32) {
     let sent = std::process::Command::new("kill").arg(id.to_string()).status().expect("kill runs");
     assert!(sent.success());
 }
 
-/// Gives a path to another user, as a service's would belong to, where this one may; the number of its owner.
+/// If running as root, gives a path to another user, like a service's. Returns the owner's UID.
 fn given_away(path: &Path) -> u32 {
     const NOBODY: u32 = 65_534;
     if rustix::process::geteuid().is_root() {
@@ -44,7 +44,7 @@ fn actors(node: &Node) -> usize {
     node.run(&["backup", &backup.display().to_string()]).expect(0);
     let bytes = fs::read(&backup).expect("a backup");
     fs::remove_file(&backup).expect("own file");
-    // Each incarnation is one row of its table, which begins a frame with its name.
+    // Each incarnation is one row in the `Incarnations` table.
     let mut count = 0;
     let mut reader = starling_crdt::backup::BackupReader::new();
     for part in reader.take(&bytes).expect("whole") {
@@ -77,7 +77,8 @@ fn a_restored_backup_is_the_same_member_in_a_new_incarnation_and_old_positions_a
     old.run(&["put", "after", "{}"]).expect(0);
     old.kill();
 
-    // The directory is there: a file system of its own behind a link, which no rename can replace, with a configuration.
+    // Restore into an existing directory that a rename cannot replace: a link to a mount point with a configuration
+    // file.
     let (disk, restored) = (directory.path().join("disk"), directory.path().join("restored"));
     fs::create_dir_all(disk.join("lost+found")).expect("a directory");
     fs::write(disk.join("starling.toml"), "log_level = \"info\"\n").expect("a file");
@@ -178,7 +179,7 @@ fn a_damaged_store_is_found_repaired_and_fetches_the_rest_from_its_peer() {
     let b = Node::start(&b_at, &["--name", "b", "--join", &ticket]);
     until("b holds all", Duration::from_secs(30), || b.run(&["ls", "--count"]).line() == "10");
     stop(b);
-    // The bytes of one value are changed in the file of the store, wherever redb keeps them.
+    // Corrupt one value wherever it occurs in the store file.
     let store = b_at.join("store.redb");
     let mut bytes = fs::read(&store).expect("a store");
     let wanted = b"value number 7";

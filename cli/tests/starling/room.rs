@@ -1,7 +1,7 @@
-//! A disk that is full, or a space past its quota: writes are refused, reads go on, and writes work again by themselves.
+//! Tests a full disk and an exceeded quota: writes are rejected, reads continue, and writes recover automatically.
 //!
-//! The disk is a small file system in memory, in a mount namespace of its own, so this needs root:
-//! without, the test is skipped with a line that says so, unless `STARLING_TEST_REQUIRE` names `root`.
+//! The disk is a small tmpfs in a mount namespace, which needs root. Otherwise those tests are skipped with a message,
+//! unless `STARLING_TEST_REQUIRE` names `root`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,10 +11,10 @@ use std::time::Duration;
 use crate::skip::skip;
 use crate::support::{Node, Ran, run, run_with_input, starling, until};
 
-/// Mounts the disk and becomes the node: program, directory, socket.
+/// Mounts the disk and execs the node. Arguments: program, data directory, socket.
 const NODE: &str = "mount -t tmpfs -o size=32m none \"$1\" && exec \"$0\" up --no-mdns --profile local \
                     --listen /ip4/127.0.0.1/tcp/0 --data-dir \"$1\" --api-socket \"$2\"";
-/// What is freed later: enough for redb and for the look whether there is room.
+/// Size of the file that is deleted to free space: enough for redb and for the free space probe.
 const FILLER_BYTES: usize = 6 * 1024 * 1024;
 /// More than the disk holds.
 const DOCUMENTS_MAX: usize = 300;
@@ -45,7 +45,7 @@ impl SmallDisk {
             .stderr(out)
             .spawn()
             .expect("unshare runs");
-        // The way into the namespace: the root of the process, which every exec kept.
+        // Reach the mount namespace through the process's root. The PID is the same after each exec.
         let inside = PathBuf::from(format!("/proc/{}/root{}", process.id(), disk.display()));
         Some(Self { process, socket, filler: inside.join("filler"), log })
     }
@@ -55,7 +55,7 @@ impl SmallDisk {
         run([&["--output", "json", "--node", &node][..], args].concat())
     }
 
-    /// Writes documents until there is no room; gives how many were written, and the refusal.
+    /// Writes documents until the disk is full. Returns the count and the rejected command.
     fn fill(&self) -> (usize, Ran) {
         let text = "x".repeat(150_000);
         for written in 0..DOCUMENTS_MAX {
@@ -145,7 +145,7 @@ fn a_space_past_its_quota_refuses_writes_and_catches_up_with_a_larger_one() {
     let text = "x".repeat(40_000);
     for number in 0..3 {
         a.run(&["put", &format!("d/{number}"), &format!("{{\"text\": \"{text}\"}}")]).expect(0);
-        // Each arrives before the next is written, while there is room.
+        // While under the quota, wait for each document before writing the next.
         if number < 2 {
             until("it arrives", Duration::from_secs(30), || {
                 b.run(&["get", &format!("d/{number}")]).code == Some(0)
@@ -180,7 +180,7 @@ fn an_import_stops_where_the_space_is_full_and_says_how_far_it_came() {
     let kept = node.run(&["ls", "--count"]).expect(0);
     let told = ran.failure()["what"].to_string();
     assert!(told.contains(&format!("stopped after {} documents", kept.line())), "{told}");
-    // Nor is there room for deletions.
+    // Deletions are rejected too.
     let refused = node.run(&["--output", "json", "rm", "--all", "--yes"]).expect(9).failure();
     assert!(refused["next"].to_string().contains("--space-quota"), "{refused}");
 }

@@ -1,4 +1,4 @@
-//! Every command that talks to a node uses routes and methods that the node describes, and nothing else.
+//! Checks that commands use only the routes and methods in the node's OpenAPI description.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -14,14 +14,13 @@ use crate::top::Terminal;
 /// Commands that never talk to a running node over its API, except to one they started themselves.
 const LOCAL: &[&str] = &["up", "demo", "version", "completions", "man", "config", "restore", "sim", "help"];
 
-/// What makes the node log each request.
+/// A log filter that makes the node log each request.
 const FILTER: &str = "starling_node=debug";
 
-/// Somebody who is not here.
+/// The peer ID of a node that does not exist.
 const PEER: &str = "12D3KooWGzxzKZYveHXtpG6AsrUJBcWxHBFS2HsEoGTxrMLvKXtf";
 
-/// Ways to run the other commands, in an order in which each finds what it needs. What they end with does
-/// not matter here, only what they asked.
+/// Invocations of the other commands, in dependency order. Only their requests matter, not their exit codes.
 const TALKING: &[&[&str]] = &[
     &["space", "create", "routes"],
     &["space", "list"],
@@ -101,7 +100,7 @@ struct Asked {
     status: u64,
 }
 
-/// The requests answered since the log had so many lines.
+/// Returns the requests logged after the first `lines` lines.
 fn asked(node: &Node, lines: usize) -> Vec<Asked> {
     let log = node.log();
     let events = log.lines().skip(lines).filter_map(|line| serde_json::from_str::<Value>(line).ok());
@@ -152,7 +151,7 @@ fn every_command_that_talks_to_a_node_uses_a_described_route() {
         until("the log catches up", Duration::from_secs(30), || asked_for("/healthz"));
         let mut asked = asked(&node, lines);
         asked.retain(|asked| asked.route != "/healthz");
-        // Most look for the space first, which alone is not what they are for.
+        // Most commands list the spaces first, which does not count as their own request.
         let did = asked.iter().any(|asked| asked.route != "/v1/spaces" || args[0] == "space");
         assert!(did, "{args:?} asked the node nothing");
         for Asked { method, route, status } in asked {

@@ -1,8 +1,7 @@
-//! Whether a value has the shape of a JSON Schema in `docs/schemas/`.
+//! A minimal validator for the JSON Schemas in `docs/schemas/`.
 //!
-//! Promises: every keyword of JSON Schema 2020-12 that those files use is judged, and one that is not
-//! known here fails the test, so that nothing is passed over. Of patterns it knows the two kinds used: so
-//! many hex digits, and JSON pointers. Leaves out references.
+//! It supports the JSON Schema 2020-12 keywords that those files use, and fails the test on any other. It knows two
+//! patterns: fixed-length hex and JSON pointers. References are not supported.
 
 use std::fs;
 use std::path::Path;
@@ -19,7 +18,7 @@ pub fn fits(name: &str, value: &Value) {
     assert!(wrong.is_none(), "{name}: {} in {value:#}", wrong.unwrap_or_default());
 }
 
-/// What is wrong with a value, if anything.
+/// Returns the first violation of the schema, if any.
 pub fn complaint(schema: &Value, value: &Value) -> Option<String> {
     let keywords = schema.as_object().expect("a schema is an object");
     keywords.iter().find_map(|(keyword, rule)| judge(schema, keyword, rule, value))

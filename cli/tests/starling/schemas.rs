@@ -1,5 +1,5 @@
-//! What commands print with `--output json`, against `docs/schemas/`: every command has its shapes in the
-//! table there, every shape is in the table and tested, and what is printed fits.
+//! Checks `--output json` against `docs/schemas/`: the table there lists every command and schema, every schema is
+//! tested, and all output is valid.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -16,29 +16,29 @@ const TABLE: &str = include_str!("../../../docs/schemas/README.md");
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Shapes of the simulator, which its own tests hold against what it prints.
+/// The simulator's schemas, which its own tests check.
 const OF_THE_SIMULATOR: [&str; 2] = ["runs", "scenario"];
 
-/// Commands whose commands below them have a table of their own.
+/// Commands whose subcommands have a separate table.
 const WITH_OWN_TABLE: [&str; 1] = ["sim"];
 
 fn path(of: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(of)
 }
 
-/// The words that stand in front of `.json` in a text.
+/// Yields the stem of each `.json` file name in a text.
 fn shapes(text: &str) -> impl Iterator<Item = String> + '_ {
     let names = text.split(['`', ' ', ',', ';', '(', ')', '[', ']', '|']);
     names.filter_map(|word| word.strip_suffix(".json")).map(str::to_owned)
 }
 
-/// Commands and their shapes, as the table tells.
+/// Parses the table of commands and their schemas.
 fn table() -> BTreeMap<String, BTreeSet<String>> {
     let rows = TABLE.lines().filter_map(|line| line.strip_prefix("| `")?.split_once("` |"));
     rows.map(|(command, rest)| (command.to_owned(), shapes(rest).collect())).collect()
 }
 
-/// The commands that help lists below these words, and those below them.
+/// Lists the leaf commands under `words`, from their help.
 fn commands(words: &[&str]) -> Vec<String> {
     let help = run([words, &["--help"]].concat()).expect(0).stdout;
     let listed = help
@@ -83,8 +83,7 @@ fn every_shape_is_in_the_table_and_compared_with_what_is_printed() {
     assert!(untested.is_empty(), "{untested:?}");
 }
 
-/// What to run on a node that has a space and another member, with the shape of each line, in an order in
-/// which each finds what it needs.
+/// Each command with the schema of its output, in dependency order. They run on a node with a space and another member.
 const CASES: &[(&str, &[&str])] = &[
     ("id", &["id"]),
     ("version", &["version"]),
@@ -137,7 +136,7 @@ const CASES: &[(&str, &[&str])] = &[
     ("status", &["status"]),
 ];
 
-/// Holds what was printed against a shape: one JSON value, or one a line.
+/// Validates output against a schema, as one JSON value or one per line.
 #[track_caller]
 fn prints(shape: &str, ran: &Ran) {
     assert!(!ran.stdout.is_empty(), "{shape}: nothing was printed: {}", ran.stderr);

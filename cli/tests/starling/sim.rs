@@ -1,4 +1,4 @@
-//! `sim processes`: scenarios on real nodes, and what they leave behind.
+//! Tests `sim processes`: scenarios on real nodes, and their cleanup.
 
 use std::fs;
 use std::path::Path;

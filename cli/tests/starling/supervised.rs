@@ -1,4 +1,4 @@
-//! What systemd and Kubernetes expect of a node.
+//! Tests the behaviour that systemd and Kubernetes expect of a node.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::net::UnixDatagram;

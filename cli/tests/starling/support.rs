@@ -1,8 +1,7 @@
-//! Runs the built `starling` as a person or a script would: commands with a deadline, and nodes that
-//! never outlive their test.
+//! The test harness: runs the built `starling` as commands and as nodes.
 //!
-//! Promises: nothing here waits for ever, no environment variable of Starling leaks in, every node is
-//! killed when it is dropped. Leaves out: judging what the commands print.
+//! Every wait has a timeout, no `STARLING_*` variable is inherited, and every node is killed on drop. The tests check
+//! the output themselves.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -14,30 +13,30 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-/// How long one command may take on a busy machine.
+/// Timeout of one command, allowing for a busy machine.
 const COMMAND_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// How long a node may take until it answers.
+/// Timeout for a node to start serving.
 const START_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// Pause between two looks.
+/// Polling interval.
 pub const LOOK_PAUSE: Duration = Duration::from_millis(20);
 
-/// What a command did.
+/// The result of a command.
 #[derive(Debug)]
 pub struct Ran {
     pub code: Option<i32>,
     pub stdout: String,
     pub stderr: String,
-    /// The log of the node it was about, for whoever wonders why it failed.
+    /// The log of the target node, shown if an assertion fails.
     log: Option<PathBuf>,
 }
 
-/// Lines of a node's log that are told with a failure.
+/// Lines of a node's log shown with a failure.
 const LOG_LINES_TOLD: usize = 40;
 
 impl Ran {
-    /// Asserts the exit code and gives what was printed.
+    /// Asserts the exit code and returns the result.
     #[track_caller]
     pub fn expect(self, code: i32) -> Self {
         let Self { stdout, stderr, .. } = &self;
@@ -132,7 +131,7 @@ where
     run_with_input(starling(args), "")
 }
 
-/// Waits until a process ends; nothing if it takes too long.
+/// Waits for a process to exit. Returns `None` on timeout.
 pub fn wait_for(child: &mut Child, most: Duration) -> Option<ExitStatus> {
     let give_up = Instant::now() + most;
     loop {
@@ -146,7 +145,7 @@ pub fn wait_for(child: &mut Child, most: Duration) -> Option<ExitStatus> {
     }
 }
 
-/// Waits until something holds, and panics with what was expected when it takes too long.
+/// Polls until `holds` returns true. Panics with `what` on timeout.
 #[track_caller]
 pub fn until(what: &str, most: Duration, mut holds: impl FnMut() -> bool) {
     let give_up = Instant::now() + most;
@@ -162,7 +161,7 @@ fn read_all(from: &mut impl Read) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// A running node of its own directory, on loopback, at a free port, without mDNS.
+/// A running node with its own directory, on a free loopback port, without mDNS.
 pub struct Node {
     pub directory: PathBuf,
     process: Child,
@@ -183,7 +182,7 @@ impl Node {
             if self.process.try_wait().expect("a child can be waited for").is_some() {
                 panic!("the node ended: {}", self.log());
             }
-            // Not `status`, which also answers for a node that does not run.
+            // Avoid `status`, which also succeeds on a stopped node.
             if run(["--data-dir", &self.directory.display().to_string(), "peers"]).code == Some(0) {
                 return self;
             }
@@ -202,7 +201,7 @@ impl Node {
         Self::launch(directory, command)
     }
 
-    /// Starts a node on a directory with a command of the caller's own, and does not wait.
+    /// Starts a node on a directory with a custom command, and does not wait.
     pub fn launch(directory: &Path, mut command: Command) -> Self {
         fs::create_dir_all(directory).expect("a directory can be made");
         let log = fs::File::options()
@@ -245,13 +244,13 @@ impl Node {
         &mut self.process
     }
 
-    /// SIGKILL: the node gets no chance to tidy up.
+    /// Kills the node with SIGKILL, so that it cannot clean up.
     pub fn kill(mut self) {
         self.end();
     }
 
     fn end(&mut self) {
-        // One that ended by itself needs no killing.
+        // It may have exited already.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }

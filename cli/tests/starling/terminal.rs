@@ -1,12 +1,12 @@
-//! A command on a terminal of its own, which `script` provides.
+//! Runs a command on a pseudo-terminal, using `script`.
 
 use std::path::Path;
 use std::process::Command;
 
 use crate::support::{Ran, run_with_input};
 
-/// Runs `starling` with these words on a terminal of so many columns, in a directory, for the node of a data
-/// directory. What it prints comes back without carriage returns.
+/// Runs `starling` in `directory` on a terminal `columns` wide, against the node in `data`. Carriage returns are
+/// removed from the output.
 #[track_caller]
 pub fn on_terminal(words: &[&str], columns: u16, directory: &Path, data: &Path) -> Ran {
     let quoted: Vec<String> = words.iter().map(|word| format!("'{}'", word.replace('\'', r"'\''"))).collect();

@@ -1,5 +1,5 @@
-//! `top` on a real terminal, which `script` provides: what it shows at three sizes, and that it gives the
-//! terminal back however it ends.
+//! Tests `top` on a pseudo-terminal from `script`: its display at three sizes, and that every exit restores the
+//! terminal.
 
 use std::fs;
 use std::io::Write as _;
@@ -14,12 +14,11 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 const SIZES: [(u16, u16); 3] = [(80, 24), (40, 12), (200, 60)];
 
-/// `top`, or another command that goes on until it is stopped, in a terminal of its own. Killed when it is
-/// dropped.
+/// `top` or another long-running command on its own terminal. Killed on drop.
 pub struct Terminal {
     directory: tempfile::TempDir,
     script: Child,
-    /// Whether `top` has ended: its process id may be another's by then.
+    /// Set once the command has exited, because its PID may then be reused.
     over: bool,
 }
 
@@ -28,7 +27,7 @@ impl Terminal {
         Self::running(node, &["top"], size)
     }
 
-    /// Any other command that does not end by itself.
+    /// Starts any long-running command.
     pub fn running(node: &Node, words: &[&str], (columns, rows): (u16, u16)) -> Self {
         let directory = tempfile::tempdir().expect("a directory");
         let mut top = node.command(words);
@@ -82,7 +81,7 @@ impl Terminal {
         stdin.write_all(keys.as_bytes()).and_then(|()| stdin.flush()).expect("script reads");
     }
 
-    /// Waits for the end, and asserts the exit code and that the terminal is as it was.
+    /// Waits for the exit, and asserts the exit code and that the terminal was restored.
     #[track_caller]
     pub fn ended(&mut self, code: &str) {
         until("top ends", PATIENCE, || self.path("after").exists());
@@ -103,7 +102,7 @@ impl Drop for Terminal {
     fn drop(&mut self) {
         self.over |= self.path("after").exists();
         if let Some(pid) = self.text("pid").trim().parse::<u32>().ok().filter(|_| !self.over) {
-            // It may end just now.
+            // It may have just exited.
             let _ = Command::new("kill").arg(pid.to_string()).stderr(Stdio::null()).status();
         }
         let _ = self.script.kill();
@@ -115,7 +114,7 @@ impl Drop for Terminal {
 fn top_gives_the_terminal_back_at_every_size_and_however_it_ends() {
     let (_directory, node) = node_with_shop("harbour");
     let ends: &[(&str, &str)] = &[("q", "0"), ("\u{3}", "130"), ("TERM", "130"), ("\u{1b}[24~", "101")];
-    // The key that panics is for tests, and so not in a release.
+    // The panic key exists only in debug builds.
     let ends = &ends[..if cfg!(debug_assertions) { 4 } else { 3 }];
     for (number, (how, code)) in ends.iter().enumerate() {
         let mut terminal = Terminal::start(&node, SIZES[number % SIZES.len()]);

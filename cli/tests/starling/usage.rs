@@ -1,4 +1,4 @@
-//! What needs no node: arguments, exit codes, help, the shapes of output, import without sending.
+//! Tests that need no node: arguments, exit codes, help, output formats and dry-run imports.
 
 use std::fs;
 
@@ -63,7 +63,7 @@ fn every_command_explains_itself() {
     let commands = crate::routes::commands();
     assert!(commands.len() > 40, "{commands:?}");
     for command in commands {
-        // What `help` says is what every command says of itself.
+        // `help` has no `--help` of its own.
         let asked: &[&str] = if command == "help" { &["help"] } else { &[&command, "--help"] };
         let told = run(asked).expect(0).stdout;
         assert!(told.contains("Usage: starling") && told.lines().count() > 5, "{command}: {told}");
@@ -106,7 +106,7 @@ fn flags_have_environment_twins_and_win_over_them() {
     command.env("STARLING_NODE", "unix:/nonexistent/twin.sock");
     assert!(run_with_input(command, "").expect(7).stderr.contains("twin.sock"));
 
-    // A directory that is named says which node is meant: the variable must not lead to another.
+    // An explicit data directory overrides `STARLING_NODE`.
     let meant = nowhere();
     let mut command = starling(["space", "list", "--data-dir"]);
     command.arg(meant.path()).env("STARLING_NODE", "unix:/nonexistent/twin.sock");
@@ -157,7 +157,7 @@ fn a_dry_import_prints_names_and_complains_with_file_and_line() {
             .expect(0);
     assert_eq!(ran.stdout, "x/a\nx/b\n");
 
-    // A name may repeat in one file, and not in another.
+    // A name may repeat within a file, but not across files.
     let bad = directory.path().join("bad.ndjson");
     let lines = "{\"id\":\"c\"}\n{\"id\":1,\"id\":2}\nnonsense\n{\"id\":\"a\"}\n{\"id\":\"c\",\"n\":2}\n";
     fs::write(&bad, lines).expect("a file");
@@ -181,7 +181,7 @@ fn what_cannot_be_read_is_bad_usage_before_any_node_is_asked() {
     let ran = run(["set", "a", "/b", "{\"x\":1,\"x\":2}"]).expect(2);
     assert!(ran.stderr.contains("twice"), "{}", ran.stderr);
     assert!(run_with_input(starling(["join", "-"]), " \n").expect(2).stderr.contains("ticket"));
-    // A directory can be opened and not read, however often one tries.
+    // A directory opens but every read fails, so the error must not be retried.
     let ran = run(["batch", "--dry-run", "/"]).expect(2);
     assert_eq!(ran.stderr.matches("Is a directory").count(), 1, "{}", ran.stderr);
 }

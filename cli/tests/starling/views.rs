@@ -1,5 +1,5 @@
-//! What people look at, at its worst: hostile content, odd names, a narrow terminal, and a node that dies in
-//! the middle of an answer.
+//! Tests output in the worst cases: hostile content, odd names, a narrow terminal, and a node that dies during a
+//! response.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,15 +15,14 @@ use crate::support::{Node, run, run_with_input};
 use crate::terminal::on_terminal;
 use crate::top::Terminal;
 
-/// Names that are allowed and awkward: spaces, what addresses and shells give a meaning, and a character that
-/// reorders the line it stands in.
+/// Valid but awkward names: spaces, URL and shell metacharacters, and a bidirectional control.
 const NAMES: [&str; 7] =
     ["with space", "per%cent", "a?b#c", "-dash", "schräg/東京", "quote'\"$HOME", "bidi/\u{202e}txt"];
 
 /// Values that would clear the screen, ring, rename the window and reorder the line.
 const HOSTILE: &str = "\u{1b}[2J\u{7}\u{1b}]0;owned\u{7}\u{9b}31m\u{202e}txt\nnext";
 
-/// Whether a character does more than take its place in a line.
+/// Returns true for a control or bidirectional character, other than a line break.
 fn steers(c: char) -> bool {
     (c.is_control() && c != '\n')
         || matches!(c, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
@@ -82,7 +81,7 @@ fn no_view_lets_what_others_wrote_steer_the_terminal() {
             assert!(!shown.is_empty() && !shown.contains(steers), "{view:?} at {columns}: {shown:?}");
         }
     }
-    // In a pipe a whole document is the program's to judge, and every line of a listing is still one line.
+    // Piped output still has one line per item, with control characters escaped.
     let piped = node.run(&["history", name]).expect(0).stdout;
     assert!(piped.lines().count() == 2 && !piped.contains('\u{1b}'), "{piped:?}");
 }
@@ -92,7 +91,7 @@ fn what_means_ill_is_told_of_without_steering_the_terminal() {
     let home = tempfile::tempdir().expect("a directory");
     let data = home.path().join("data");
     fs::create_dir(&data).expect("a directory");
-    // So long, too, that a line that is not cut fills the screen.
+    // The text is also long enough to fill the screen unless it is truncated.
     hostile_directory(&data, NAMES[6], &HOSTILE.repeat(100));
     let conflict = format!("{}/conflict", NAMES[6]);
     let shows = |view: &[&str]| {
@@ -100,7 +99,7 @@ fn what_means_ill_is_told_of_without_steering_the_terminal() {
             let shown = on_terminal(view, columns, home.path(), &data).expect(0).stdout;
             assert!(!shown.is_empty() && !shown.contains(steers), "{view:?} at {columns}: {shown:?}");
             let wide = |line: &&str| line.chars().count() > usize::from(columns);
-            // What is said beside the data is a sentence of its own.
+            // The note on stderr is not fitted to the width.
             let wide = shown.lines().filter(|line| !line.starts_with("the node is not running")).find(wide);
             assert_eq!(wide, None, "{view:?} at {columns}");
         }
@@ -111,7 +110,7 @@ fn what_means_ill_is_told_of_without_steering_the_terminal() {
     let node = Node::start(&data, &["--name", "one"]);
     stopped.iter().for_each(|view| shows(view));
     shows(&["conflicts"]);
-    // From the value that lost to the one that shows there is always a difference.
+    // The losing value always differs from the winner, so the diff is not empty.
     let found = node.run(&["--output", "json", "conflicts"]).expect(0).json();
     let lost = found["values"][1]["change"].as_str().expect("a change").to_owned();
     shows(&["diff", &conflict, &lost]);
@@ -188,7 +187,7 @@ fn a_document_of_any_size_is_told_of_whole() {
         .collect();
     assert_eq!(told, members);
     assert_eq!(node.run(&["blame", "huge"]).expect(0).stdout.lines().count(), 2_500);
-    // One change of so many operations: those past a thousand are counted.
+    // Operations beyond the first 1,000 of a change are only counted.
     let history = node.run(&["--output", "json", "history", "huge"]).expect(0).json();
     assert_eq!(
         (&history["items"][0]["more"], history["items"].as_array().map(Vec::len)),
@@ -202,7 +201,7 @@ fn a_document_of_any_size_is_told_of_whole() {
 fn a_node_that_dies_in_the_middle_of_an_answer_is_told_of_with_exit_code_7() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = format!("http://{}", listener.local_addr().expect("an address"));
-    // It begins a long answer to whatever is asked, and is gone.
+    // The mock starts a long response to every request, then closes the connection.
     thread::spawn(move || {
         for stream in listener.incoming() {
             let Ok(mut stream) = stream else { return };
@@ -212,7 +211,7 @@ fn a_node_that_dies_in_the_middle_of_an_answer_is_told_of_with_exit_code_7() {
                 asked.push(byte[0]);
             }
             let head = "HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: 100000\r\n\r\n";
-            // Whoever hung up meanwhile needs no answer.
+            // The client may have disconnected.
             let _ = stream.write_all(format!("{head}{{\"items\":[{{\"name\":").as_bytes());
         }
     });

@@ -1,7 +1,6 @@
-//! A real node of which every refusal is held to account: what the client is told, the one line in the
-//! log, and the figure that moved.
+//! A test node that checks every rejected request three ways: the client's error, one log line and a metric.
 //!
-//! Leaves out: nodes that do not start, which serve no figures.
+//! It does not cover startup failures, since those nodes serve no metrics.
 
 use std::io::{Read, Write};
 use std::ops::Deref;
@@ -15,7 +14,7 @@ use starling_api::{Client, Code, NodeAddress};
 
 use crate::support::{Node, Ran, until};
 
-/// An answer that takes longer never comes.
+/// Timeout for a response.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// A node that logs everything, as JSON.
@@ -36,7 +35,7 @@ impl Watched {
         Self(Node::start(directory, &[&logging[..], more].concat()))
     }
 
-    /// Runs a command whose request the node must refuse with this code, and gives what it printed.
+    /// Runs a command that the node must reject with this code, and returns its output.
     #[track_caller]
     pub fn refuses(&self, args: &[&str], code: Code) -> Ran {
         let what = format!("{:.200}", format!("{args:?}"));
@@ -84,7 +83,7 @@ impl Watched {
         self.log()
     }
 
-    /// How many requests were answered with a status, over all routes.
+    /// Returns the number of responses with this status, over all routes.
     fn requests_with(&self, status: u16) -> u64 {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         let client = Client::new(NodeAddress::Unix(self.directory.join(SOCKET_FILE)));

@@ -1,9 +1,9 @@
-//! Rust source as its words: comments, literals and test code blanked out, places kept.
+//! A minimal Rust scanner. It blanks out comments, literals and test code, and preserves positions.
 //!
-//! Leaves out macros that build names and raw identifiers; the code they hide has still to compile
-//! against a manifest, which the rules check as well.
+//! It does not handle raw identifiers or names built by macros. Such code still needs a dependency in a manifest, and
+//! the rules check those too.
 
-/// `source` with everything blanked (line breaks stay) that is no code.
+/// Blanks out comments and literals, keeping line breaks.
 pub fn code(source: &str) -> String {
     let chars: Vec<char> = source.chars().collect();
     let mut out: Vec<char> = chars.clone();
@@ -16,7 +16,7 @@ pub fn code(source: &str) -> String {
     out.into_iter().collect()
 }
 
-/// `code` without what only tests see: the item after each `#[cfg(test)]`.
+/// Blanks out the item after each `#[cfg(test)]`.
 pub fn without_tests(code: &str) -> String {
     let mut out: Vec<char> = code.chars().collect();
     let mark: Vec<char> = "#[cfg(test)]".chars().collect();
@@ -41,13 +41,13 @@ fn is_word(c: char) -> bool {
     c.is_alphanumeric() || c == '_'
 }
 
-/// The end of the word at `at`, or the next place.
+/// Returns the end of the word at `at`, or `at + 1` if there is no word.
 fn word_end(chars: &[char], at: usize) -> usize {
     let word = chars[at..].iter().take_while(|c| is_word(**c)).count();
     at + word.max(1)
 }
 
-/// Where the comment or literal that starts at `at` ends; `at` when none does.
+/// Returns the end of the comment or literal that starts at `at`, or `at` if there is none.
 fn literal_end(chars: &[char], at: usize) -> usize {
     let next = |ahead: usize| chars.get(at + ahead).copied();
     match (chars[at], next(1)) {
@@ -85,7 +85,7 @@ fn string_end(chars: &[char], mut at: usize) -> usize {
     at + 1
 }
 
-/// The end of the raw string whose hashes begin at `hashes`; `start` when it is none (`r#type`).
+/// Returns the end of the raw string whose hashes begin at `hashes`, or `start` if it is not one (`r#type`).
 fn raw_end(chars: &[char], start: usize, hashes: usize) -> usize {
     let count = chars[hashes..].iter().take_while(|c| **c == '#').count();
     if chars.get(hashes + count) != Some(&'"') {
@@ -121,7 +121,7 @@ fn item_end(code: &[char], at: usize) -> usize {
     code.len()
 }
 
-/// The words of `code`, each with its line number from 1 and what follows it.
+/// Yields each word of `code` with its line number (from 1) and the rest of its line.
 pub fn words(code: &str) -> impl Iterator<Item = (usize, &str, &str)> {
     code.lines().enumerate().flat_map(|(line, text)| {
         let mut rest = text;
@@ -135,7 +135,7 @@ pub fn words(code: &str) -> impl Iterator<Item = (usize, &str, &str)> {
     })
 }
 
-/// The first names after each `root` path in `code`, with the line: of `crate::{a, b::c}` `a` and `b`.
+/// Returns the first segment after each `root` in `code`, with its line. `crate::{a, b::c}` gives `a` and `b`.
 pub fn first_names<'a>(code: &'a str, root: &str) -> Vec<(usize, &'a str)> {
     let mut names = Vec::new();
     for (start, _) in code.match_indices(root) {
@@ -160,7 +160,7 @@ fn leading_name(text: &str) -> Option<&str> {
     (len > 0).then_some(&text[..len])
 }
 
-/// The members of a `use` group whose opening brace was taken off.
+/// Splits a `use` group, given without its opening brace, into its members.
 fn group_members(group: &str) -> impl Iterator<Item = &str> {
     let mut depth = 0_usize;
     let end = group.find(|c| {

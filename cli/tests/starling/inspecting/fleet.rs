@@ -1,8 +1,8 @@
-//! The fleet of the guide: a partition, a conflict, a fork, hostile deltas and a node that lags.
+//! The fleet of the guide: a partition, a conflict, a fork, hostile deltas and a lagging node.
 //!
-//! `shore` is the node whose operator asks. `ship` was cut off from it for a while and wrote meanwhile.
-//! `buoy` is a member that means ill: it signed two changes with one number, and a change that no document
-//! can take. `laptop` was stopped, and lags since. `island` is behind a partition.
+//! The guide's commands run on `shore`. `ship` was partitioned from it for a while and wrote meanwhile. `buoy` is a
+//! hostile member: it signed a fork and an invalid change. `laptop` was stopped and has lagged since. `island` is still
+//! partitioned.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -19,10 +19,10 @@ use starling_testkit::mesh::rogue::{no_signature, poison, put};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The number that makes the hostile member's key.
+/// The seed of the hostile member's key.
 const BUOY: u8 = 66;
 
-/// The fleet, as it stands when the questions are asked.
+/// The fleet in the state that the guide describes.
 pub struct Fleet {
     pub shore: Node,
     ship: Node,
@@ -31,7 +31,7 @@ pub struct Fleet {
 }
 
 impl Fleet {
-    /// Builds the fleet in a directory, and waits until `shore` sees it as the guide tells.
+    /// Builds the fleet in a directory, and waits until `shore`'s view matches the guide.
     pub fn build(home: &Path) -> Self {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
@@ -69,7 +69,7 @@ impl Fleet {
         until("it holds what there is", PATIENCE, || self.equal(node));
     }
 
-    /// Whether a node holds what `shore` holds, up to the side of a fork, and each knows the other's name.
+    /// Returns true if `node` and `shore` are in sync, apart from forks, and know each other's names.
     fn equal(&self, node: &Node) -> bool {
         let both = [
             self.shore.run(&["--output", "json", "compare", name(node)]),
@@ -85,7 +85,7 @@ impl Fleet {
         })
     }
 
-    /// `shore` and `ship` lose each other, and both write; a third contradicts itself between them.
+    /// Partitions `shore` from `ship`, writes on both, has `buoy` send each a different branch of a fork, and heals.
     fn part_and_meet(&self) {
         let (shore, ship) = (&self.shore, &self.ship);
         let (shore_client, ship_client) = (client(shore), client(ship));
@@ -99,7 +99,7 @@ impl Fleet {
         shore.run(&["peers", "block", &key]).expect(0);
         until("the link is cut", PATIENCE, || !is_connected(shore, "ship") && !is_connected(ship, "shore"));
         shore.run(&["set", "config/web", "/colour", "\"green\""]).expect(0);
-        // Its second change, and so the one that shows, whoever wrote it.
+        // The colour is `ship`'s second change, so it wins the conflict regardless of actor order.
         ship.run(&["set", "config/web", "/limits/cpu", "4"]).expect(0);
         ship.run(&["set", "config/web", "/colour", "\"red\""]).expect(0);
         self.runtime.block_on(async {
@@ -119,7 +119,7 @@ impl Fleet {
             wait(async || holds(&shore_client, "tide/now", json!({ "tide": "low" })).await).await;
             wait(async || holds(&ship_client, "tide/now", json!({ "tide": "high" })).await).await;
             wait(async || holds(&shore_client, "tide/table", json!({ "unit": "m" })).await).await;
-            // A delta that nobody signed costs the sender its place; so it comes last.
+            // An unsigned delta gets the sender disconnected, so it comes last.
             let mut forged = buoy.rogue.delta("tide/forged", &[&good]);
             forged.signature = no_signature();
             buoy.peer.gossip(topic, buoy.rogue.frame(forged)).await;
@@ -135,22 +135,22 @@ impl Fleet {
         }
     }
 
-    /// A node is stopped as its operator would.
+    /// Stops a node cleanly with SIGTERM.
     fn leave(&self, mut node: Node) {
         let pid = node.process().id().to_string();
         assert!(Command::new("kill").args(["-TERM", &pid]).status().expect("kill runs").success());
         wait_for(node.process(), PATIENCE).expect("it ends");
     }
 
-    /// Nobody reaches a node any more.
+    /// Partitions a node from the others.
     fn cut_off(&self, node: &Node) {
-        // `shore` comes last, or it might still hear the node through `ship` and learn of the loss by report.
+        // Block on `shore` last, or it might still get heartbeats through `ship` and learn of the loss by report.
         for from in [&self.ship, &self.shore] {
             from.run(&["peers", "block", &peer(from, name(node))]).expect(0);
         }
     }
 
-    /// Waits until `shore` sees everybody as they are.
+    /// Waits until `shore` shows the expected state of every member.
     pub fn settles(&self) {
         let wanted = [
             ("buoy", "away", false),
@@ -170,7 +170,7 @@ impl Fleet {
     }
 }
 
-/// What a node calls itself: its directory is called so, too.
+/// Returns a node's name, which is also its directory's name.
 fn name(node: &Node) -> &str {
     node.directory.file_name().and_then(|name| name.to_str()).expect("a name")
 }

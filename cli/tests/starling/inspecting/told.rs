@@ -1,54 +1,53 @@
-//! What was printed against what a guide shows: equal but for what differs from run to run.
+//! Compares real output with a guide's, ignoring values that vary between runs.
 //!
-//! Keys, hashes, times, spans, sizes, ports and positions are masked by their form. A hash that the guide
-//! shows twice must be one hash here, too, so a command of the guide can name a hash that an earlier answer
-//! of the guide showed.
+//! Keys, hashes, times, durations, sizes, ports and positions are recognised by their form and masked. Each hash in the
+//! guide maps to one real hash, so a command in the guide can use a hash from earlier output.
 
 use std::collections::BTreeMap;
 
-/// Digits from which hex counts as a hash: `history` and tables show twelve, people type eight.
+/// Minimum hex digits of a hash. Output shows twelve, and users type eight.
 const HASH_DIGITS_MIN: usize = 8;
 
-/// Words behind a number that make it one of this run.
+/// Units that mark the preceding number as variable.
 const UNITS: [&str; 8] = ["ms", "s", "min", "h", "d", "bytes", "MiB", "ago"];
 
-/// Words in front of a number that make it one of this run.
+/// Words that mark the following number as variable.
 const PLACES: [&str; 2] = ["commit", "at"];
 
-/// A line in its pieces.
+/// A tokenised line.
 type Line = Vec<Piece>;
 
-/// How much deeper the lines of a block stand than its first.
+/// Minimum indentation of a block's continuation lines.
 const DEEPER: usize = 2;
 
-/// Which hash of the run each hash of the guide stands for.
+/// Maps the guide's hashes to those of this run.
 #[derive(Default)]
 pub struct Hashes(BTreeMap<String, String>);
 
-/// A piece of text.
+/// A token of output.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Piece {
-    /// The same in every run.
+    /// Literal text.
     Said(String),
-    /// A key or hash, or the beginning of one.
+    /// A key or hash, or a prefix of one.
     Hash(String),
-    /// Something that differs from run to run.
+    /// A value that varies between runs.
     Varies(&'static str),
 }
 
 impl Hashes {
-    /// What a word of the guide's command is in this run: a hash that no answer showed before stays.
+    /// Replaces a hash in a guide's command with this run's hash. Other words and unknown hashes are unchanged.
     pub fn translated(&self, word: &str) -> String {
         let shown = |shown: &&String| is_hash(word) && shown.starts_with(word);
         let known = self.0.keys().find(shown).map(|shown| self.0[shown].as_str());
         known.unwrap_or(word).chars().take(word.chars().count()).collect()
     }
 
-    /// Compares one answer, block by block: a line and those that stand deeper below it. Of two blocks that
-    /// follow each other either may come first: changes that do not know of each other are ordered by hash.
+    /// Compares one command's output block by block. A block is a line and the indented lines below it. Adjacent blocks
+    /// may be swapped, because concurrent changes are ordered by hash.
     ///
     /// # Errors
-    /// The first difference, in words.
+    /// A description of the first difference.
     pub fn compare(&mut self, shown: &str, printed: &str) -> Result<(), String> {
         let (mut shown, printed) = (blocks(shown), blocks(printed));
         for block in &printed {
@@ -65,7 +64,7 @@ impl Hashes {
         }
     }
 
-    /// Compares one block; a difference leaves no trace.
+    /// Compares one block. On a mismatch the hash mapping is rolled back.
     fn block(&mut self, shown: Option<&Vec<Line>>, printed: &[Line]) -> Result<(), String> {
         let shown = shown.ok_or_else(|| format!("{printed:?} was printed and is not shown"))?;
         let before = self.0.clone();
@@ -96,7 +95,7 @@ impl Hashes {
         Ok(())
     }
 
-    /// Whether a hash of the guide stands for this one; the first time says so.
+    /// Returns true if the guide's hash maps to the printed one. The first occurrence creates the mapping.
     fn stands_for(&mut self, shown: &str, printed: &str) -> bool {
         if shown.len() != printed.len() {
             return false;
@@ -139,11 +138,11 @@ fn blocks(text: &str) -> Vec<Vec<Line>> {
     all
 }
 
-/// A line in pieces: words without the spaces between them, spans and runs of commits as one.
+/// Tokenises a line into words. A duration or a commit range becomes one token.
 fn pieces(line: &str) -> Vec<Piece> {
     let mut all = Vec::new();
     let words: Vec<&str> = line.split(' ').filter(|word| !word.is_empty()).collect();
-    // Columns move with their contents; how deep a line stands does not.
+    // Spacing between columns varies with their content, but indentation does not.
     all.push(Piece::Said(" ".repeat(line.len() - line.trim_start().len())));
     for (place, word) in words.iter().enumerate() {
         let nearby = |steps: usize| place.checked_sub(steps).map_or("", |place| words[place]);
@@ -161,9 +160,9 @@ fn pieces(line: &str) -> Vec<Piece> {
     all
 }
 
-/// The words beside one.
+/// The neighbours of a word.
 struct Around<'a> {
-    /// The one before it, and the one before that.
+    /// The two preceding words, nearest first.
     before: [&'a str; 2],
     after: &'a str,
 }

@@ -1,4 +1,4 @@
-//! What these tests ask of nodes, through the command line, and wait for.
+//! Queries and waits that the multi-node tests share.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use starling_api::{Client, NodeAddress};
 
 use crate::support::{Node, until};
 
-/// Longer than anything here takes on a busy machine unless it never comes.
+/// A timeout long enough for any step on a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
 fn json(node: &Node, args: &[&str]) -> Value {
@@ -22,7 +22,7 @@ pub fn items(node: &Node, args: &[&str]) -> Vec<Value> {
     json(node, args)["items"].as_array().expect("a list").clone()
 }
 
-/// Where a node listens, once it does; `port 0` has become a port.
+/// Waits until a node listens, and returns its addresses with the assigned ports.
 pub fn listening(node: &Node) -> Vec<String> {
     let mut found = Vec::new();
     until("the node listens", PATIENCE, || {
@@ -43,7 +43,7 @@ pub fn key(node: &Node) -> String {
     json(node, &["status"])["key"].as_str().expect("a key").to_owned()
 }
 
-/// A ticket for a role; its addresses are known by then.
+/// Creates a ticket for a role, once the node knows its addresses.
 pub fn ticket(node: &Node, role: &str) -> String {
     listening(node);
     node.run(&["invite", "--role", role]).expect(0).line().to_owned()
@@ -56,7 +56,7 @@ pub fn until_joined(node: &Node) {
     });
 }
 
-/// Joins by a ticket, to the end.
+/// Joins with a ticket and waits for membership.
 pub fn join(node: &Node, ticket: &str) {
     node.run(&["join", ticket]).expect(0);
     until_joined(node);
@@ -79,19 +79,19 @@ pub fn until_equal(nodes: &[&Node], names: &[&str], most: Duration) {
     });
 }
 
-/// Whether a node has a connection with this key.
+/// Returns true if the node is connected to this key.
 pub fn connected(node: &Node, key: &str) -> bool {
     items(node, &["peers"]).iter().any(|peer| peer["key"] == key && peer["connected"] == true)
 }
 
-/// What a node calls the state of the member with this key.
+/// Returns the state of the member with this key, as the node sees it.
 pub fn state(node: &Node, key: &str) -> String {
     let members = items(node, &["members"]);
     let member = members.iter().find(|member| member["key"] == key);
     member.map_or("no member", |member| member["state"].as_str().expect("a state")).to_owned()
 }
 
-/// The value of one figure of a node, by its whole name with labels.
+/// Returns a metric's value, by its full name with labels.
 pub fn figure(node: &Node, name: &str) -> f64 {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let client = Client::new(NodeAddress::Unix(node.directory.join(SOCKET_FILE)));

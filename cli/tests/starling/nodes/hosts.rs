@@ -1,7 +1,7 @@
-//! Hosts on one link: a bridge and a network namespace each, which needs root and the program `ip`.
+//! Virtual hosts on one link: a network namespace for each, joined by a bridge. Needs root and `ip`.
 //!
-//! Promises: the namespaces are gone when the test is, whatever happened. Where they cannot be made,
-//! a test is skipped with a line that says so, unless `STARLING_TEST_REQUIRE` names `netns`.
+//! The namespaces are deleted on drop. If they cannot be created, the test is skipped with a message, unless
+//! `STARLING_TEST_REQUIRE` names `netns`.
 
 use std::path::Path;
 use std::process::Command;
@@ -19,7 +19,7 @@ pub struct Link {
 }
 
 impl Link {
-    /// Makes that many hosts, or none with the reason said and counted.
+    /// Creates the hosts, or records a skip and returns `None`.
     pub fn new(hosts: usize) -> Option<Self> {
         let number = LINKS.fetch_add(1, Ordering::Relaxed);
         let link = Self { name: format!("star{}-{number}", std::process::id()), hosts };
@@ -78,12 +78,12 @@ impl Link {
         .serving()
     }
 
-    /// Takes the cable out of a host's port of the bridge: what it sends is lost, and nobody is told.
+    /// Takes a host's bridge port down, so that its packets are dropped silently.
     pub fn cut(&self, host: usize) {
         ip(&["-n", &self.hub(), "link", "set", &port(host), "down"]).expect("a link can be cut");
     }
 
-    /// Puts the cable back.
+    /// Brings a host's bridge port up again.
     pub fn heal(&self, host: usize) {
         ip(&["-n", &self.hub(), "link", "set", &port(host), "up"]).expect("a link can be healed");
     }
@@ -93,7 +93,7 @@ impl Drop for Link {
     fn drop(&mut self) {
         let hosts = (0..self.hosts).map(|host| self.namespace(host));
         for namespace in hosts.chain([self.hub()]) {
-            // One that was never made cannot be deleted.
+            // The namespace may never have been created.
             let _ = ip(&["netns", "delete", &namespace]);
         }
     }

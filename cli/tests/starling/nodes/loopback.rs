@@ -1,5 +1,4 @@
-//! Two and three real nodes on loopback: how they meet, what passes between them, and what brings
-//! them together again.
+//! Tests two and three real nodes on loopback: joining, replication and recovery.
 
 use std::path::Path;
 use std::thread;
@@ -13,10 +12,10 @@ use super::asking::{
 };
 use crate::support::{Node, run_with_input, until, wait_for};
 
-/// How long gossip still offers a message to a peer that missed it: gossipsub's history of five
-/// heartbeats of one second, and one more.
+/// The time for which gossip still offers a missed message: gossipsub's history of five one-second heartbeats, plus
+/// one.
 const GOSSIP_OFFERS: Duration = Duration::from_secs(6);
-/// The core stores what it learned about peers every two seconds.
+/// The core persists its known peers every two seconds.
 const PEERS_STORED_WITHIN: Duration = Duration::from_secs(3);
 
 fn directory() -> TempDir {
@@ -30,7 +29,7 @@ fn founder(directory: &Path, more: &[&str]) -> Node {
     node
 }
 
-/// Starts a node where it listened before.
+/// Restarts a node on its previous addresses.
 fn again(directory: &Path, addresses: &[String]) -> Node {
     let mut more = Vec::new();
     for address in addresses {
@@ -140,10 +139,10 @@ fn all_nodes_restart_without_seeds_with_everything_and_find_each_other() {
             .zip(&keys)
             .all(|(node, own)| keys.iter().filter(|other| *other != own).all(|other| connected(node, other)))
     });
-    // Whom a node met more than this ago it knows even after a crash.
+    // After this delay the known peers survive a crash.
     thread::sleep(PEERS_STORED_WITHIN);
     let places: Vec<_> = nodes.iter().map(|node| (node.directory.clone(), listening(node))).collect();
-    // One is told to stop, the others get no chance to.
+    // Stop one node cleanly and kill the others.
     let mut told = nodes.remove(0);
     let pid = rustix::process::Pid::from_child(told.process());
     rustix::process::kill_process(pid, rustix::process::Signal::TERM).expect("a signal can be sent");

@@ -1,4 +1,4 @@
-//! Three hosts on one link: how they find each other, the tour of the README, and a cable pulled.
+//! Tests three hosts on one link: mDNS discovery, the README's tour and a link failure.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -9,14 +9,14 @@ use super::asking::{PATIENCE, connected, items, key, listening, state, until_equ
 use super::hosts::{Link, address, tell};
 use crate::support::{LOOK_PAUSE, Node, until};
 
-/// How long the cable is out.
+/// Duration of the link failure.
 const CUT: Duration = Duration::from_secs(20);
-/// Within this a host that vanished is at least suspected.
+/// Deadline for an unreachable host to become suspect or away.
 const NOTICED_WITHIN: Duration = Duration::from_secs(10);
-/// Within this the hosts hold the same again once the cable is back.
+/// Deadline for convergence after the link is restored.
 const HEALED_WITHIN: Duration = Duration::from_secs(30);
 
-/// The address in the ticket is nobody's, so only mDNS can tell where its issuer is.
+/// The ticket's address is unused, so only mDNS can find the issuer.
 #[test]
 fn hosts_on_one_link_find_each_other_and_a_ticket_is_enough() {
     let Some(link) = Link::new(3) else { return };
