@@ -1,8 +1,8 @@
-//! The HTTP API, on a Unix socket and, where wanted, on TCP. The only place that knows axum.
+//! The HTTP API, on a Unix socket and optionally on TCP. No other module uses axum.
 //!
-//! It promises that every answer that is no success is a problem document with a stable code, that
-//! nothing a client sends makes the process panic or grow without bound, and that requests in progress
-//! when the node stops are given a little time. It leaves out what requests mean, which [`crate::service`] decides.
+//! Every error response is a problem document with a stable code. No client input causes a panic or unbounded memory
+//! use. Requests in progress get a grace period at shutdown. The meaning of requests is implemented in
+//! [`crate::service`].
 
 mod answer;
 mod batch;
@@ -44,14 +44,14 @@ use crate::{
     shutdown::Shutdown,
 };
 
-/// What each listener serves.
+/// The router of each listener.
 struct Routers {
     unix: Router,
     tcp: Router,
     monitoring: Router,
 }
 
-/// The API's sockets, open but not yet served: what comes meanwhile waits.
+/// The API's listeners, bound but not yet served. Connections wait in the backlog until then.
 pub struct Http {
     unix: Option<listen::OwnSocket>,
     tcp: Option<TcpListener>,
@@ -61,10 +61,10 @@ pub struct Http {
 }
 
 impl Http {
-    /// Opens the sockets that a configuration asks for.
+    /// Binds the configured listeners.
     ///
     /// # Errors
-    /// See [`ListenError`]: each names what is in the way.
+    /// [`ListenError`] if a listener cannot be bound.
     pub async fn bind(config: &Config) -> Result<Self, ListenError> {
         let mut http = Self::bind_tcp(config, &Extras::default()).await?;
         http.bind_socket().await?;
@@ -105,13 +105,13 @@ impl Http {
         Ok(())
     }
 
-    /// The TCP address, with the port the system chose where 0 was asked for.
+    /// The bound TCP address. If port 0 was configured, it has the port that the system chose.
     #[must_use]
     pub fn tcp_address(&self) -> Option<SocketAddr> {
         self.tcp.as_ref().and_then(|listener| listener.local_addr().ok())
     }
 
-    /// Serves the node until somebody asks to stop and requests in progress have ended.
+    /// Serves the node until shutdown is requested and requests in progress have ended.
     pub async fn serve(self, handle: NodeHandle, metrics: Metrics, clock: Clock, shutdown: Shutdown) {
         let service = Service::new(handle, Host::new(&self.config, metrics.clone(), clock, shutdown.clone()));
         self.run(service, metrics, shutdown).await;
@@ -131,9 +131,9 @@ impl Http {
         tokio::join!(service.monitor(), self.serve_routes(routes, metrics, shutdown));
     }
 
-    /// Serves routes until somebody asks to stop and requests in progress have ended.
+    /// Serves routes until shutdown is requested and requests in progress have ended.
     async fn serve_routes(self, routes: Routers, metrics: Metrics, shutdown: Shutdown) {
-        // Bounds of its own for each, so that nobody on TCP keeps the operator out of the socket.
+        // Each listener has its own limits, so that TCP clients cannot lock the operator out of the socket.
         let on_unix = guarded(routes.unix, guard::Guard::new(metrics.clone()));
         let unix = async {
             if let Some(socket) = &self.unix {
@@ -172,15 +172,15 @@ impl Http {
     }
 }
 
-/// Whether the group is known on this host.
+/// Checks that the group exists on this host.
 ///
 /// # Errors
-/// What is wrong, in words.
+/// A message if it does not.
 pub(crate) fn socket_group_exists(group: &str) -> Result<(), String> {
     listen::group_fault(group).map_or(Ok(()), Err)
 }
 
-/// Routes with what every request passes, and problems for what is no route.
+/// Adds the common middleware, and problem responses for unknown paths and methods.
 fn guarded(routes: Router, guard: guard::Guard) -> Router {
     routes
         .fallback(|uri: Uri| async move { no_route(uri.path()) })
@@ -191,7 +191,7 @@ fn guarded(routes: Router, guard: guard::Guard) -> Router {
 }
 
 fn no_route(path: &str) -> ServiceError {
-    // A path that ends where a document's name begins comes of an empty name, not of a wrong route.
+    // A path that ends where the document name should begin has an empty name; the route itself is valid.
     if route::ALL.iter().any(|pattern| lacks_name(pattern, path)) {
         return Problem::new(Code::BadDocumentName, "the document's name is empty")
             .with_hint("give a document name; check for an unset shell variable")
@@ -200,7 +200,7 @@ fn no_route(path: &str) -> ServiceError {
     refused(Code::UnknownRoute, "nothing is served at this path")
 }
 
-/// Whether a path fits the pattern of a document's route up to the name, and has none.
+/// Returns true if `path` matches a document route's pattern but has an empty name.
 fn lacks_name(pattern: &str, path: &str) -> bool {
     let Some(before_name) = pattern.strip_suffix("{*name}") else { return false };
     let fits = |(asked, part): (&str, &str)| asked == part || part.starts_with('{') && !asked.is_empty();

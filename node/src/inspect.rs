@@ -1,8 +1,7 @@
-//! Documents through time, as the API tells them: of a running node, and of a store that lies still.
+//! History, blame, diffs, conflicts and quarantine for the API, from a running node or a stopped node's store.
 //!
-//! Promises: every answer comes in pages of bounded length, weight and work; of each change that is told,
-//! a signature of its author is checked for the answer. Leaves out where requests come from, and what
-//! members call themselves, which the caller says.
+//! Results are paged, with limits on items, bytes and work. Each reported change is checked against its author's
+//! signature. The caller handles the transport and supplies the members' names.
 
 mod blame;
 mod census;
@@ -26,23 +25,23 @@ use starling_crdt::{
 
 pub(crate) use census::Census;
 
-/// Changes or values in one page, unless fewer are asked for.
+/// Default and maximum number of changes or values in a page.
 const PAGE_ITEMS_MAX: usize = 1_000;
 /// Bytes of values after which a page ends, however few items it has.
 const PAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Documents that one page of a space looks into.
+/// Maximum number of documents examined for one page of a space.
 const PAGE_DOCUMENTS_MAX: usize = 1_000;
-/// How long a page looks into further documents, each of which may take seconds to build: clients wait half a minute for
-/// an answer.
+/// Time after which a page examines no further documents. Building one can take seconds, and clients time out after 30
+/// s.
 const PAGE_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// What an inspection gives, or why it gives nothing.
+/// The result of an inspection.
 pub type Inspected<T> = Result<T, Box<Problem>>;
 
 /// Changes that could not be built into their documents, to be reported to the node.
 pub type Unbuilt = Vec<(DocumentName, Vec<Poison>)>;
 
-/// Looks into the documents of one space.
+/// Inspects the documents of one space.
 pub struct Inspector<'a> {
     reader: &'a Reader,
     space: SpaceId,
@@ -52,20 +51,20 @@ pub struct Inspector<'a> {
 }
 
 impl<'a> Inspector<'a> {
-    /// Of a space that the reader's store holds; `names` are what its members call themselves.
+    /// Creates an inspector for a space in the reader's store. `names` maps member keys to node names.
     pub fn new(reader: &'a Reader, space: SpaceId, names: BTreeMap<AuthorKey, String>) -> Self {
         Self { reader, space, names, unbuilt: Vec::new(), page_time_max: PAGE_TIME_MAX }
     }
 
-    /// The changes that could not be built since this was asked last.
+    /// Returns the changes that could not be built since the last call.
     pub fn take_unbuilt(&mut self) -> Unbuilt {
         std::mem::take(&mut self.unbuilt)
     }
 
-    /// The present heads that a text stands for in a document: heads, beginnings of them, or a time.
+    /// Resolves a version (heads, prefixes of heads, or a time) to heads of a document.
     ///
     /// # Errors
-    /// A problem, when it stands for none or for several.
+    /// A problem if the version is unknown or ambiguous.
     pub fn heads(&mut self, name: &DocumentName, text: &str) -> Inspected<Vec<ChangeHash>> {
         if let Some((_, heads)) = self.version(name, text)? {
             return Ok(heads);
@@ -73,11 +72,11 @@ impl<'a> Inspector<'a> {
         self.look(name, |document, _| moment::heads(document, text))?
     }
 
-    /// The value at a pointer as JSON, and the heads it was read at: those a text stands for, or the
-    /// present ones. A deleted document has none without a text. The text can also name revoked or forked changes.
+    /// Reads the value at `pointer` as JSON, with the heads it was read at. `at` selects a version, which can also name
+    /// revoked or forked changes; the default is the current one. A deleted document can be read only with `at`.
     ///
     /// # Errors
-    /// A problem, when there is nothing to read.
+    /// A problem if the document, version or pointer is not found.
     pub fn read(
         &mut self,
         name: &DocumentName,
@@ -121,7 +120,7 @@ impl<'a> Inspector<'a> {
         })?
     }
 
-    /// Looks at a built document; what could not be built is kept for the node.
+    /// Calls `look` on the built document, and records changes that could not be built.
     fn look<T>(
         &mut self,
         name: &DocumentName,
@@ -136,7 +135,7 @@ impl<'a> Inspector<'a> {
     }
 }
 
-/// Whether an answer stands although the document may have been built from a snapshot, which lacks older versions.
+/// Returns true if the result is final even if the document was built from a snapshot, which lacks older versions.
 fn suffices<T>(answer: &Inspected<T>) -> bool {
     !matches!(answer, Err(problem) if problem.code == Code::UnknownHeads)
 }
@@ -153,7 +152,7 @@ fn deleted(name: &DocumentName) -> Box<Problem> {
     )
 }
 
-/// Why a document cannot be read, as a problem.
+/// Converts an error from reading a document to a problem.
 pub(crate) fn unreadable(error: &ReadError) -> Box<Problem> {
     let code = match error {
         ReadError::UnknownHead(_) => Code::UnknownHeads,
@@ -163,7 +162,7 @@ pub(crate) fn unreadable(error: &ReadError) -> Box<Problem> {
     problem(code, error.to_string())
 }
 
-/// Why there is no document to read, as a problem.
+/// Converts an error from loading a document to a problem.
 pub(crate) fn unread(fault: &ReadFault) -> Box<Problem> {
     match fault {
         ReadFault::UnknownSpace(_) => problem(Code::UnknownSpace, fault.to_string()),
@@ -172,7 +171,7 @@ pub(crate) fn unread(fault: &ReadFault) -> Box<Problem> {
     }
 }
 
-/// Why the store cannot be read, as a problem.
+/// Converts a store error to a problem.
 pub(crate) fn broken(error: &StoreError) -> Box<Problem> {
     let hint = match error {
         StoreError::Corrupt(_) => "run `starling verify --repair`",
@@ -181,29 +180,28 @@ pub(crate) fn broken(error: &StoreError) -> Box<Problem> {
     Box::new(Problem::new(Code::StoreFailed, error.to_string()).with_hint(hint))
 }
 
-/// The API's value of a document's value. Both spell special forms alike, so the text is the way.
+/// Converts a document value to an API value via JSON text, since both encode special forms in the same way.
 pub(crate) fn plain(value: &Json) -> Inspected<serde_json::Value> {
     serde_json::from_str(&value.to_text())
         .map_err(|error| problem(Code::Internal, format!("a stored value has no JSON form: {error}")))
 }
 
 fn heads_of(hashes: &[ChangeHash]) -> Heads {
-    // Hashes of the core are hex of the right length, which is all that is asked of them.
+    // The core's hashes print as hex of the right length, so the conversion cannot fail.
     Heads::try_from(hashes.iter().map(ToString::to_string).collect::<Vec<_>>()).unwrap_or_default()
 }
 
-/// A place in a walk, as a page gives it for the next one: it can stand in a query as it is, whatever a document's
-/// name in it holds.
+/// Encodes a pagination cursor. The result is URL-safe, whatever document name it contains.
 fn cursor_text(place: &str) -> String {
     URL_SAFE_NO_PAD.encode(place)
 }
 
-/// The place that a cursor says; nothing for a text that no page gave.
+/// Decodes a pagination cursor. Returns `None` if it is malformed.
 fn cursor_place(text: &str) -> Option<String> {
     String::from_utf8(URL_SAFE_NO_PAD.decode(text).ok()?).ok()
 }
 
-/// How many items a page has: what was asked for, within the node's bound.
+/// Clamps the requested page size to the node's limit.
 fn page_items(asked: Option<u32>) -> usize {
     let asked = asked.map_or(PAGE_ITEMS_MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
     asked.clamp(1, PAGE_ITEMS_MAX)

@@ -1,7 +1,7 @@
-//! Feature flags: read at the start, and again whenever they change.
+//! Feature flags, read at startup and after every change.
 //!
-//! The flags are one document, `{"checkout-v2": true, …}`, that anybody may change with `starling set`. The
-//! program has its last flags even while the node is away, for it keeps them.
+//! The flags are one document, `{"checkout-v2": true, …}`, that can be changed with `starling set`. The program keeps
+//! the last flags it read while the node is unreachable.
 //!
 //! Run it with the address of a node and a space:
 //! `cargo run --example feature_flags -- unix:$HOME/.local/share/starling/api.sock shop`
@@ -15,10 +15,10 @@ use starling_api::{Client, ClientError, Code};
 /// The document that holds the flags.
 pub const DOCUMENT: &str = "flags/web";
 
-/// Flags by name; what is not there is off.
+/// Flags by name. A missing flag is off.
 pub type Flags = BTreeMap<String, bool>;
 
-/// The flags as they are now; none where nobody has written any.
+/// Reads the current flags. The result is empty if the document does not exist.
 pub async fn read(client: &Client, space: &str) -> Result<Flags, ClientError> {
     let value = match client.document(space, DOCUMENT).await {
         Ok(document) => document.value,
@@ -27,23 +27,23 @@ pub async fn read(client: &Client, space: &str) -> Result<Flags, ClientError> {
         }
         Err(error) => return Err(error),
     };
-    // Others write this document: what is no switch is left out instead of trusted.
+    // Other programs write this document, so skip values that are not booleans.
     let members = value.as_object().into_iter().flatten();
     Ok(members.filter_map(|(name, value)| Some((name.clone(), value.as_bool()?))).collect())
 }
 
-/// Gives the flags to `on_change`, now and after each change, until it breaks.
+/// Calls `on_change` with the current flags and after each change, until it returns `Break`.
 pub async fn follow(
     client: &Client,
     space: &str,
     mut on_change: impl FnMut(&Flags) -> ControlFlow<()>,
 ) -> Result<(), ClientError> {
-    // First the ear, then the value: so that no change falls between.
+    // Start the watch before reading, so that no change is missed.
     let query = WatchQuery { prefix: Some(DOCUMENT.to_owned()), since: None };
     let mut changes = client.watch(space, query).await?;
     let mut flags = read(client, space).await?;
     while on_change(&flags).is_continue() {
-        // A connection that breaks comes back by itself, and nothing is missed.
+        // The watch reconnects automatically without missing events.
         while changes.next().await?.name != DOCUMENT {}
         flags = read(client, space).await?;
     }

@@ -1,7 +1,7 @@
-//! Notes that are written with or without a network, and say who has them already.
+//! Offline-first notes that report which nodes have replicated them.
 //!
-//! A write is durable on the own node before it is answered and needs nobody else. Each note is a document of
-//! its own, so notes that were written apart never collide; when the hosts meet, all have all.
+//! A write is durable on the local node before it is acknowledged and needs no other node. Each note is a separate
+//! document, so concurrent notes never conflict. Hosts exchange all notes when they reconnect.
 //!
 //! Run it with the address of a node, a space and a text:
 //! `cargo run --example offline_notes -- unix:$HOME/.local/share/starling/api.sock notes "buy rope"`
@@ -13,10 +13,10 @@ use starling_api::document::ListQuery;
 use starling_api::member::{Nodes, Wait, Waited};
 use starling_api::{Client, ClientError};
 
-/// Writes a note, and gives the name of its document.
+/// Writes a note and returns the name of its document.
 pub async fn write(client: &Client, space: &str, text: &str) -> Result<String, ClientError> {
     let author = client.status().await?.key;
-    // Two notes of one host within one nanosecond do not happen; if they did, the second would be refused.
+    // One host will not write two notes in the same nanosecond. If it did, the second would be rejected.
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_nanos();
     let name = format!("notes/{now:x}-{author:.8}");
     let value = serde_json::json!({ "text": text }).to_string();
@@ -25,7 +25,7 @@ pub async fn write(client: &Client, space: &str, text: &str) -> Result<String, C
     Ok(name)
 }
 
-/// Who has a note within that time, this node among them. That nobody else has is no error: it is safe here.
+/// Waits for other nodes to replicate a note. Having no replicas is not an error: the note is durable locally.
 pub async fn held_by(
     client: &Client,
     space: &str,
@@ -36,7 +36,7 @@ pub async fn held_by(
     client.wait(space, &Wait { doc: Some(name.to_owned()), nodes: Nodes::All, timeout_ms }).await
 }
 
-/// All notes, oldest first by the clocks of those who wrote them.
+/// Reads all notes, oldest first by their authors' clocks.
 pub async fn read(client: &Client, space: &str) -> Result<Vec<String>, ClientError> {
     let mut query = ListQuery { prefix: Some("notes/".to_owned()), ..ListQuery::default() };
     let mut notes = Vec::new();

@@ -1,10 +1,9 @@
-//! A service registry: each host announces its own instance, and who looks one up is told whether that host is
-//! there now.
+//! A service registry: each host announces its own instance, and a lookup reports whether that host is alive.
 //!
-//! One document for each instance, so that hosts never write the same one. Nobody has to remove what died: the
-//! space knows which member is away, and a document knows its author.
+//! Each instance has its own document, so hosts never write the same one. Dead instances need no cleanup: membership
+//! tracks which members are away, and each document records its author.
 //!
-//! Run it with the address of a node, a space, a service, and where it is served, on each host:
+//! Run it on each host with the address of a node, a space, a service and the service's address:
 //! `cargo run --example service_registry -- unix:$HOME/.local/share/starling/api.sock shop web 10.0.0.7:80`
 
 use std::collections::BTreeMap;
@@ -14,25 +13,25 @@ use starling_api::document::ListQuery;
 use starling_api::member::MemberState;
 use starling_api::{Client, ClientError};
 
-/// One place where a service is served.
+/// One instance of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Instance {
-    /// The host that said so.
+    /// The host that announced it.
     pub host: String,
-    /// Where it is.
+    /// The address it serves on.
     pub address: String,
-    /// How that host's node stands, as seen from here.
+    /// Membership state of the host, as seen by the local node.
     pub state: MemberState,
 }
 
 impl Instance {
-    /// Whether it is worth trying.
+    /// Returns true if the instance is likely to be reachable.
     pub fn is_there(&self) -> bool {
         matches!(self.state, MemberState::Own | MemberState::Alive | MemberState::Suspect)
     }
 }
 
-/// Announces this host's instance of a service; saying the same again writes nothing.
+/// Announces this host's instance of a service. Repeating an announcement writes nothing.
 pub async fn announce(client: &Client, space: &str, service: &str, address: &str) -> Result<(), ClientError> {
     let host = client.status().await?.name;
     let document = format!("services/{service}/{host}");
@@ -41,7 +40,7 @@ pub async fn announce(client: &Client, space: &str, service: &str, address: &str
     Ok(())
 }
 
-/// The instances of a service, wherever they are.
+/// Lists the instances of a service on all hosts.
 pub async fn instances(client: &Client, space: &str, service: &str) -> Result<Vec<Instance>, ClientError> {
     let members = client.members(space).await?.items;
     let states: BTreeMap<&str, MemberState> =
@@ -53,7 +52,7 @@ pub async fn instances(client: &Client, space: &str, service: &str) -> Result<Ve
         let page = client.documents(space, &query).await?;
         for item in page.items {
             let value = client.document(space, &item.name).await?.value;
-            // An instance that says no address is of no use to anybody.
+            // Skip instances without an address.
             let Some(address) = value["address"].as_str() else { continue };
             let state = item.author.as_deref().and_then(|author| states.get(author));
             found.push(Instance {

@@ -1,4 +1,4 @@
-//! Where a node's API is, and where its files are by default.
+//! API addresses and default file locations.
 
 use std::{
     ffi::OsString,
@@ -8,23 +8,23 @@ use std::{
 /// File name of the API's socket in a data directory.
 pub const SOCKET_FILE: &str = "api.sock";
 
-/// Data directory of a node that the system runs.
+/// Data directory of a system-wide node.
 pub const SYSTEM_DATA_DIR: &str = "/var/lib/starling";
 
-/// Where a service manager may put the socket of the system's node.
+/// Directory in which a service manager may put the socket of the system-wide node.
 pub const SYSTEM_RUNTIME_DIR: &str = "/run/starling";
 
-/// On whose behalf this process runs.
+/// The kind of user that runs this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum User {
     /// The superuser.
     Root,
-    /// Anybody else.
+    /// Any other user.
     Ordinary,
 }
 
-/// The data directory of a user who named none: `/var/lib/starling` for root, else
-/// `$XDG_DATA_HOME/starling`, else `$HOME/.local/share/starling`. None where neither variable is set.
+/// Returns the default data directory: `/var/lib/starling` for root, else `$XDG_DATA_HOME/starling`, else
+/// `$HOME/.local/share/starling`. Returns `None` if neither variable is an absolute path.
 pub fn default_data_dir(user: User, environment: impl Fn(&str) -> Option<OsString>) -> Option<PathBuf> {
     if user == User::Root {
         return Some(PathBuf::from(SYSTEM_DATA_DIR));
@@ -34,7 +34,7 @@ pub fn default_data_dir(user: User, environment: impl Fn(&str) -> Option<OsStrin
     base.map(|base| base.join("starling"))
 }
 
-/// The sockets at which a node of this machine may answer, the own data directory's first.
+/// Returns the sockets on which a local node may listen, starting with the one in `data_dir`.
 #[must_use]
 pub fn default_addresses(data_dir: Option<&Path>) -> Vec<NodeAddress> {
     let system = [SYSTEM_RUNTIME_DIR, SYSTEM_DATA_DIR].map(Path::new);
@@ -48,7 +48,7 @@ pub fn default_addresses(data_dir: Option<&Path>) -> Vec<NodeAddress> {
     addresses
 }
 
-/// Where a node's API is: a Unix socket or loopback TCP.
+/// The address of a node's API: a Unix socket or TCP.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum NodeAddress {
     /// A Unix socket.
@@ -62,10 +62,10 @@ pub enum NodeAddress {
     },
 }
 
-/// Why a text is not a node's address.
+/// An error from parsing a node address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
-    /// Neither of the two schemes.
+    /// The scheme is neither `unix:` nor `http://`.
     #[error("{0:?} is neither unix:PATH nor http://HOST:PORT")]
     UnknownScheme(String),
     /// `unix:` without a path.
@@ -74,10 +74,10 @@ pub enum AddressError {
     /// No host in an `http://` address.
     #[error("{0:?} names no host")]
     NoHost(String),
-    /// No port, or one that is no number from 1 to 65535.
+    /// The port is missing or not a number from 1 to 65535.
     #[error("{0:?} needs a port, as in http://127.0.0.1:4711")]
     NoPort(String),
-    /// Something after the port.
+    /// The address has a path, query, fragment or user name.
     #[error("{0:?} has a path; an address ends after the port")]
     HasPath(String),
 }

@@ -74,7 +74,7 @@ pub struct Grant {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct CharterChange {
-    /// Whether statements were committed on this node.
+    /// True if statements were committed on this node.
     pub applied: bool,
     /// The IDs of the statements. Empty if there is nothing to do.
     pub statements: Vec<String>,
@@ -90,9 +90,9 @@ pub struct CharterChange {
     pub open_invites: Vec<String>,
     /// Remaining members that a revoked one granted, invited or approved.
     pub admitted: Vec<Holder>,
-    /// How many changes by the revoked keys stay.
+    /// Number of changes by the revoked keys that are kept.
     pub accepted_changes: u64,
-    /// In how many documents.
+    /// Number of documents that contain those changes.
     pub accepted_documents: u64,
     /// Live members that stall until they are upgraded.
     pub outdated: Vec<Holder>,
@@ -111,7 +111,7 @@ pub struct Statements {
     pub statements: Vec<String>,
 }
 
-/// Answer of `POST /v1/spaces/{space}/statements`.
+/// Response of `POST /v1/spaces/{space}/statements`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
@@ -144,26 +144,26 @@ pub struct CharterEntry {
     pub issuer: String,
     /// That member's name, or the first digits of its key.
     pub issuer_name: String,
-    /// When, by the issuer's clock, in RFC 3339.
+    /// Time of issue by the issuer's clock, in RFC 3339.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub claimed_time: Option<String>,
     /// The key that it admits or removes.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub member: Option<Holder>,
-    /// What it says, for people.
+    /// A human-readable summary.
     pub summary: String,
-    /// False if a concurrent removal struck it.
+    /// True if it is in effect; false if a concurrent removal voided it.
     pub stands: bool,
 }
 
-/// Answer of `GET /v1/spaces/{space}/charter`.
+/// Response of `GET /v1/spaces/{space}/charter`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct CharterPage {
     /// In causal order, oldest first.
     pub items: Vec<CharterEntry>,
-    /// What to pass as `after`; absent on the last page.
+    /// Cursor to pass as `after`; absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub next: Option<String>,
 }
@@ -186,20 +186,20 @@ pub struct InviteItem {
     pub issuer: String,
     /// That member's name, or the first digits of its key.
     pub issuer_name: String,
-    /// When, by the issuer's clock, in RFC 3339.
+    /// Creation time by the issuer's clock, in RFC 3339.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub created: Option<String>,
-    /// When it expires; absent if never.
+    /// Expiry time; absent if it never expires.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub expires: Option<String>,
-    /// How many may join; absent if unlimited.
+    /// Maximum number of joins; absent if unlimited.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub uses: Option<u32>,
-    /// Who joined with it. After a partition they can exceed `uses`.
+    /// The members that joined with it. After a partition they can exceed `uses`.
     pub joined: Vec<Holder>,
 }
 
-/// Answer of `GET /v1/spaces/{space}/invites`.
+/// Response of `GET /v1/spaces/{space}/invites`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
@@ -235,26 +235,26 @@ pub struct KeptRun {
     pub actor: String,
     /// The first sequence number.
     pub first_seq: u64,
-    /// How many.
+    /// Number of changes.
     pub changes: u64,
     /// The ID of the removal.
     pub removal: String,
 }
 
-/// Answer of `GET /v1/spaces/{space}/late-changes`: changes that a removal did not accept.
+/// Response of `GET /v1/spaces/{space}/late-changes`: changes that a removal did not accept.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct LateChanges {
-    /// How many are in quarantine.
+    /// Number of changes in quarantine.
     pub quarantined: u64,
-    /// How many stay in their documents.
+    /// Number of changes that stay in their documents.
     pub kept: u64,
     /// The first 1,000 runs of those that stay, by document name.
     pub items: Vec<KeptRun>,
 }
 
-/// Body and answer of `POST /v1/spaces/{space}/readmit`.
+/// Body and response of `POST /v1/spaces/{space}/readmit`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -266,12 +266,12 @@ pub struct Readmit {
     pub change: String,
 }
 
-/// Answer of `GET /v1/spaces/{space}/statements`: what the holder of an admin key needs to issue tickets.
+/// Response of `GET /v1/spaces/{space}/statements`: the data needed to issue tickets with an admin key.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct CharterExport {
-    /// A ticket that admits nobody. It is still a secret: it has the space's first gossip key.
+    /// A ticket that grants no access. It is still a secret: it contains the space's first gossip key.
     pub template: String,
     /// Every signed statement, in base64, each after those it cites.
     pub statements: Vec<String>,

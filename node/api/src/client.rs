@@ -1,8 +1,8 @@
-//! A typed client of one node's API, over a Unix socket or TCP.
+//! A typed client for one node's API, over a Unix socket or TCP.
 //!
-//! It promises that connections are reused, that no answer is read without a bound, and that an error
-//! says what was tried and whether a write may have happened. It never sends a write twice. It leaves
-//! out retries of requests (only a [`Watch`] comes back by itself) and the search for a node's address.
+//! Connections are reused and response sizes are bounded. An error reports what was tried and whether a write may have
+//! happened. The client never sends a write twice. It does not retry requests (only a [`Watch`] reconnects
+//! automatically) or discover a node's address.
 
 mod batch;
 mod charter;
@@ -42,24 +42,23 @@ use crate::{
 };
 use connection::{Connections, RequestBody};
 
-/// How long a request may take unless the client is told otherwise.
+/// Default request timeout.
 pub const REQUEST_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// An answer that comes in pieces may be silent for so many times the time that a whole one may take. A node that works
-/// says something once a minute at the latest: a line of a batch waits half of that for its turn, and a batch without
-/// lines ends.
+/// Idle timeout of a streamed response, as a multiple of the request timeout. A working node sends data at least once a
+/// minute: a batch line waits half that long for its turn, and an idle batch ends.
 const SILENCE_TIMES: u32 = 4;
 
-/// How long a verification or a compaction may take: it reads everything the node holds.
+/// Timeout of a verification or compaction, which reads the whole store.
 const VERIFY_TIME_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// How long a comparison may take where the node chooses.
+/// Timeout of a comparison whose request sets none.
 const COMPARE_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// What a wait may take beyond the time it was asked to wait.
+/// Margin added to the timeout of a wait or a comparison.
 const WAIT_TIME_EXTRA: Duration = Duration::from_secs(10);
 
-/// A client of one node. Cheap to make; it connects with its first request. A clone has its own connections.
+/// A client for one node. It is cheap to create and connects on its first request. A clone has its own connections.
 #[derive(Clone)]
 pub struct Client {
     authorization: Option<header::HeaderValue>,
@@ -68,7 +67,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// A client of the node at that address.
+    /// Creates a client for the node at `address`.
     #[must_use]
     pub const fn new(address: NodeAddress) -> Self {
         Self {
@@ -78,23 +77,23 @@ impl Client {
         }
     }
 
-    /// The same client with another limit on how long a request may take. A batch or a backup may take longer, but be
-    /// silent no longer than four times this.
+    /// Sets the request timeout. A batch or a backup may take longer, but fails after four times this long without
+    /// data.
     #[must_use]
     pub const fn with_request_time_max(mut self, limit: Duration) -> Self {
         self.request_time_max = limit;
         self
     }
 
-    /// How long an answer that comes in pieces may be silent.
+    /// Idle timeout of a streamed response.
     const fn silence_max(&self) -> Duration {
         self.request_time_max.saturating_mul(SILENCE_TIMES)
     }
 
-    /// A client of the first of these addresses at which something listens.
+    /// Connects to the first of `addresses` that accepts a connection.
     ///
     /// # Errors
-    /// When nothing listens at any of them: the error names every one, and why.
+    /// If none does. The error lists every address and its failure.
     pub async fn connect_first(addresses: &[NodeAddress]) -> Result<Self, ClientError> {
         let mut attempts = Vec::new();
         for address in addresses {
@@ -117,7 +116,7 @@ impl Client {
         self.connections.address()
     }
 
-    /// What the node says about itself.
+    /// Returns the node's status.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -125,7 +124,7 @@ impl Client {
         self.read_json(route::STATUS).await
     }
 
-    /// As [`Client::status`], with the members that were added after 0.1.
+    /// Like [`Client::status`], with the fields that were added after 0.1.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -133,15 +132,15 @@ impl Client {
         self.read_json(route::STATUS).await
     }
 
-    /// Whether the node serves.
+    /// Checks that the node is ready to serve.
     ///
     /// # Errors
-    /// See [`ClientError`]; a node that does not serve yet refuses with `not-ready`.
+    /// See [`ClientError`]. A node that is not ready rejects the request.
     pub async fn ready(&self) -> Result<Health, ClientError> {
         self.read_json(route::READY).await
     }
 
-    /// The node's figures, in the Prometheus text form.
+    /// Returns the node's metrics in the Prometheus text format.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -160,7 +159,7 @@ impl Client {
         self.read_json(route::SPACES).await
     }
 
-    /// One space, by name, id or id prefix.
+    /// One space, by name, ID or ID prefix.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -168,7 +167,7 @@ impl Client {
         self.read_json(&route::space(space)).await
     }
 
-    /// Makes a space with this node as its founder.
+    /// Creates a space with this node as its founder.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -176,16 +175,16 @@ impl Client {
         self.send_json(Method::POST, route::SPACES, &CreateSpace { name: name.to_owned() }).await
     }
 
-    /// Leaves a space and removes what the node holds of it.
+    /// Leaves a space and removes its data from the node.
     ///
     /// # Errors
-    /// See [`ClientError`]; without `force` above all that no other node confirms to hold it.
+    /// See [`ClientError`]. Without `force`, fails if no other node confirms that it has the data.
     pub async fn leave_space(&self, space: &str, query: LeaveQuery) -> Result<SpaceLeft, ClientError> {
         let path = route::with_query(&route::space(space), &[("force", query.force.then_some("true"))]);
         self.answer(self.request(Method::DELETE, &path)?).await
     }
 
-    /// Makes a ticket others can join a space with.
+    /// Creates a ticket with which other nodes can join a space.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -209,7 +208,7 @@ impl Client {
         self.read_json(&route::members(space)).await
     }
 
-    /// Waits until others hold what this node holds now. An answer that is not satisfied is no error.
+    /// Waits until other nodes have this node's current data. An unsatisfied wait is not an error.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -220,7 +219,7 @@ impl Client {
         self.parse(status, &body)
     }
 
-    /// Compares the node with other members. A node that could not be asked is no error.
+    /// Compares the node with other members. An unreachable member is not an error.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -232,7 +231,7 @@ impl Client {
         self.parse(status, &body)
     }
 
-    /// The peers connected or blocked.
+    /// Lists the connected and blocked peers.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -240,7 +239,7 @@ impl Client {
         self.read_json(route::PEERS).await
     }
 
-    /// Dials an address now and for ever.
+    /// Dials an address and keeps redialling it indefinitely.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -248,7 +247,7 @@ impl Client {
         self.send_json(Method::POST, route::PEERS, &AddPeer { address: address.to_owned() }).await
     }
 
-    /// Forgets an address that was added. A connection that stands stays.
+    /// Removes an added address. An existing connection stays open.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -258,7 +257,7 @@ impl Client {
         self.exchange(request).await.map(drop)
     }
 
-    /// Cuts a peer off, for a time or until it is unblocked.
+    /// Blocks a peer for a given time or until it is unblocked.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -276,17 +275,17 @@ impl Client {
         self.exchange(request).await.map(drop)
     }
 
-    /// Checks the node's store against its history, and puts it right if asked to, however long that takes.
+    /// Verifies the node's store against its history and optionally repairs it. The request timeout does not apply.
     ///
     /// # Errors
-    /// See [`ClientError`]; what a repair mended before it stays mended.
+    /// See [`ClientError`]. Repairs made before the error are kept.
     pub async fn verify(&self, verify: Verify) -> Result<Verification, ClientError> {
         let request = self.json_request(Method::POST, route::VERIFY, &verify)?;
         let (status, _, body) = self.exchange_within(VERIFY_TIME_MAX, request).await?;
         self.parse(status, &body)
     }
 
-    /// Merges deltas wherever that can be done, however long it takes.
+    /// Compacts the store by merging deltas. The request timeout does not apply.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -296,10 +295,10 @@ impl Client {
         self.parse(status, &body)
     }
 
-    /// A backup of the node, given to `write` piece by piece.
+    /// Streams a backup of the node to `write`.
     ///
     /// # Errors
-    /// See [`ClientError`]; an error of `write` ends it and is returned inside.
+    /// See [`ClientError`]. An error from `write` ends the backup and is returned in the inner result.
     pub async fn backup<E>(
         &self,
         mut write: impl FnMut(&[u8]) -> Result<(), E>,
@@ -317,7 +316,7 @@ impl Client {
         Ok(Ok(()))
     }
 
-    /// What the node logs.
+    /// Returns the node's log filter.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -325,7 +324,7 @@ impl Client {
         self.read_json(route::LOG_LEVEL).await
     }
 
-    /// Lets the node log by another filter until it stops.
+    /// Replaces the log filter until the node stops.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -358,7 +357,7 @@ impl Client {
         self.exchange(self.request(Method::GET, path)?).await.map(|(_, _, body)| body)
     }
 
-    /// Starts a batch: lines go in as they come, results come out in the same order.
+    /// Starts a streaming batch. Results arrive in the order of the lines.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -405,10 +404,10 @@ impl Client {
         Ok((BatchLines { sender, reader }, results))
     }
 
-    /// Sends all these lines and gives each result to `on_result`; answers how many came.
+    /// Sends all `lines`, passes each result to `on_result` and returns the number of results.
     ///
     /// # Errors
-    /// See [`ClientError`]; results given before it stand.
+    /// See [`ClientError`]. Results delivered before the error remain valid.
     pub async fn batch_all(
         &self,
         space: &str,
@@ -432,7 +431,7 @@ impl Client {
             }
             Ok::<u64, ClientError>(count)
         };
-        // Where no more results come nothing makes room for further lines: the sending ends, too.
+        // If reading fails, the send queue never drains, so sending must be cancelled too.
         let ((), count) = tokio::try_join!(send, read)?;
         Ok(count)
     }

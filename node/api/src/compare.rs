@@ -1,7 +1,7 @@
-//! Comparing this node with others: what differs, down to the change.
+//! Comparison of this node with other members, down to individual changes.
 //!
-//! Nothing is fetched for it, and repair goes on meanwhile: an answer says between which states it was made,
-//! and what differs in it may be under way already.
+//! A comparison fetches nothing, and anti-entropy continues while it runs. A result gives the store positions that were
+//! compared. The changes it reports as missing may already be in transit.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,107 +12,108 @@ use crate::Position;
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Compare {
-    /// With whom: members by name, key or unique beginning of a key.
+    /// Members to compare with: names, keys or unique key prefixes.
     pub nodes: Vec<String>,
     /// Only this document; absent means the whole space.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub doc: Option<String>,
-    /// How long each may take; the node has its own bound, and its own time if this is absent.
+    /// Timeout for each member. The node caps it and has a default.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub timeout_ms: Option<u64>,
 }
 
-/// Answer of `POST /v1/spaces/{space}/compare`.
+/// Response of `POST /v1/spaces/{space}/compare`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ComparedList {
-    /// One for each node asked for, in the order asked.
+    /// One result for each requested node, in request order.
     pub items: Vec<Compared>,
 }
 
-/// How a comparison with one node ended.
+/// The result of a comparison with one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Compared {
-    /// What the node calls itself.
+    /// The node's name.
     pub name: String,
     /// Its public key, hex.
     pub key: String,
-    /// What came of it.
+    /// The outcome.
     #[serde(flatten)]
     pub outcome: Outcome,
 }
 
-/// What came of a comparison.
+/// The outcome of a comparison.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(tag = "outcome", rename_all = "kebab-case")]
 pub enum Outcome {
-    /// Both hold the same.
+    /// Both nodes have the same data.
     Equal(Told),
-    /// Something differs.
+    /// The nodes differ.
     Differs(Told),
-    /// The node could not be asked, or did not answer to the end.
+    /// The node was unreachable, or the comparison did not finish.
     Unasked {
-        /// A stable word.
+        /// A stable code.
         code: UnaskedCode,
-        /// What happened, and how the node stands.
+        /// A description of the failure and of the node's membership state.
         why: String,
     },
 }
 
-/// Why a node could not be asked.
+/// The reason why a comparison failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum UnaskedCode {
-    /// No connection with it is open.
+    /// The node is not connected.
     NotConnected,
-    /// The connection broke before the end.
+    /// The connection broke during the comparison.
     ConnectionLost,
-    /// It did not answer in time.
+    /// The node did not respond in time.
     TimedOut,
-    /// It refused, as a node of an older version does.
+    /// The node refused the request, as older versions do.
     Refused,
 }
 
-/// What was found, and between which states.
+/// A comparison report: the differences and the positions that were compared.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Told {
-    /// This node at the beginning and at the end.
+    /// This node's positions at the start and at the end.
     pub ours: Span,
-    /// The other node when it was asked first and last.
+    /// The other node's positions at the first and the last request.
     pub theirs: Span,
-    /// Whether neither gained anything of the space meanwhile: then the answer is exact for both positions.
+    /// True if neither node gained data in the space during the comparison. The report is then exact for both
+    /// positions.
     pub settled: bool,
-    /// Whether both hold the same statements of the charter.
+    /// True if both nodes have the same charter statements.
     pub charters_equal: bool,
-    /// How many runs of an actor in a document differ, at least.
+    /// A lower bound on the number of (document, actor) pairs that differ.
     pub differing: u64,
-    /// Whether each of them is among the differences.
+    /// True if `differences` lists all of them.
     pub complete: bool,
-    /// What differs, by document and actor.
+    /// The differences, by document and actor.
     pub differences: Vec<DifferingRun>,
-    /// Bytes of questions and answers.
+    /// Total bytes of requests and responses.
     pub bytes: u64,
-    /// Questions that were answered.
+    /// Number of completed requests.
     pub round_trips: u32,
-    /// Milliseconds it took.
+    /// Duration in milliseconds.
     pub took_ms: u64,
 }
 
-/// Where a node stood at the beginning and at the end.
+/// A node's store positions at the start and at the end of a comparison.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Span {
-    /// At the beginning.
+    /// The position at the start.
     pub from: Position,
-    /// At the end.
+    /// The position at the end.
     pub to: Position,
 }
 
-/// Who has more of a run.
+/// The way in which an actor's changes differ between two nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
@@ -121,15 +122,15 @@ pub enum DifferenceKind {
     LackedHere,
     /// This node has changes that the other lacks.
     LackedThere,
-    /// Both have as many, and they are not the same: their author signed two with one number.
+    /// Both nodes have the same number of changes, but different ones: the author signed two with one sequence number.
     Forked,
 }
 
-/// One actor's run in one document that differs.
+/// A difference in one actor's changes to one document.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DifferingRun {
-    /// The document; absent only where the other node did not name it.
+    /// The document; absent only if the other node did not name it.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub doc: Option<String>,
     /// The actor, hex.
@@ -138,13 +139,13 @@ pub struct DifferingRun {
     /// Its author's public key, hex; absent while this node does not know the actor.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub author: Option<String>,
-    /// What that author's node calls itself.
+    /// The author's node name.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub author_name: Option<String>,
-    /// Who has more.
+    /// The kind of difference.
     pub kind: DifferenceKind,
-    /// The actor's last change of the document here; 0: none.
+    /// The actor's last sequence number in the document on this node; 0 if none.
     pub ours: u64,
-    /// The actor's last change of the document there; 0: none.
+    /// The actor's last sequence number in the document on the other node; 0 if none.
     pub theirs: u64,
 }

@@ -17,7 +17,7 @@ pub use batch::{BatchLine, BatchQuery, BatchResult};
 /// Response header that carries a document's heads, comma separated.
 pub const HEADS_HEADER: &str = "starling-heads";
 
-/// Response header that carries the position of the store an answer was read at.
+/// Response header that carries the store position at which the response was read.
 pub const POSITION_HEADER: &str = "starling-position";
 
 /// Request header that makes a write safe to send again.
@@ -32,7 +32,7 @@ pub const MERGE_PATCH_MEDIA_TYPE: &str = "application/merge-patch+json";
 /// Media type of a JSON Patch (RFC 6902).
 pub const JSON_PATCH_MEDIA_TYPE: &str = "application/json-patch+json";
 
-/// Media type of a document as an automerge file.
+/// Media type of a document as an Automerge file.
 pub const AUTOMERGE_MEDIA_TYPE: &str = "application/octet-stream";
 
 /// Query of `GET /v1/spaces/{space}/docs`.
@@ -43,13 +43,13 @@ pub struct ListQuery {
     /// Only names that start with this.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub prefix: Option<String>,
-    /// Only names after this one: the `next` of the page before.
+    /// Only names after this one: the `next` of the previous page.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub after: Option<String>,
-    /// At most so many items; the node has its own bound.
+    /// Maximum number of items. The node caps it.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub limit: Option<u32>,
-    /// Whether deleted documents are listed too.
+    /// Include deleted documents.
     #[serde(skip_serializing_if = "is_false", default)]
     pub deleted: bool,
 }
@@ -62,12 +62,12 @@ pub struct DocumentItem {
     pub name: String,
     /// Heads of its view.
     pub heads: Heads,
-    /// Changes in its history here.
+    /// Number of changes in its history on this node.
     pub changes: u64,
-    /// Whether it is deleted.
+    /// True if it is deleted.
     #[serde(skip_serializing_if = "is_false", default)]
     pub deleted: bool,
-    /// When its newest change was made, by its author's clock, RFC 3339.
+    /// Time of its newest change by the author's clock, RFC 3339.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub modified: Option<String>,
     /// Key of the newest change's author, hex.
@@ -75,13 +75,13 @@ pub struct DocumentItem {
     pub author: Option<String>,
 }
 
-/// Answer of `GET /v1/spaces/{space}/docs`.
+/// Response of `GET /v1/spaces/{space}/docs`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DocumentList {
     /// In order of name.
     pub items: Vec<DocumentItem>,
-    /// What to pass as `after` for the next page; absent on the last.
+    /// Cursor to pass as `after` for the next page; absent on the last.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub next: Option<String>,
 }
@@ -91,19 +91,19 @@ pub struct DocumentList {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ReadQuery {
-    /// Read at these heads (comma separated, each whole or a unique beginning of at least four digits),
-    /// or at this time (RFC 3339, by the claims of authors), instead of the present view.
+    /// Read at these heads (comma separated, each complete or a unique prefix of at least four digits), or at this time
+    /// (RFC 3339, by the authors' clocks), instead of the current view.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub at: Option<String>,
     /// Only the value at this RFC 6901 pointer.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub pointer: Option<String>,
-    /// In which form; absent means JSON. As an automerge file only the whole present document is given.
+    /// The response format; JSON by default. The Automerge format supports only the whole current document.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub format: Option<ReadFormat>,
 }
 
-/// In which form a document is read.
+/// The format in which a document is read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
@@ -111,7 +111,7 @@ pub enum ReadFormat {
     /// Its value as JSON.
     #[default]
     Json,
-    /// The document with its history, as every automerge program reads it.
+    /// The document with its history, as a standard Automerge file.
     Automerge,
 }
 
@@ -120,16 +120,16 @@ pub enum ReadFormat {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct WriteQuery {
-    /// The heads (comma separated) the body was derived from; absent means the present view. Only for `PUT`.
+    /// The heads (comma separated) the body was derived from; absent means the current view. Only for `PUT`.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub base: Option<String>,
     /// Write only if these (comma separated) are the heads of this node's view.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub if_heads: Option<String>,
-    /// Answer only when so many other nodes hold the write, or `all` that are neither away nor left.
+    /// Respond only when this many other nodes have the write. `all` means every member that is neither away nor left.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub confirm: Option<String>,
-    /// How long to wait for them, such as `5s`, which is also the default; at most `10m`. Only with `confirm`.
+    /// Timeout for the confirmation: `5s` by default, at most `10m`. Only with `confirm`.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub timeout: Option<String>,
 }
@@ -137,51 +137,51 @@ pub struct WriteQuery {
 /// A document as read.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Document {
-    /// Its value, or the value at the pointer asked for.
+    /// Its value, or the value at the requested pointer.
     pub value: Value,
-    /// The heads it was read at; none where they are more than a header holds. Then its entity tag still says whether
-    /// it changed.
+    /// The heads it was read at; empty if they do not fit in a header. The entity tag still detects changes in that
+    /// case.
     pub heads: Heads,
     /// The entity tag, with its quotes, for If-Match and If-None-Match.
     pub etag: Option<String>,
 }
 
-/// What a durable write did.
+/// The result of a durable write.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Written {
-    /// Heads of the document after it. After a put with a base it may hold what others wrote since: read it again
-    /// before these heads are the base of another.
+    /// Heads of the document after the write. After a put with a base they may include concurrent changes, so read the
+    /// document again before using them as a base.
     pub heads: Heads,
-    /// Where the store stood after it.
+    /// The store position after the write.
     pub position: Position,
-    /// Whether there was anything to change: a put of what is there already writes nothing.
+    /// True if the write changed anything. A put of the current value writes nothing.
     pub changed: bool,
-    /// Whether the write made the document, or the increment made the counter.
+    /// True if the write created the document, or the increment created the counter.
     #[serde(skip_serializing_if = "is_false", default)]
     pub created: bool,
-    /// Who else holds it, where that was asked; the status is then 202 unless `satisfied`.
+    /// The confirmation, if requested. The status is then 202 unless `satisfied` is true.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub confirmed: Option<Confirmed>,
 }
 
-/// Who holds a write besides the node that made it. The write is durable there either way.
+/// Confirmation of a write by other nodes. The write is durable on the local node in any case.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Confirmed {
-    /// How many others were asked for.
+    /// Requested number of other nodes.
     pub asked: Nodes,
-    /// How many others said that they hold it.
+    /// Number of other nodes that confirmed.
     pub count: u64,
-    /// Whether that is as many as asked for.
+    /// True if enough nodes confirmed.
     pub satisfied: bool,
-    /// Who said so.
+    /// The members that confirmed.
     pub holders: Vec<Holder>,
-    /// Who did not say so in time.
+    /// The members that did not confirm in time.
     pub missing: Vec<Holder>,
-    /// Who was away or had left, and so was not waited for.
+    /// The members that were not waited for because they were away or had left.
     pub not_waited_for: Vec<Holder>,
-    /// Why nobody was asked, where the node could not.
+    /// The error that prevented the node from requesting confirmation, if any.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub problem: Option<Problem>,
 }
@@ -193,99 +193,99 @@ pub struct Confirmed {
 pub enum Operation {
     /// Add to a counter; an absent one is created.
     Increment {
-        /// Where the counter is.
+        /// Pointer to the counter.
         pointer: String,
-        /// How much; may be negative.
+        /// The amount; may be negative.
         by: i64,
     },
     /// Replace one value.
     Set {
-        /// Where it goes.
+        /// Pointer to the value.
         pointer: String,
         /// The value, with special forms.
         value: Value,
     },
-    /// Settle a conflict: one value in place of all.
+    /// Resolve a conflict by replacing all its values with one.
     Resolve {
-        /// Where the values are.
+        /// Pointer to the conflict.
         pointer: String,
-        /// The value that stands; absent means the one a plain read shows.
+        /// The value to keep; by default the one a plain read shows.
         #[serde(skip_serializing_if = "Option::is_none", default, deserialize_with = "present")]
         value: Option<Value>,
     },
-    /// Make the document what it was.
+    /// Restore an earlier version of the document.
     Revert {
         /// The heads, or the time, to go back to.
         to: String,
     },
     /// Remove one value: a member, or an element of a list.
     Remove {
-        /// Where it is.
+        /// Pointer to the value.
         pointer: String,
     },
     /// Insert an element into a list.
     Insert {
-        /// Before which position; `-` as the last step appends.
+        /// Pointer to the position to insert before; `-` as the last segment appends.
         pointer: String,
         /// The element.
         value: Value,
     },
     /// Replace characters of a text.
     Splice {
-        /// Where the text is.
+        /// Pointer to the text.
         pointer: String,
         /// Position of the first character replaced, in Unicode code points.
         at: u64,
-        /// How many characters are removed.
+        /// Number of characters to remove.
         #[serde(default)]
         delete: u64,
-        /// What takes their place.
+        /// The replacement text.
         #[serde(default)]
         insert: String,
     },
 }
 
-/// One of several values that were written at one place without knowledge of each other.
+/// One of several values that were written concurrently to one location.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ConflictValue {
-    /// The value; absent where it is the deletion of the document.
+    /// The value; absent if it represents the deletion of the document.
     #[serde(skip_serializing_if = "Option::is_none", default, deserialize_with = "present")]
     pub value: Option<Value>,
     /// The actor that wrote it, hex.
     pub actor: String,
     /// Key of the author, hex.
     pub author: String,
-    /// What the author's node calls itself, where known.
+    /// The author's node name, if known.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub author_name: Option<String>,
-    /// The change that wrote it, hex, where known.
+    /// The change that wrote it, hex, if known.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub change: Option<String>,
-    /// Whether this is the one a plain read shows.
+    /// True if a plain read shows this value.
     #[serde(skip_serializing_if = "is_false", default)]
     pub shown: bool,
 }
 
-/// One place with more than one value.
+/// A location with more than one value.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Conflict {
-    /// Where, as an RFC 6901 pointer.
+    /// The location, as an RFC 6901 pointer.
     pub pointer: String,
-    /// The values there; the one shown first.
+    /// The values, starting with the one that a plain read shows.
     pub values: Vec<ConflictValue>,
-    /// How many values there are beside these, which had no room; at the last place that is told of a document, those of
-    /// all its further places, too.
+    /// Number of values omitted because of the size limit. For a document's last reported conflict, it includes the
+    /// values of all its omitted conflicts.
     #[serde(skip_serializing_if = "is_zero", default)]
     pub more: u64,
 }
 
-/// Answer of `GET /v1/spaces/{space}/conflicts/{*name}`.
+/// Response of `GET /v1/spaces/{space}/conflicts/{*name}`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ConflictList {
-    /// The heads at which the document holds them: those of a read that shows the same state.
+    /// The heads at which the conflicts were read. A read at these heads shows the same state.
     #[serde(default)]
     pub heads: Heads,
     /// In document order.
@@ -300,7 +300,7 @@ pub struct WatchQuery {
     /// Only documents whose name starts with this.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub prefix: Option<String>,
-    /// Start after this position; absent means from now on. `Last-Event-ID` wins over it.
+    /// Start after this position instead of now. `Last-Event-ID` overrides it.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub since: Option<String>,
 }
@@ -309,23 +309,23 @@ pub struct WatchQuery {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct WatchEvent {
-    /// Id of the space, hex.
+    /// ID of the space, hex.
     pub space: String,
     /// The document.
     pub name: String,
-    /// Its heads now.
+    /// Its current heads.
     pub heads: Heads,
-    /// Key of the author, hex, where one author made the change.
+    /// Key of the author, hex, if the change had a single author.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub author: Option<String>,
-    /// Where the store stood after it; also the event's `id`.
+    /// The store position after the change; also the event's `id`.
     pub position: Position,
-    /// Whether it is deleted now.
+    /// True if the document is deleted.
     #[serde(skip_serializing_if = "is_false", default)]
     pub deleted: bool,
 }
 
-/// A member that is there, `null` among its values.
+/// Deserialises a present field as `Some`, even if it is `null`.
 pub(crate) fn present<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<Value>, D::Error> {
     Value::deserialize(deserializer).map(Some)
 }

@@ -1,16 +1,16 @@
-//! Time spans as people write them (`500ms`, `5s`, `10m`, `24h`, `7d`), and as they read them.
+//! Parsing (`500ms`, `5s`, `10m`, `24h`, `7d`) and formatting of durations.
 
 use std::time::Duration;
 
-/// Why a text is no time span.
+/// An error from parsing a duration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid duration `{0}`: expected a number followed by ms, s, m, h or d, such as 90s or 24h")]
 pub struct DurationError(String);
 
-/// Reads a number and its unit, without anything between.
+/// Parses a number directly followed by its unit.
 ///
 /// # Errors
-/// [`DurationError`] for anything else, and for more than 64 bits of milliseconds.
+/// [`DurationError`] for any other text, or if the milliseconds overflow 64 bits.
 pub fn parse(text: &str) -> Result<Duration, DurationError> {
     let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let wrong = || DurationError(text.to_owned());
@@ -26,7 +26,7 @@ pub fn parse(text: &str) -> Result<Duration, DurationError> {
     number.checked_mul(millis).map(Duration::from_millis).ok_or_else(wrong)
 }
 
-/// A time span for people: two units at most.
+/// Formats a duration for display, with at most two units.
 #[must_use]
 pub fn told(time: Duration) -> String {
     let seconds = time.as_secs();

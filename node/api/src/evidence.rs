@@ -1,7 +1,7 @@
-//! What is kept out of documents, and which authors contradicted themselves.
+//! Quarantined changes and fork proofs.
 //!
-//! Everything that is told was checked against signatures. Times that authors claim are named so; `since` is
-//! by the clock of the node that tells.
+//! Everything reported has been checked against signatures. `claimed_time` is by the author's clock, and `since` is by
+//! the responding node's clock.
 
 use serde::{Deserialize, Serialize};
 
@@ -15,49 +15,49 @@ pub struct QuarantineQuery {
     /// Only this document.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub doc: Option<String>,
-    /// Only documents after this one: the `next` of the page before.
+    /// Only documents after this one: the `next` of the previous page.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub after: Option<String>,
 }
 
-/// A change that is kept out of its document.
+/// A quarantined change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QuarantineItem {
     /// The document.
     pub doc: String,
-    /// Which change, and whose.
+    /// The change and its author.
     #[serde(flatten)]
     pub writer: Writer,
-    /// Its place among its actor's changes of this document, from 1.
+    /// Its sequence number among its actor's changes to this document, from 1.
     pub seq: u64,
-    /// Why, as a stable word: a name of a rule, or `rests-on-quarantined`.
+    /// The reason as a stable code: the name of a rule, or `rests-on-quarantined`.
     pub code: String,
-    /// Why, in words.
+    /// The reason in human-readable form.
     pub reason: String,
-    /// When this node found it, RFC 3339.
+    /// Time at which this node detected it, RFC 3339.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub since: Option<String>,
-    /// Those of the changes it rests on that are kept out as well, hex.
+    /// Its dependencies that are also quarantined, hex.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub rests_on: Vec<String>,
-    /// How many changes are kept out because they rest on it; absent where that was not counted.
+    /// Number of changes that are quarantined because they depend on it; absent if not counted.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub holds_back: Option<u64>,
-    /// What to do about it.
+    /// The recommended action.
     pub advice: String,
 }
 
-/// Answer of `GET /v1/spaces/{space}/quarantine`.
+/// Response of `GET /v1/spaces/{space}/quarantine`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QuarantinePage {
-    /// By name of the document; in each those at fault themselves first.
+    /// Sorted by document name. Within a document, the changes that are themselves at fault come first.
     pub items: Vec<QuarantineItem>,
-    /// Changes of these documents that are kept out beside those in `items`.
+    /// Number of quarantined changes of these documents that `items` omits.
     #[serde(skip_serializing_if = "is_zero", default)]
     pub more: u64,
-    /// What to pass as `after` for the next page; absent on the last.
+    /// Cursor to pass as `after` for the next page; absent on the last.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub next: Option<String>,
 }
@@ -70,12 +70,12 @@ pub struct ForksQuery {
     /// Only this document.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub doc: Option<String>,
-    /// Only forks after this one: the `next` of the page before.
+    /// Only forks after this one: the `next` of the previous page.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub after: Option<String>,
 }
 
-/// One of two changes with one number.
+/// One of two changes with the same sequence number.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ForkSide {
@@ -84,11 +84,11 @@ pub struct ForkSide {
     /// The time its author claims, RFC 3339.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub claimed_time: Option<String>,
-    /// Whether it is the one in this node's history.
+    /// True if this change is the one in this node's history.
     pub held: bool,
 }
 
-/// A proven fork: an author signed two changes with one number.
+/// A proven fork: an author signed two changes with the same sequence number.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ForkItem {
@@ -96,31 +96,31 @@ pub struct ForkItem {
     pub doc: String,
     /// Public key of the author, hex.
     pub author: String,
-    /// What the author's node calls itself.
+    /// The author's node name.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub author_name: Option<String>,
     /// The actor, hex.
     pub actor: String,
-    /// The number that two changes have.
+    /// The sequence number that both changes have.
     pub seq: u64,
-    /// The two.
+    /// The two changes.
     pub changes: Vec<ForkSide>,
-    /// When this node found it, RFC 3339.
+    /// Time at which this node detected it, RFC 3339.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub since: Option<String>,
-    /// What to do about it.
+    /// The recommended action.
     pub advice: String,
-    /// The proof, hex: what `starling verify --proof` checks on any machine.
+    /// The proof, hex. `starling verify --proof` checks it on any machine.
     pub proof: String,
 }
 
-/// Answer of `GET /v1/spaces/{space}/forks`.
+/// Response of `GET /v1/spaces/{space}/forks`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ForksPage {
     /// By document and actor.
     pub items: Vec<ForkItem>,
-    /// What to pass as `after` for the next page; absent on the last.
+    /// Cursor to pass as `after` for the next page; absent on the last.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub next: Option<String>,
 }

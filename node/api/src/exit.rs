@@ -1,41 +1,41 @@
 //! The exit codes of the command line, which the codes of [`crate::Problem`] map to.
 
-/// How a command ended, as the number the shell sees.
+/// The exit code of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum ExitCode {
-    /// Done.
+    /// Success.
     Done = 0,
-    /// Failed for a reason none of the others names.
+    /// A failure that no other code covers.
     Failed = 1,
-    /// Wrong usage, or a name that more than one thing answers to.
+    /// Wrong usage, or an ambiguous name.
     Usage = 2,
-    /// What was asked for does not exist here.
+    /// The requested object does not exist on this node.
     NotFound = 3,
     /// Not allowed.
     NotAllowed = 4,
     /// A precondition did not hold; nothing was written.
     Precondition = 5,
-    /// Durable here, but not confirmed by as many nodes as asked in time.
+    /// Durable on this node, but not confirmed in time by the requested number of nodes.
     Unconfirmed = 6,
-    /// No node answered.
+    /// No node responded.
     Unreachable = 7,
     /// A check found something wrong.
     CheckFailed = 8,
-    /// Refused for now; the same request may work later.
+    /// Temporarily rejected; the same request may succeed later.
     TryLater = 9,
-    /// Interrupted by the person at the keyboard.
+    /// Interrupted by the user.
     Interrupted = 130,
 }
 
 impl ExitCode {
-    /// The number itself.
+    /// The numeric value.
     #[must_use]
     pub const fn number(self) -> u8 {
         self as u8
     }
 
-    /// What an HTTP status alone says, for an answer whose code this client does not know.
+    /// Derives the exit code from the HTTP status, for a response whose problem code this client does not know.
     #[must_use]
     pub const fn of_status(status: u16) -> Self {
         match status {

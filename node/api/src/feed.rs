@@ -76,7 +76,7 @@ impl Deref for Change {
     }
 }
 
-/// What a watch delivers.
+/// An item delivered by a watch.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum Update {

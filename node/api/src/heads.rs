@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Most hashes that heads written as text, as a request names them, may hold. What a node tells has no such bound.
+/// Maximum number of hashes in heads given as text in a request. Heads in responses have no such limit.
 pub const HEADS_MAX: usize = 1_024;
 
 const HASH_HEX_LENGTH: usize = 64;
@@ -12,7 +12,7 @@ const HASH_HEX_LENGTH: usize = 64;
 #[serde(try_from = "Vec<String>", into = "Vec<String>")]
 pub struct Heads(Vec<String>);
 
-/// Why a text is not heads.
+/// An error from parsing heads.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HeadsError {
     /// One part is not 64 hex digits.
@@ -30,7 +30,7 @@ impl Heads {
         &self.0
     }
 
-    /// Whether there are none, as for a document that does not exist.
+    /// Returns true if there are no heads, as for a document that does not exist.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -59,7 +59,7 @@ impl From<Heads> for Vec<String> {
     }
 }
 
-/// Comma separated hashes; nothing for none.
+/// Parses comma-separated hashes. An empty string gives empty heads.
 impl std::str::FromStr for Heads {
     type Err = HeadsError;
 
@@ -79,7 +79,8 @@ impl std::fmt::Display for Heads {
     }
 }
 
-/// Where a store stands: what a watch resumes from. Opaque to everyone but the node that said it.
+/// A position in a store's change feed, from which a watch can resume. It is opaque, and valid only on the node that
+/// issued it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(transparent)]

@@ -1,25 +1,25 @@
-//! Keeping a node: what a verification found, what a compaction gave.
+//! Store maintenance: verification, repair, compaction and backup.
 
 use serde::{Deserialize, Serialize};
 
 /// Media type of a backup.
 pub const BACKUP_MEDIA_TYPE: &str = "application/x-starling-backup";
 
-/// One thing that is wrong in a store.
+/// One fault in a store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Finding {
-    /// A stable word.
+    /// A stable code.
     pub code: String,
-    /// Id of the space, hex, where that is known.
+    /// ID of the space, hex, if known.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub space: Option<String>,
-    /// The document, if it is in one.
+    /// The affected document, if any.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub doc: Option<String>,
-    /// What is wrong.
+    /// A description of the fault.
     pub what: String,
-    /// Whether `verify --repair` puts it right.
+    /// True if `verify --repair` can repair it.
     pub mendable: bool,
 }
 
@@ -27,99 +27,99 @@ pub struct Finding {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Loss {
-    /// Id of the space, hex.
+    /// ID of the space, hex.
     pub space: String,
     /// The document.
     pub doc: String,
-    /// The actor whose run it is, hex.
+    /// The actor that made the changes, hex.
     pub actor: String,
-    /// Its author's key, hex, where the incarnation can still be read.
+    /// The author's key, hex, if the incarnation is still readable.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub author: Option<String>,
-    /// Whether this node wrote it: then it comes back only if another node holds it.
+    /// True if this node wrote the changes. They can then be recovered only if another node has them.
     pub own: bool,
     /// The first sequence number lost.
     pub first: u64,
-    /// The last one.
+    /// The last sequence number lost.
     pub last: u64,
 }
 
-/// Body of `POST /v1/verify`; none at all only checks.
+/// Body of `POST /v1/verify`. Without a body the node only verifies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Verify {
-    /// Put right what can be, then check again.
+    /// Repair what can be repaired, then verify again.
     #[serde(default)]
     pub repair: bool,
 }
 
-/// Answer of `POST /v1/verify`: how the store is now, and what was put right before.
+/// Response of `POST /v1/verify`: the current state of the store, and any repairs made.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Verification {
-    /// What is found now.
+    /// The current findings.
     #[serde(flatten)]
     pub found: Verified,
-    /// What a repair found before; absent where none was asked for.
+    /// The findings before the repair; absent if no repair was requested.
     #[serde(flatten, skip_serializing_if = "Option::is_none", default)]
     pub repair: Option<Repaired>,
 }
 
-/// What a repair found, and where it put what could not stay.
+/// The result of a store repair.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Repaired {
-    /// What was wrong: of that, what is mendable was mended.
+    /// The findings before the repair. Those marked `mendable` were repaired.
     pub repaired: Verified,
     /// The file on the node's host with the rows that were moved out of the store; absent if there were none.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub aside: Option<String>,
 }
 
-/// What is wrong in a store.
+/// The findings of a store verification.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Verified {
-    /// Whether nothing is wrong.
+    /// True if no faults were found.
     pub sound: bool,
-    /// Spaces looked at.
+    /// Spaces checked.
     pub spaces: u64,
-    /// Documents looked at.
+    /// Documents checked.
     pub documents: u64,
     /// Deltas whose signatures were checked.
     pub deltas: u64,
     /// Changes in history.
     pub changes: u64,
-    /// Things found wrong, all of them.
+    /// Total number of faults.
     pub wrong: u64,
-    /// The first thousand of them.
+    /// The first 1,000 faults.
     #[serde(default)]
     pub findings: Vec<Finding>,
-    /// Runs of changes that were in history and cannot be read, all of them.
+    /// Total number of runs of changes that were in history and are unreadable.
     pub lost: u64,
-    /// The first thousand of them.
+    /// The first 1,000 of those runs.
     #[serde(default)]
     pub losses: Vec<Loss>,
 }
 
-/// Answer of `POST /v1/compact`.
+/// Response of `POST /v1/compact`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Compacted {
-    /// Documents looked at.
+    /// Documents examined.
     pub documents: u64,
-    /// Deltas, each with a signature, before.
+    /// Number of signed deltas before compaction.
     pub deltas_before: u64,
-    /// Deltas after.
+    /// Number of deltas after compaction.
     pub deltas_after: u64,
     /// Bytes of the deltas before.
     pub bytes_before: u64,
     /// Bytes of the deltas after.
     pub bytes_after: u64,
-    /// Runs left as they were because a part of them is damaged: `verify` says which.
+    /// Runs left uncompacted because they are partly damaged. `verify` lists them.
     pub refused: u64,
-    /// Bytes of the store's file after. What was freed inside is used again by later writes; the file
-    /// itself shrinks when `compact` runs on the stopped node.
+    /// Size of the store file afterwards, in bytes. Later writes reuse the freed space. The file shrinks only when
+    /// `compact` runs on a stopped node.
     pub store_bytes: u64,
 }

@@ -1,9 +1,8 @@
-//! The HTTP API of a Starling node, as types and as a client.
+//! Types and a client for the HTTP API of a Starling node.
 //!
-//! This crate is a leaf: it knows no other crate of Starling, so a program that talks to a node needs
-//! nothing but this. It promises that what [`Client`] sends and reads is what the node's router serves,
-//! because both use these types and these [`route`]s. Absent means absent: no field is ever `null`.
-//! Times are RFC 3339 strings. It leaves out what a document means; a value is plain JSON.
+//! This crate depends on no other Starling crate, and is all that a program needs to use a node. [`Client`] and the
+//! node's router share these types and [`route`]s, so they always agree. Absent fields are omitted, never `null`. Times
+//! are RFC 3339 strings. Document values are plain JSON, which this crate does not interpret.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -19,11 +18,11 @@
 //! # }
 //! ```
 //!
-//! Three whole programs stand in `node/api/examples`, and a test runs them against real nodes:
+//! `node/api/examples` has three complete programs, which a test runs against real nodes:
 //!
-//! - `feature_flags`: flags that are read at the start and on every change, and kept while the node is away;
-//! - `service_registry`: each host announces its instance, and who looks one up learns whether that host is there;
-//! - `offline_notes`: notes written without a network, with who has them already.
+//! - `feature_flags`: flags that are read at startup and on every change, and kept while the node is unreachable;
+//! - `service_registry`: each host announces its instance, and a lookup reports whether that host is alive;
+//! - `offline_notes`: notes written without a network, with a report of the nodes that have them.
 
 pub mod address;
 pub mod charter;

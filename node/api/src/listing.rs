@@ -72,7 +72,7 @@ impl From<DocumentItem> for Item {
 pub struct Listing {
     /// Sorted by name. A page can be empty without being the last.
     pub items: Vec<Item>,
-    /// What to pass as `after` for the next page; absent on the last.
+    /// Cursor to pass as `after` for the next page; absent on the last.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub next: Option<String>,
     /// The position just before the page was read. A watch from the first page's position misses no change.

@@ -1,4 +1,4 @@
-//! Members of a space, and waiting until they hold something.
+//! Members of a space, and waiting for replication.
 
 use std::time::Duration;
 
@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::space::Role;
 
-/// Longest that a node lets one request wait for others.
+/// Maximum time for which a request can wait for other nodes.
 pub const WAIT_TIME_MAX: Duration = Duration::from_secs(600);
 
-/// How a member stands from this node's view.
+/// A member's state as seen by this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
@@ -17,20 +17,20 @@ pub enum MemberState {
     /// This node itself.
     #[serde(rename = "self")]
     Own,
-    /// Heard of recently.
+    /// Connected, or a heartbeat arrived recently.
     Alive,
-    /// Overdue.
+    /// Suspected to have failed, for example because a heartbeat is overdue.
     Suspect,
-    /// Not heard of for long.
+    /// Suspect for longer than the suspicion timeout.
     Away,
-    /// Said goodbye.
+    /// Announced that it is stopping or leaving the space.
     Left,
-    /// Never heard of.
+    /// No heartbeat has ever arrived.
     Unknown,
 }
 
 impl MemberState {
-    /// The word for it.
+    /// The name used in the API.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -50,60 +50,60 @@ impl std::fmt::Display for MemberState {
     }
 }
 
-/// One member, and the last this node heard of its node. Remote figures are as old as `age_ms` says.
+/// A member and the data from its last heartbeat. `age_ms` gives the age of that data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Member {
-    /// What its node calls itself; the key's first digits where it never said.
+    /// Its node name, or the first digits of its key if it has not announced one.
     pub name: String,
     /// Public key, hex.
     pub key: String,
-    /// What it may do.
+    /// Its role.
     pub role: Role,
-    /// The part of the names that role is limited to; absent means all.
+    /// The document prefix that the role is limited to; absent if unlimited.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub prefix: Option<String>,
-    /// How it stands.
+    /// Its membership state.
     pub state: MemberState,
-    /// Why it stands so, as a stable word.
+    /// The reason for the state, as a stable code.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub reason: Option<String>,
-    /// Whether a connection with its node is open.
+    /// True if its node is connected.
     #[serde(skip_serializing_if = "is_false", default)]
     pub connected: bool,
-    /// Last measured round trip to its node in milliseconds, where a connection is open.
+    /// Last measured round-trip time in milliseconds, if connected.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub round_trip_ms: Option<u64>,
-    /// Milliseconds since it stands so.
+    /// Milliseconds since it entered this state.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub since_ms: Option<u64>,
     /// Version of its program.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub version: Option<String>,
-    /// Addresses it says it can be reached at.
+    /// The addresses it advertises.
     #[serde(default)]
     pub addresses: Vec<String>,
-    /// Whether its documents were equal to ours when it was last heard.
+    /// True if its documents matched this node's at its last heartbeat.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub in_sync: Option<bool>,
-    /// Documents it held when last heard.
+    /// Number of documents at its last heartbeat.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub documents: Option<u64>,
-    /// Changes it held when last heard.
+    /// Number of changes at its last heartbeat.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub changes: Option<u64>,
-    /// How old these figures are, in milliseconds.
+    /// Age of the heartbeat data in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub age_ms: Option<u64>,
-    /// By how many documents it held fewer, when last heard, than there are here now.
+    /// Number of documents by which its last heartbeat is behind this node's current count.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub documents_behind: Option<u64>,
-    /// By how many changes it held fewer, when last heard, than this node holds now. Both may lack changes of
-    /// each other all the same: comparing tells.
+    /// Number of changes by which its last heartbeat is behind this node's current count. Each node may still lack
+    /// changes that the other has; a comparison shows which.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub changes_behind: Option<u64>,
-    /// By how many milliseconds its clock was ahead of this node's when last heard, negative if behind. What
-    /// was on its way for long looks late.
+    /// Offset of its clock from this node's at its last heartbeat, in milliseconds; negative if behind. Network delay
+    /// makes the clock appear further behind.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub clock_offset_ms: Option<i64>,
 }
@@ -112,7 +112,7 @@ const fn is_false(value: &bool) -> bool {
     !*value
 }
 
-/// Answer of `GET /v1/spaces/{space}/members`.
+/// Response of `GET /v1/spaces/{space}/members`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MemberList {
@@ -120,12 +120,12 @@ pub struct MemberList {
     pub items: Vec<Member>,
 }
 
-/// How many nodes are asked for: a number, or the word `all`.
+/// A required number of nodes: a count, or `all`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Nodes {
-    /// Every member that is neither away nor left at that moment; one at least, where there are others.
+    /// Every member that is currently neither away nor left; at least one if there are other members.
     All,
-    /// At least so many others than this node.
+    /// At least this many other nodes.
     AtLeast(u32),
 }
 
@@ -154,7 +154,7 @@ impl<'de> Deserialize<'de> for Nodes {
     }
 }
 
-/// Why a text is not a number of nodes.
+/// An error from parsing a number of nodes.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is neither a count nor \"all\"")]
 pub struct NodesError(String);
@@ -184,12 +184,12 @@ impl std::fmt::Display for Nodes {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Wait {
-    /// The document whose present heads must be held; absent means the whole space.
+    /// The document whose current heads must be replicated; absent means the whole space.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub doc: Option<String>,
-    /// By how many.
+    /// Required number of other nodes.
     pub nodes: Nodes,
-    /// How long to wait; the node has its own bound, ten minutes.
+    /// Timeout. The node caps it at ten minutes.
     pub timeout_ms: u64,
 }
 
@@ -199,20 +199,20 @@ pub struct Wait {
 pub struct Holder {
     /// Public key, hex.
     pub key: String,
-    /// What its node calls itself.
+    /// Its node name.
     pub name: String,
 }
 
-/// Answer of `POST /v1/spaces/{space}/wait`; status 200 when satisfied, 202 when not.
+/// Response of `POST /v1/spaces/{space}/wait`; status 200 when satisfied, 202 when not.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Waited {
-    /// Who holds it, besides this node.
+    /// The other members that have the data.
     pub holders: Vec<Holder>,
-    /// Who was waited for and did not say so in time.
+    /// The members that did not confirm in time.
     pub missing: Vec<Holder>,
-    /// Who was away or had left, and so was not waited for.
+    /// The members that were not waited for because they were away or had left.
     pub not_waited_for: Vec<Holder>,
-    /// Whether as many as asked hold it.
+    /// True if enough members have the data.
     pub satisfied: bool,
 }

@@ -1,7 +1,7 @@
-//! Documents through time: history, blame, differences, conflicts.
+//! Document history, blame, diffs and conflicts.
 //!
-//! Order is causal: what comes first knew what comes after it in a history, newest first. Times are what
-//! authors claim, and are named so; they select, they never order.
+//! History is in causal order, newest first: a change precedes its dependencies. Times come from the authors' clocks.
+//! They are used to select changes, never to order them.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -13,21 +13,21 @@ use crate::{Heads, document::Conflict};
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct HistoryQuery {
-    /// Only changes by this member: its name, its key, or a unique beginning of the key.
+    /// Only changes by this member: its name, key or a unique key prefix.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub author: Option<String>,
     /// Only changes that claim this time (RFC 3339) or a later one.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub since: Option<String>,
-    /// The `next` of the page before.
+    /// The `next` of the previous page.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub after: Option<String>,
-    /// At most so many items; the node has its own bound.
+    /// Maximum number of items. The node caps it.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub limit: Option<u32>,
 }
 
-/// Who made a change.
+/// A change and its author.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Writer {
@@ -35,17 +35,17 @@ pub struct Writer {
     pub change: String,
     /// Key of the author, hex.
     pub author: String,
-    /// What the author's node calls itself, where known.
+    /// The author's node name, if known.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub author_name: Option<String>,
     /// The author's actor, hex: one run of one process.
     pub actor: String,
-    /// When, by the author's own clock, RFC 3339.
+    /// Time of the change by the author's clock, RFC 3339.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub claimed_time: Option<String>,
 }
 
-/// The delta by which a change is signed.
+/// The delta whose signature covers a change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SignedBy {
@@ -57,35 +57,35 @@ pub struct SignedBy {
     pub signature: String,
 }
 
-/// One thing that a change did. Places in lists are those of the document as it is now.
+/// One operation of a change. List indexes refer to the current document.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Deed {
-    /// What.
+    /// The operation.
     #[serde(flatten)]
     pub what: DeedKind,
-    /// Where: of an insertion, the list or text it went into.
+    /// Its location. For an insertion, this is the list or text.
     pub pointer: String,
-    /// The place is not in the document any more; `pointer` is what is nearest to it.
+    /// True if the location no longer exists. `pointer` is then the nearest one that does.
     #[serde(skip_serializing_if = "is_false", default)]
     pub gone: bool,
 }
 
-/// What a change did at one place.
+/// The kind of an operation, with its arguments.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(tag = "op", rename_all = "kebab-case")]
 pub enum DeedKind {
-    /// Put a value there.
+    /// Set a value.
     Set {
         /// The value, with special forms.
         value: Value,
     },
-    /// Took the value away.
+    /// Removed a value.
     Remove,
     /// Added to a counter.
     Increment {
-        /// How much.
+        /// The amount.
         by: i64,
     },
     /// Inserted an element into a list.
@@ -100,7 +100,7 @@ pub enum DeedKind {
     },
     /// Removed characters of a text.
     RemoveText {
-        /// How many.
+        /// Number of characters.
         characters: u64,
     },
 }
@@ -111,35 +111,35 @@ pub enum DeedKind {
 pub struct ChangeItem {
     /// The document.
     pub doc: String,
-    /// Which change, and whose.
+    /// The change and its author.
     #[serde(flatten)]
     pub writer: Writer,
-    /// Its place among its actor's changes of this document, from 1.
+    /// Its sequence number among its actor's changes to this document, from 1.
     pub seq: u64,
-    /// The changes it knew and rests on, hex.
+    /// Its dependencies, hex.
     pub rests_on: Vec<String>,
-    /// Whether it deleted the document.
+    /// True if it deleted the document.
     #[serde(skip_serializing_if = "is_false", default)]
     pub deletes: bool,
     /// Size of the change in bytes.
     pub bytes: u64,
-    /// What it did, in order.
+    /// Its operations, in order.
     pub did: Vec<Deed>,
-    /// Operations beside those in `did`, of a large change.
+    /// Number of operations of a large change that `did` omits.
     #[serde(skip_serializing_if = "is_zero", default)]
     pub more: u64,
-    /// The delta that signs it. A signature that covers the change was checked for this answer.
+    /// The delta that signs it. A signature that covers the change was checked for this response.
     pub delta: SignedBy,
 }
 
-/// Answer of the history routes.
+/// Response of the history routes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct HistoryPage {
-    /// Newest first: each change comes before all that it rests on. Of a whole space, document by
-    /// document, the one that changed last on this node first.
+    /// Newest first: each change precedes its dependencies. A space's history is grouped by document, starting with the
+    /// one that changed most recently on this node.
     pub items: Vec<ChangeItem>,
-    /// What to pass as `after` for the next page; absent on the last.
+    /// Cursor to pass as `after` for the next page; absent on the last.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub next: Option<String>,
 }
@@ -155,62 +155,62 @@ pub struct BlameQuery {
     /// At these heads, or at this time, instead of now.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub at: Option<String>,
-    /// Values to pass over: the `next` of the page before, whose `heads` go into `at`.
+    /// Number of values to skip: the `next` of the previous page. Also pass that page's `heads` as `at`.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub skip: Option<u64>,
-    /// At most so many items; the node has its own bound.
+    /// Maximum number of items. The node caps it.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub limit: Option<u32>,
 }
 
-/// A value, and who wrote it.
+/// A value and its author.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct WrittenValue {
     /// The value, with special forms.
     pub value: Value,
-    /// Who wrote it.
+    /// The change that wrote it.
     #[serde(flatten)]
     pub writer: Writer,
 }
 
-/// A stretch of a text.
+/// A span of a text.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct TextPart {
     /// Its characters.
     pub text: String,
-    /// Who inserted them.
+    /// The change that inserted them.
     #[serde(flatten)]
     pub writer: Writer,
 }
 
-/// One place of a document, and who wrote what is there.
+/// One location in a document, with the authors of its values.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct BlameItem {
-    /// Where, as an RFC 6901 pointer.
+    /// The location, as an RFC 6901 pointer.
     pub pointer: String,
-    /// What a plain read shows.
+    /// The value that a plain read shows.
     #[serde(flatten)]
     pub shown: WrittenValue,
-    /// What lost against it, written without knowledge of it.
+    /// Concurrent values that the shown value hides.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub hidden: Vec<WrittenValue>,
-    /// The stretches of a text that several changes wrote.
+    /// The spans of a text that several changes wrote.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub parts: Vec<TextPart>,
 }
 
-/// Answer of `GET /v1/spaces/{space}/blame/{*name}`.
+/// Response of `GET /v1/spaces/{space}/blame/{*name}`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct BlamePage {
     /// The heads it was read at.
     pub heads: Heads,
-    /// In order of the document.
+    /// In document order.
     pub items: Vec<BlameItem>,
-    /// What to pass as `skip` for the next page; absent on the last.
+    /// Cursor to pass as `skip` for the next page; absent on the last.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub next: Option<u64>,
 }
@@ -220,51 +220,51 @@ pub struct BlamePage {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct DiffQuery {
-    /// The heads, or the time, on the one side.
+    /// The version to compare from: heads or a time.
     pub from: String,
-    /// The heads, or the time, on the other; absent means now.
+    /// The version to compare to: heads or a time. Default: the current version.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub to: Option<String>,
 }
 
-/// What an operation of a JSON Patch (RFC 6902) does.
+/// The kind of a JSON Patch (RFC 6902) operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum PatchOp {
-    /// Puts a value where there was none.
+    /// Adds a value.
     Add,
-    /// Takes a value away.
+    /// Removes a value.
     Remove,
-    /// Puts a value in place of another.
+    /// Replaces a value.
     Replace,
 }
 
-/// One operation of a JSON Patch, with the value that was there.
+/// One JSON Patch operation, with the previous value.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Difference {
-    /// What it does.
+    /// The kind of operation.
     pub op: PatchOp,
-    /// Where, as an RFC 6901 pointer, once all operations before it were applied.
+    /// The location, as an RFC 6901 pointer into the result of the preceding operations.
     pub path: String,
-    /// The value there afterwards; absent where nothing is left.
+    /// The new value; absent for a removal.
     #[serde(skip_serializing_if = "Option::is_none", default, deserialize_with = "crate::document::present")]
     pub value: Option<Value>,
-    /// The value there before; absent where there was nothing. RFC 6902 lets readers pass over it.
+    /// The previous value, if there was one. RFC 6902 lets readers ignore this field.
     #[serde(skip_serializing_if = "Option::is_none", default, deserialize_with = "crate::document::present")]
     pub before: Option<Value>,
 }
 
-/// Answer of `GET /v1/spaces/{space}/diff/{*name}`.
+/// Response of `GET /v1/spaces/{space}/diff/{*name}`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Diff {
-    /// The heads on the one side.
+    /// The heads of the version compared from.
     pub from: Heads,
-    /// The heads on the other.
+    /// The heads of the version compared to.
     pub to: Heads,
-    /// A JSON Patch that turns the one into the other.
+    /// A JSON Patch that turns `from` into `to`.
     pub patch: Vec<Difference>,
 }
 
@@ -276,7 +276,7 @@ pub struct ConflictsQuery {
     /// Only documents whose name starts with this.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub prefix: Option<String>,
-    /// Only documents after this one: the `next` of the page before.
+    /// Only documents after this one: the `next` of the previous page.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub after: Option<String>,
 }
@@ -287,18 +287,18 @@ pub struct ConflictsQuery {
 pub struct DocumentConflict {
     /// The document.
     pub doc: String,
-    /// Where in it, and what the values are.
+    /// The location and its values.
     #[serde(flatten)]
     pub conflict: Conflict,
 }
 
-/// Answer of `GET /v1/spaces/{space}/conflicts`.
+/// Response of `GET /v1/spaces/{space}/conflicts`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ConflictsPage {
-    /// By name of the document, then in document order. A page may hold none and not be the last.
+    /// Sorted by document name, then in document order. A page can be empty without being the last.
     pub items: Vec<DocumentConflict>,
-    /// What to pass as `after` for the next page; absent on the last.
+    /// Cursor to pass as `after` for the next page; absent on the last.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub next: Option<String>,
 }

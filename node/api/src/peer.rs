@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Who opened a connection.
+/// The direction of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
@@ -14,7 +14,7 @@ pub enum Direction {
 }
 
 impl Direction {
-    /// The word for it.
+    /// The name used in the API.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -30,23 +30,23 @@ impl std::fmt::Display for Direction {
     }
 }
 
-/// A peer that is connected, or blocked, or did wrong of late.
+/// A peer that is connected, is blocked, or violated the protocol recently.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Peer {
     /// Public key, hex.
     pub key: String,
-    /// libp2p's name for the key.
+    /// The libp2p peer ID of the key.
     pub peer_id: String,
-    /// What it calls itself, where known.
+    /// Its node name, if known.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub name: Option<String>,
-    /// Whether a connection is open.
+    /// True if a connection is open.
     pub connected: bool,
     /// The address of the connection.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub address: Option<String>,
-    /// Who opened it.
+    /// The direction of the connection.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub direction: Option<Direction>,
     /// `tcp` or `quic`.
@@ -58,16 +58,16 @@ pub struct Peer {
     /// Last measured round trip in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub round_trip_ms: Option<u64>,
-    /// Bytes of protocols received over the connections that stand with it, before encryption.
+    /// Protocol bytes received over its open connections, excluding encryption overhead.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub received_bytes: Option<u64>,
-    /// The same, sent to it.
+    /// Protocol bytes sent over its open connections, excluding encryption overhead.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub sent_bytes: Option<u64>,
-    /// Points of its offences that have not faded, rounded up: ten disconnect it, thirty block it.
+    /// Penalty points for protocol violations, after decay and rounded up. Ten disconnect the peer and thirty block it.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub score: Option<u64>,
-    /// What it did wrong, counted while it is remembered.
+    /// Number of protocol violations since the node began tracking this peer.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub offences: Option<u64>,
     /// Present while the peer is blocked.
@@ -75,7 +75,7 @@ pub struct Peer {
     pub blocked: Option<Blocked>,
 }
 
-/// How long a peer stays blocked.
+/// The duration of a peer's block.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Blocked {
@@ -84,7 +84,7 @@ pub struct Blocked {
     pub left_ms: Option<u64>,
 }
 
-/// Answer of `GET /v1/peers`.
+/// Response of `GET /v1/peers`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PeerList {
@@ -101,11 +101,11 @@ pub struct AddPeer {
     pub address: String,
 }
 
-/// Answer of `POST /v1/peers`: the address is dialled now and retried for ever.
+/// Response of `POST /v1/peers`. The address is dialled immediately and retried indefinitely.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PeerAdded {
-    /// The address as understood.
+    /// The parsed address.
     pub address: String,
 }
 

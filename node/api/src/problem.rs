@@ -1,7 +1,7 @@
-//! Errors as the API says them: RFC 9457 problem documents with a stable code and a hint.
+//! API errors: RFC 9457 problem documents with a stable code and a hint.
 //!
-//! A code never changes its meaning, its status or its exit code. A client meets codes newer than
-//! itself as [`Code::Unrecognised`] and then goes by the status.
+//! A code never changes its meaning, status or exit code. A client parses newer codes as [`Code::Unrecognised`] and
+//! falls back on the status.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,46 +10,46 @@ use crate::ExitCode;
 /// The media type of a problem document.
 pub const PROBLEM_MEDIA_TYPE: &str = "application/problem+json";
 
-/// Makes [`Code`] and everything that must stay in step with it from one table.
+/// Generates [`Code`] and its lookup functions from one table.
 macro_rules! codes {
     ($( $(#[doc = $doc:literal])+ $variant:ident = $name:literal, $status:literal, $exit:ident, $title:literal; )+) => {
-        /// Why a request was refused, as a stable word.
+        /// A stable code for the reason a request was rejected.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Code {
             $( $(#[doc = $doc])+ $variant, )+
-            /// A code this build does not know, from a newer node: go by the status.
+            /// A code from a newer node that this build does not know. Use the status instead.
             Unrecognised,
         }
 
         impl Code {
-            /// Every code a node of this version answers with.
+            /// Every code that a node of this version returns.
             pub const ALL: &'static [Self] = &[ $( Self::$variant, )+ ];
 
-            /// The word in the problem's `code` member.
+            /// The value of the problem's `code` field.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self { $( Self::$variant => $name, )+ Self::Unrecognised => "unrecognised" }
             }
 
-            /// The HTTP status that goes with it.
+            /// The corresponding HTTP status.
             #[must_use]
             pub const fn status(self) -> u16 {
                 match self { $( Self::$variant => $status, )+ Self::Unrecognised => 500 }
             }
 
-            /// The exit code of a command that meets it.
+            /// The exit code of a command that fails with this code.
             #[must_use]
             pub const fn exit_code(self) -> ExitCode {
                 match self { $( Self::$variant => ExitCode::$exit, )+ Self::Unrecognised => ExitCode::Failed }
             }
 
-            /// What it means in a few words, the same for every occurrence.
+            /// A short description, the same for every occurrence.
             #[must_use]
             pub const fn title(self) -> &'static str {
                 match self { $( Self::$variant => $title, )+ Self::Unrecognised => "unrecognised problem" }
             }
 
-            /// The code of that name; [`Code::Unrecognised`] where there is none.
+            /// Looks up a code by name. Returns [`Code::Unrecognised`] for an unknown name.
             #[must_use]
             pub fn of_name(name: &str) -> Self {
                 match name { $( $name => Self::$variant, )+ _ => Self::Unrecognised }
@@ -67,7 +67,7 @@ codes! {
     BadDocumentName = "bad-document-name", 400, Usage, "invalid document name";
     /// The space name breaks the rules for names.
     BadSpaceName = "bad-space-name", 400, Usage, "invalid space name";
-    /// The pointer is not an RFC 6901 pointer, or cannot lead where it was used.
+    /// The pointer is not an RFC 6901 pointer, or is not valid for this operation.
     BadPointer = "bad-pointer", 400, Usage, "invalid pointer";
     /// The root of a document must be an object.
     RootNotObject = "root-not-object", 400, Usage, "a document's root must be an object";
@@ -77,49 +77,49 @@ codes! {
     DocumentTooDeep = "document-too-deep", 400, Usage, "document is nested too deeply";
     /// Heads that are not comma separated hashes in hex.
     BadHeads = "bad-heads", 400, Usage, "invalid heads";
-    /// More than one change of the document begins with the digits given.
+    /// The hash prefix matches more than one change of the document.
     AmbiguousHeads = "ambiguous-heads", 400, Usage, "more than one change matches";
     /// A time that is not RFC 3339.
     BadTime = "bad-time", 400, Usage, "invalid time";
-    /// A position that is not one.
+    /// The position is malformed.
     BadPosition = "bad-position", 400, Usage, "invalid position";
-    /// The operation does not fit the value it was aimed at, such as an increment of a string.
+    /// The operation does not fit its target value, such as an increment of a string.
     BadOperation = "bad-operation", 400, Usage, "operation does not fit the value";
     /// The body is not a JSON Patch.
     BadPatch = "bad-patch", 400, Usage, "invalid JSON Patch";
-    /// More than one space answers to the name or id prefix.
+    /// The name or ID prefix matches more than one space.
     AmbiguousSpace = "ambiguous-space", 400, Usage, "more than one space matches";
-    /// More than one peer or member answers to the name or prefix.
+    /// The name or prefix matches more than one peer or member.
     AmbiguousPeer = "ambiguous-peer", 400, Usage, "more than one peer matches";
     /// The ticket cannot be read.
     BadTicket = "bad-ticket", 400, Usage, "invalid ticket";
     /// The address cannot be read.
     BadAddress = "bad-address", 400, Usage, "invalid address";
-    /// The key of an earlier write was sent again with another request.
+    /// The idempotency key of an earlier write was reused for a different request.
     RequestIdReused = "request-id-reused", 400, Usage, "request id belongs to another request";
-    /// The document has used up its operation counters: it can be read, never written again.
+    /// The document has used up its operation counters and is permanently read-only.
     DocumentExhausted = "document-exhausted", 400, Usage, "document is exhausted";
-    /// The charter already holds what was asked for, or forbids it for ever.
+    /// The charter already contains the requested change, or permanently forbids it.
     WithoutEffect = "without-effect", 400, Usage, "would have no effect";
     /// The charter gives this key no such right.
     NotAllowed = "not-allowed", 403, NotAllowed, "not allowed";
-    /// A web page of another origin asked.
+    /// The request comes from a web page of another origin.
     ForeignOrigin = "foreign-origin", 403, NotAllowed, "request comes from a web page";
     /// The Host header names something other than this machine's loopback.
     ForeignHost = "foreign-host", 403, NotAllowed, "host is not loopback";
     /// The space refused the join: the invite is closed, expired or used up.
     JoinRefused = "join-refused", 403, NotAllowed, "join refused";
-    /// No route answers to this path.
+    /// No route matches the path.
     UnknownRoute = "unknown-route", 404, NotFound, "no such route";
-    /// No space answers to the name or id prefix.
+    /// No space matches the name or ID prefix.
     UnknownSpace = "unknown-space", 404, NotFound, "no such space";
     /// The document does not exist here, or is deleted.
     UnknownDocument = "unknown-document", 404, NotFound, "no such document";
     /// The document has nothing at that pointer.
     UnknownPointer = "unknown-pointer", 404, NotFound, "nothing at that pointer";
-    /// A change named in heads is not held here.
+    /// This node does not have a change named in the heads.
     UnknownHeads = "unknown-heads", 404, NotFound, "version not found";
-    /// No peer answers to the name, key or prefix.
+    /// No peer matches the name, key or prefix.
     UnknownPeer = "unknown-peer", 404, NotFound, "no such peer";
     /// The route exists, but not for this method.
     MethodNotAllowed = "method-not-allowed", 405, Usage, "method not allowed here";
@@ -131,29 +131,29 @@ codes! {
     PreconditionFailed = "precondition-failed", 412, Precondition, "precondition failed";
     /// The patch tests for a value that is not there; nothing was written.
     PatchTestFailed = "patch-test-failed", 412, Precondition, "a test of the patch failed";
-    /// No other node is known to hold what would be removed here.
+    /// No other node is known to have the data that would be removed.
     OnlyCopy = "only-copy", 412, Precondition, "this node may hold the only copy";
-    /// The body is longer than a request may be.
+    /// The body exceeds the request size limit.
     BodyTooLarge = "body-too-large", 413, Usage, "body too large";
-    /// The write would be one change above the protocol's limit.
+    /// The write would exceed the protocol's size limit for one change.
     ChangeTooLarge = "change-too-large", 413, Usage, "change too large";
     /// The body is of a media type that the route does not take.
     UnsupportedMediaType = "unsupported-media-type", 415, Usage, "unsupported media type";
-    /// The node is busy; the answer carries Retry-After.
+    /// The node is busy; the response carries Retry-After.
     Busy = "busy", 503, TryLater, "busy";
-    /// As many watchers as the node serves are connected.
+    /// The limit on concurrent watchers is reached.
     TooManyWatchers = "too-many-watchers", 503, TryLater, "too many watchers";
     /// The node is shutting down.
     Stopping = "stopping", 503, TryLater, "node is stopping";
-    /// A bound on what this node keeps is reached.
+    /// A limit on the data this node keeps is reached.
     LimitReached = "limit-reached", 507, TryLater, "node limit reached";
-    /// The disk is full; reads go on.
+    /// The disk is full. Reads still work.
     StorageFull = "storage-full", 507, TryLater, "storage is full";
-    /// The space holds as much as this node keeps of one; reads go on.
+    /// The space has reached its quota on this node. Reads still work.
     SpaceFull = "space-full", 507, TryLater, "space is full";
     /// The store failed; the write is not durable.
     StoreFailed = "store-failed", 500, Failed, "store failed";
-    /// A defect of this program.
+    /// A bug in this program.
     Internal = "internal", 500, Failed, "internal error";
 }
 
@@ -176,31 +176,31 @@ impl std::fmt::Display for Code {
     }
 }
 
-/// What went wrong with one request, for a program (`code`) and for a person (`detail`, `hint`).
+/// A failed request, described for programs (`code`) and for people (`detail`, `hint`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Problem {
     /// A URI that names the kind of problem; absent means `about:blank`.
     #[serde(rename = "type", skip_serializing_if = "Option::is_none", default)]
     pub kind: Option<String>,
-    /// What the code means, the same for every occurrence.
+    /// A short description of the code, the same for every occurrence.
     pub title: String,
-    /// The HTTP status, repeated so that a stored problem is whole.
+    /// The HTTP status, repeated so that a stored problem is self-contained.
     pub status: u16,
-    /// What happened this time, and why.
+    /// A description of this occurrence and its cause.
     pub detail: String,
-    /// The stable word for programs.
+    /// The stable code for programs.
     pub code: Code,
-    /// What to do next.
+    /// The recommended next step.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub hint: Option<String>,
-    /// The names that would all match, for the codes that say `ambiguous`.
+    /// The matching names, for the `ambiguous` codes.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub candidates: Vec<String>,
 }
 
 impl Problem {
-    /// A problem of that code, with what happened this time.
+    /// Creates a problem from a code and a description of this occurrence.
     #[must_use]
     pub fn new(code: Code, detail: impl Into<String>) -> Self {
         Self {
@@ -214,21 +214,21 @@ impl Problem {
         }
     }
 
-    /// The same problem with advice on what to do next.
+    /// Adds the recommended next step.
     #[must_use]
     pub fn with_hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
     }
 
-    /// The same problem with the names that would all match.
+    /// Adds the names that matched an ambiguous reference.
     #[must_use]
     pub fn with_candidates(mut self, candidates: Vec<String>) -> Self {
         self.candidates = candidates;
         self
     }
 
-    /// How a command that meets this problem ends.
+    /// The exit code of a command that fails with this problem.
     #[must_use]
     pub const fn exit_code(&self) -> ExitCode {
         match self.code {

@@ -25,9 +25,9 @@ pub const SPACE_CONFLICTS: &str = "/v1/spaces/{space}/conflicts";
 pub const HISTORY: &str = "/v1/spaces/{space}/history/{*name}";
 /// Pattern of the history of a space.
 pub const SPACE_HISTORY: &str = "/v1/spaces/{space}/history";
-/// Pattern of who wrote the values of one document.
+/// Pattern of the blame of one document.
 pub const BLAME: &str = "/v1/spaces/{space}/blame/{*name}";
-/// Pattern of what differs between two states of one document.
+/// Pattern of the diff between two versions of one document.
 pub const DIFF: &str = "/v1/spaces/{space}/diff/{*name}";
 /// Pattern of the batch route.
 pub const BATCH: &str = "/v1/spaces/{space}/batch";
@@ -49,11 +49,11 @@ pub const STATEMENTS: &str = "/v1/spaces/{space}/statements";
 pub const LATE_CHANGES: &str = "/v1/spaces/{space}/late-changes";
 /// Pattern of the route that restores a quarantined change.
 pub const READMIT: &str = "/v1/spaces/{space}/readmit";
-/// Pattern of the route that waits until others hold something.
+/// Pattern of the route that waits for replication.
 pub const WAIT: &str = "/v1/spaces/{space}/wait";
 /// Pattern of the route that compares this node with others.
 pub const COMPARE: &str = "/v1/spaces/{space}/compare";
-/// Pattern of what is kept out of a space's documents.
+/// Pattern of a space's quarantined changes.
 pub const QUARANTINE: &str = "/v1/spaces/{space}/quarantine";
 /// Pattern of the proven forks of a space.
 pub const FORKS: &str = "/v1/spaces/{space}/forks";
@@ -63,7 +63,7 @@ pub const JOIN: &str = "/v1/join";
 pub const PEERS: &str = "/v1/peers";
 /// Pattern of one peer's block.
 pub const PEER_BLOCK: &str = "/v1/peers/{id}/block";
-/// Pattern of the route that gives a backup.
+/// Pattern of the backup route.
 pub const BACKUP: &str = "/v1/backup";
 /// Pattern of the route that checks the store.
 pub const VERIFY: &str = "/v1/verify";
@@ -75,16 +75,16 @@ pub const LOG_LEVEL: &str = "/v1/log-level";
 pub const TOKENS: &str = "/v1/tokens";
 /// Pattern of one API token.
 pub const TOKEN: &str = "/v1/tokens/{token}";
-/// Whether the process lives.
+/// The liveness probe.
 pub const HEALTH: &str = "/healthz";
-/// Whether the node serves.
+/// The readiness probe.
 pub const READY: &str = "/readyz";
-/// Figures in the Prometheus text form.
+/// Metrics in the Prometheus text format.
 pub const METRICS: &str = "/metrics";
-/// The API described: an OpenAPI document.
+/// The OpenAPI document.
 pub const OPENAPI: &str = "/openapi.json";
 
-/// Every pattern, for checks that compare router, client and prose.
+/// Every pattern, for tests that compare the router, the client and the documentation.
 pub const ALL: &[&str] = &[
     STATUS,
     SPACES,
@@ -127,7 +127,7 @@ pub const ALL: &[&str] = &[
     OPENAPI,
 ];
 
-/// Path of one space, by name, id or id prefix.
+/// Path of one space, by name, ID or ID prefix.
 #[must_use]
 pub fn space(space: &str) -> String {
     format!("{SPACES}/{}", encode_segment(space))
@@ -181,13 +181,13 @@ pub fn space_history(space_name: &str) -> String {
     space(space_name) + "/history"
 }
 
-/// Path of who wrote the values of one document.
+/// Path of the blame of one document.
 #[must_use]
 pub fn blame(space_name: &str, name: &str) -> String {
     format!("{}/blame/{}", space(space_name), encode_name(name))
 }
 
-/// Path of what differs between two states of one document.
+/// Path of the diff between two versions of one document.
 #[must_use]
 pub fn diff(space_name: &str, name: &str) -> String {
     format!("{}/diff/{}", space(space_name), encode_name(name))
@@ -229,7 +229,7 @@ pub fn compare(space_name: &str) -> String {
     space(space_name) + "/compare"
 }
 
-/// Path of what is kept out of a space's documents.
+/// Path of a space's quarantined changes.
 #[must_use]
 pub fn quarantine(space_name: &str) -> String {
     space(space_name) + "/quarantine"
@@ -253,7 +253,7 @@ pub fn token(name: &str) -> String {
     format!("{TOKENS}/{}", encode_segment(name))
 }
 
-/// A path with a query of those members whose value is present.
+/// Appends the query parameters that have a value to `path`.
 #[must_use]
 pub fn with_query(path: &str, members: &[(&str, Option<&str>)]) -> String {
     let mut out = path.to_owned();

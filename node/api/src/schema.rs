@@ -1,4 +1,4 @@
-//! JSON Schemas of the types whose form on the wire is not that of their fields.
+//! JSON Schemas of the types that have a custom wire format.
 
 use std::borrow::Cow;
 

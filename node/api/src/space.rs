@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::member::Holder;
 
-/// What a member may do; each role may do what the ones before it may.
+/// A member's role. Each role includes the rights of the preceding ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
@@ -18,7 +18,7 @@ pub enum Role {
 }
 
 impl Role {
-    /// The word for it.
+    /// The name used in the API.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -35,14 +35,14 @@ impl std::fmt::Display for Role {
     }
 }
 
-/// Whether this node takes part in a space yet.
+/// The state of this node's join of a space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum JoinState {
     /// The charter admits this node.
     Joined,
-    /// A member has yet to witness the join; the node keeps trying.
+    /// No member has approved the join yet. The node keeps trying.
     Joining,
 }
 
@@ -51,7 +51,7 @@ pub enum JoinState {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct CreateSpace {
-    /// What people call it; not unique across nodes.
+    /// The space's name. It need not be unique across nodes.
     pub name: String,
 }
 
@@ -59,47 +59,48 @@ pub struct CreateSpace {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Space {
-    /// Hash of its genesis, hex: unique everywhere.
+    /// Hash of its genesis, hex. It is globally unique.
     pub id: String,
-    /// What its founders call it.
+    /// The name given by its founders.
     pub name: String,
     /// Keys of the founders, hex.
     #[serde(default)]
     pub founders: Vec<String>,
-    /// Whether this node takes part yet.
+    /// The state of this node's join.
     pub state: JoinState,
     /// This node's own role; absent while it has none.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub role: Option<Role>,
-    /// The part of the names the own role is limited to; absent means all.
+    /// The document prefix that this node's role is limited to; absent if unlimited.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub prefix: Option<String>,
     /// Documents that exist, without deleted ones.
     pub documents: u64,
-    /// Changes held.
+    /// Number of stored changes.
     pub changes: u64,
-    /// Bytes of those and of what waits with them, as they were signed; of documents that were not changed since a
-    /// release that did not count them, nothing.
+    /// Bytes of stored and pending changes, in signed form. Documents last changed under a release that did not track
+    /// sizes count as zero.
     #[serde(default)]
     pub bytes: u64,
-    /// How many of them this node keeps at most; absent where it knows no bound.
+    /// The space's quota on this node, in bytes; absent if unlimited.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub bytes_max: Option<u64>,
     /// Members the charter admits.
     pub members: u64,
-    /// Of everything held, hex: equal on nodes that hold the same changes.
+    /// Fingerprint of all stored changes, hex. It is equal on nodes that have the same changes.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub fingerprint: Option<String>,
-    /// Why nobody witnessed the join yet, in the words of the member that refused last.
+    /// The reason given by the member that last refused the join.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub join_refused: Option<String>,
-    /// When the genesis was made, RFC 3339, by the founder's clock.
+    /// Creation time by the founder's clock, RFC 3339.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub created: Option<String>,
 }
 
 impl Space {
-    /// Whether this node's membership was revoked. The state is then `joining`, and `join_refused` says by whom.
+    /// Returns true if this node's membership was revoked. The state is then `joining`, and `join_refused` names the
+    /// revoker.
     #[must_use]
     pub fn is_revoked(&self) -> bool {
         self.state == JoinState::Joining
@@ -107,27 +108,27 @@ impl Space {
     }
 }
 
-/// Answer of `GET /v1/spaces`.
+/// Response of `GET /v1/spaces`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SpaceList {
-    /// In order of name, then id.
+    /// In order of name, then ID.
     pub items: Vec<Space>,
 }
 
-/// Answer of `DELETE /v1/spaces/{space}`: the space was left.
+/// Response of `DELETE /v1/spaces/{space}`: the space was left.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SpaceLeft {
-    /// Id of the space, hex.
+    /// ID of the space, hex.
     pub id: String,
-    /// What its founders call it.
+    /// The name given by its founders.
     pub name: String,
     /// Documents that existed here.
     pub documents: u64,
     /// Changes that were held here and are being removed.
     pub changes: u64,
-    /// Nodes that confirmed to hold all of it.
+    /// The nodes that confirmed having all the data.
     #[serde(default)]
     pub holders: Vec<Holder>,
 }
@@ -137,7 +138,7 @@ pub struct SpaceLeft {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct LeaveQuery {
-    /// Leave even if no other node confirms that it holds what this one holds.
+    /// Leave even if no other node confirms having this node's data.
     #[serde(default)]
     pub force: bool,
 }
@@ -147,24 +148,24 @@ pub struct LeaveQuery {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct CreateInvite {
-    /// What whoever joins by it may do.
+    /// The role of members that join with the invite.
     pub role: Role,
-    /// The part of the names that role is limited to; absent means all.
+    /// The document prefix that the role is limited to; absent if unlimited.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub prefix: Option<String>,
-    /// How many may join by it; absent means any number.
+    /// Maximum number of joins; absent if unlimited.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub uses: Option<u32>,
-    /// Seconds until it expires by the witness's clock; absent means never, and nobody can take a ticket back.
+    /// Seconds until it expires, by the clock of the member that approves a join; absent if it never expires.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub expires_in_s: Option<u64>,
 }
 
-/// Answer of `POST /v1/spaces/{space}/invites`.
+/// Response of `POST /v1/spaces/{space}/invites`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Invite {
-    /// What the invited node passes to `join`; a secret.
+    /// The ticket that the invited node passes to `join`. It is a secret.
     pub ticket: String,
     /// Hash of the invite statement, hex; safe to show.
     pub invite: String,
@@ -179,15 +180,15 @@ pub struct Join {
     pub ticket: String,
 }
 
-/// Answer of `POST /v1/join`.
+/// Response of `POST /v1/join`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Joined {
-    /// Id of the space, hex.
+    /// ID of the space, hex.
     pub space: String,
-    /// What its founders call it.
+    /// The name given by its founders.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub name: Option<String>,
-    /// Whether a member has witnessed the join already.
+    /// The state of the join.
     pub state: JoinState,
 }

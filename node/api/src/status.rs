@@ -1,66 +1,66 @@
-//! What a node says about itself.
+//! Node status, health and log level.
 
 use serde::{Deserialize, Serialize};
 
 use crate::{Position, space::Space};
 
-/// Something an operator should look at.
+/// A condition that needs an operator's attention.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Warning {
-    /// A stable word: one of [`crate::warning::ALL`].
+    /// A stable code: one of [`crate::warning::ALL`].
     pub code: String,
-    /// What is the matter, with names and figures.
+    /// A description of the condition, with names and measurements.
     pub message: String,
-    /// Why it matters.
+    /// Its impact.
     pub why: String,
-    /// The command that mends it, or looks deeper.
+    /// A command that fixes or diagnoses it.
     pub command: String,
 }
 
-/// Figures of the store.
+/// Store metrics.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct StoreStatus {
     /// Bytes on disk.
     pub bytes: u64,
-    /// Bytes left on its file system for this user; absent where that is not known.
+    /// Free bytes available to this user on its file system; absent if unknown.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub room: Option<u64>,
     /// Bytes by which it grew since the node started; absent for a stopped node.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub grown: Option<u64>,
-    /// Where it stands.
+    /// The current position.
     pub position: Position,
 }
 
-/// How far the nodes of a space are from holding the same, by what each said when it was last heard.
+/// Replication lag in a space, based on each member's last heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Lag {
-    /// Id of the space.
+    /// ID of the space.
     pub space: String,
     /// Members besides this node.
     pub others: u64,
-    /// How many of them held exactly what this node holds now.
+    /// Number of those members that had exactly this node's current data.
     pub in_sync: u64,
-    /// Who held fewest changes, where somebody held fewer than this node.
+    /// The member with the fewest changes, if any had fewer than this node.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub behind: Option<Distance>,
-    /// Who held most changes, where somebody held more than this node.
+    /// The member with the most changes, if any had more than this node.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub ahead: Option<Distance>,
 }
 
-/// How far one member is from this node.
+/// The replication lag between one member and this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Distance {
-    /// What its node calls itself.
+    /// Its node name.
     pub name: String,
-    /// By so many changes.
+    /// The difference in the number of changes.
     pub changes: u64,
-    /// Milliseconds since it was heard.
+    /// Milliseconds since its last heartbeat.
     pub age_ms: u64,
 }
 
@@ -69,22 +69,22 @@ pub struct Distance {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct GrowingDocument {
-    /// Id of its space.
+    /// ID of its space.
     pub space: String,
     /// Its name.
     pub doc: String,
     /// Bytes of its changes.
     pub bytes: u64,
-    /// Growth of that figure over the last day or two.
+    /// Daily growth in bytes over the last day or two.
     pub bytes_per_day: u64,
 }
 
-/// Answer of `GET /v1/status`.
+/// Response of `GET /v1/status`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Status"))]
 #[non_exhaustive]
 pub struct FullStatus {
-    /// The members that every release has.
+    /// The fields that every release has.
     #[serde(flatten)]
     pub status: Status,
     /// The fastest-growing documents with long histories, fastest first.
@@ -98,42 +98,42 @@ impl From<Status> for FullStatus {
     }
 }
 
-/// Most of the answer of `GET /v1/status`.
+/// The fields of `GET /v1/status` that every release has.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Status {
-    /// What the node calls itself.
+    /// The node's name.
     pub name: String,
     /// Version of the program.
     pub version: String,
     /// Public key, hex.
     pub key: String,
-    /// libp2p's name for the key.
+    /// The libp2p peer ID of the key.
     pub peer_id: String,
     /// Addresses it listens at.
     pub listen: Vec<String>,
-    /// Addresses it tells others to use.
+    /// Addresses it advertises.
     #[serde(default)]
     pub advertise: Vec<String>,
     /// The spaces it holds.
     pub spaces: Vec<Space>,
     /// Peers connected now.
     pub peers: u64,
-    /// How far each space's nodes are apart; a space without other members is left out.
+    /// Replication lag of each space that has other members.
     #[serde(default)]
     pub lag: Vec<Lag>,
-    /// Figures of the store.
+    /// Store metrics.
     pub store: StoreStatus,
-    /// What needs a look, the most urgent first; empty when nothing does.
+    /// Active warnings, most urgent first.
     #[serde(default)]
     pub warnings: Vec<Warning>,
-    /// When it started, RFC 3339.
+    /// Start time, RFC 3339.
     pub started: String,
     /// Milliseconds since then.
     pub uptime_ms: u64,
 }
 
-/// Answer of `GET /v1/log-level`, body and answer of `PUT /v1/log-level`.
+/// Response of `GET /v1/log-level`, body and response of `PUT /v1/log-level`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -143,10 +143,10 @@ pub struct LogLevel {
     pub filter: String,
 }
 
-/// Answer of `GET /healthz` and `GET /readyz`.
+/// Response of `GET /healthz` and `GET /readyz`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Health {
-    /// `ok`; anything else comes as a problem.
+    /// Always `ok`. Any other state is returned as a problem.
     pub status: String,
 }

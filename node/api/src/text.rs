@@ -8,7 +8,7 @@ use std::io::{self, BufRead, BufReader, Chain, Cursor, Read};
 /// A byte that UTF-8 never contains. It replaces invalid UTF-16, so that [`decode`] reports the right line.
 const INVALID: u8 = 0xc0;
 
-/// Why bytes cannot be read as text.
+/// An error from decoding bytes as text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{cause}")]
 #[non_exhaustive]

@@ -12,7 +12,7 @@ use crate::space::Role;
 pub struct CreateToken {
     /// A unique name: up to 64 ASCII letters, digits, `.`, `_` and `-`, starting with a letter or digit.
     pub name: String,
-    /// What its holder may do.
+    /// The holder's role.
     pub role: Role,
     /// Limits it to one space, by name or ID. Default: the whole node.
     #[serde(skip_serializing_if = "Option::is_none", default)]
@@ -40,7 +40,7 @@ impl CreateToken {
 pub struct Token {
     /// Its unique name.
     pub name: String,
-    /// What its holder may do.
+    /// The holder's role.
     pub role: Role,
     /// The ID of the space it is limited to.
     #[serde(skip_serializing_if = "Option::is_none", default)]
@@ -48,7 +48,7 @@ pub struct Token {
     /// The document prefix it is limited to.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub prefix: Option<String>,
-    /// When it expires, in RFC 3339.
+    /// Expiry time, in RFC 3339.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub expires: Option<String>,
     /// The value for `Authorization: Bearer`. Returned only when the token is created.

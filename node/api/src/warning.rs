@@ -1,9 +1,8 @@
-//! Every warning that a node gives of itself: the one list behind `status`, metrics, the log and
-//! `docs/warnings.md`.
+//! The table of warnings behind `status`, metrics, the log and `docs/warnings.md`.
 //!
-//! Promises: a code keeps its meaning; the order is that of importance, the most urgent first; each kind
-//! says why it matters and which command mends it or looks deeper. Leaves out when each is given: whoever
-//! looks at a node decides that, and makes the warning with [`WarningKind::warn`].
+//! A code never changes its meaning. The table is ordered by urgency, and each kind has an impact and a command that
+//! fixes or diagnoses it. The conditions that raise a warning are checked by the caller, which creates it with
+//! [`WarningKind::warn`].
 
 use std::fmt::Write as _;
 
@@ -12,18 +11,18 @@ use crate::status::Warning;
 /// One kind of warning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WarningKind {
-    /// The stable word for it.
+    /// The stable code.
     pub code: &'static str,
-    /// What is the matter, in general; a warning says it with names and figures.
+    /// A general description. Each warning's message adds names and measurements.
     pub sentence: &'static str,
-    /// Why that matters.
+    /// Its impact.
     pub why: &'static str,
-    /// The command that mends it, or looks deeper.
+    /// A command that fixes or diagnoses it.
     pub command: &'static str,
 }
 
 impl WarningKind {
-    /// A warning of this kind: `message` says what is the matter this time.
+    /// Creates a warning of this kind. `message` describes this occurrence.
     #[must_use]
     pub fn warn(&self, message: impl Into<String>) -> Warning {
         Warning {
@@ -34,14 +33,14 @@ impl WarningKind {
         }
     }
 
-    /// Its place in [`ALL`]: the lower, the more urgent.
+    /// Its index in [`ALL`]. Lower is more urgent.
     #[must_use]
     pub fn place(&self) -> usize {
         place(self.code)
     }
 }
 
-/// The place of a code in [`ALL`]; behind all of them for one that this version does not know.
+/// Returns the index of a code in [`ALL`]. Unknown codes sort last.
 #[must_use]
 pub fn place(code: &str) -> usize {
     ALL.iter().position(|kind| kind.code == code).unwrap_or(ALL.len())
@@ -185,7 +184,7 @@ warnings! {
         "starling history DOC";
 }
 
-/// The document: `docs/warnings.md`.
+/// Generates `docs/warnings.md`.
 #[must_use]
 pub fn reference() -> String {
     let mut text = String::from(

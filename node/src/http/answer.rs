@@ -1,4 +1,4 @@
-//! Between requests and handlers: what comes in becomes typed or a problem, what goes out is JSON.
+//! Extractors that turn a request into typed values or a problem, and JSON responses.
 
 use std::time::Duration;
 
@@ -16,16 +16,16 @@ use starling_api::{Code, Problem, problem::PROBLEM_MEDIA_TYPE};
 use super::limits::{BODY_BYTES_MAX, BODY_TIME_MAX, DRAIN_BYTES_MAX, DRAIN_TIME_MAX};
 use crate::service::{Service, ServiceError, refused};
 
-/// What a busy node tells a client to wait, in seconds.
+/// `Retry-After` for a busy node, in seconds.
 const RETRY_BUSY: HeaderValue = HeaderValue::from_static("1");
-/// The same where there is no room: somebody has to make some first.
+/// `Retry-After` for a full disk or quota, in seconds. It is longer because an operator must free space first.
 const RETRY_FULL: HeaderValue = HeaderValue::from_static("60");
 
-/// What `PATCH` takes, for whoever sent something else (RFC 5789, section 3.1).
+/// The media types that `PATCH` accepts, sent with status 415 (RFC 5789, section 3.1).
 const ACCEPT_PATCH: HeaderValue =
     HeaderValue::from_static("application/merge-patch+json, application/json-patch+json");
 
-/// The service as this request's caller may use it. The listener puts it into the request.
+/// Extracts the service scoped to this request's caller. The listener adds it to the request.
 impl<S: Send + Sync> FromRequestParts<S> for Service {
     type Rejection = ServiceError;
 
@@ -38,7 +38,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Service {
 impl IntoResponse for ServiceError {
     fn into_response(self) -> Response {
         let status = StatusCode::from_u16(self.0.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-        // A problem holds texts and numbers only, and such a thing always has a JSON form.
+        // A problem contains only strings and numbers, so serialisation cannot fail.
         let body = serde_json::to_vec(&*self.0).unwrap_or_default();
         let mut response = (status, body).into_response();
         let headers = response.headers_mut();
@@ -64,13 +64,13 @@ impl IntoResponse for ServiceError {
     }
 }
 
-/// A JSON answer.
+/// A JSON response.
 pub(super) struct Answer<T>(pub(super) StatusCode, pub(super) T);
 
-/// What a JSON handler returns.
+/// The return type of a JSON handler.
 pub(super) type Answered<T> = Result<Answer<T>, ServiceError>;
 
-/// A JSON answer with status 200.
+/// A JSON response with status 200.
 pub(super) fn ok<T>(value: T) -> Answer<T> {
     Answer(StatusCode::OK, value)
 }
@@ -85,7 +85,7 @@ impl<T: Serialize> IntoResponse for Answer<T> {
     }
 }
 
-/// An answer that is JSON text already.
+/// A response whose body is already JSON text.
 pub(super) fn json(status: StatusCode, text: impl Into<Body>) -> Response {
     (status, [(header::CONTENT_TYPE, "application/json")], text.into()).into_response()
 }
@@ -104,7 +104,7 @@ impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Names<T
     }
 }
 
-/// The query, of which every member must be known.
+/// The query parameters. Unknown parameters are rejected.
 pub(super) struct Asked<T>(pub(super) T);
 
 impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Asked<T> {
@@ -118,7 +118,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Asked<T> {
     }
 }
 
-/// A whole body, within its bounds of length and time.
+/// A complete request body, read within the size limit and timeout.
 pub(super) struct Whole(pub(super) Bytes);
 
 impl<S: Send + Sync> FromRequest<S> for Whole {
@@ -136,8 +136,8 @@ impl<S: Send + Sync> FromRequest<S> for Whole {
     }
 }
 
-/// Reads and drops what follows of a body that is refused, within bounds: a client that is still sending
-/// when the connection closes would lose the answer.
+/// Discards the rest of a rejected body, up to a limit. A client that is still sending when the connection closes would
+/// lose the response.
 async fn drain(body: Body) {
     let rest = async {
         let mut stream = body.into_data_stream();
@@ -149,11 +149,11 @@ async fn drain(body: Body) {
             }
         }
     };
-    // A client that stops sending waits for the answer.
+    // A client that has stopped sending is waiting for the response.
     tokio::time::timeout(DRAIN_TIME_MAX, rest).await.ok();
 }
 
-/// A whole body; past `bytes_max` nothing of it is kept, and what is left is read to be dropped.
+/// Reads a whole body. Returns `None` as soon as it exceeds `bytes_max`, leaving the rest to be drained.
 async fn gather(body: &mut Body, bytes_max: usize) -> Result<Option<Bytes>, axum::Error> {
     let mut whole = Vec::new();
     while let Some(frame) = body.frame().await {
@@ -177,7 +177,7 @@ async fn read_whole(request: Request, bytes_max: usize, time_max: Duration) -> R
     };
     let announced = request.headers().get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok());
     if announced.and_then(|text| text.parse::<u64>().ok()).is_some_and(|length| length > bytes_max as u64) {
-        // Whoever asked first whether to send the body has sent nothing, and is not told to.
+        // A client that sent `Expect` has not sent the body yet. Draining would prompt it to.
         if !request.headers().contains_key(header::EXPECT) {
             drain(request.into_body()).await;
         }
@@ -198,7 +198,7 @@ async fn read_whole(request: Request, bytes_max: usize, time_max: Duration) -> R
     }
 }
 
-/// A body of one known shape.
+/// A JSON body, deserialised as `T`.
 pub(super) struct Shaped<T>(pub(super) T);
 
 impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Shaped<T> {
@@ -210,7 +210,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Shaped<T> {
     }
 }
 
-/// Reads JSON of a known shape; nothing counts as an empty object.
+/// Deserialises JSON. An empty body counts as an empty object.
 fn shaped<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ServiceError> {
     let text = if bytes.is_empty() { b"{}" } else { bytes };
     serde_json::from_slice(text).map_err(|error| {
@@ -219,7 +219,7 @@ fn shaped<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ServiceError> {
     })
 }
 
-/// The text of a header that may stand once; nothing where it is absent.
+/// Returns the value of a header that may appear only once, or `None` if it is absent.
 pub(super) fn header_text(parts: &Parts, name: &HeaderName) -> Result<Option<String>, ServiceError> {
     let mut values = parts.headers.get_all(name).iter();
     let Some(value) = values.next() else {
@@ -232,7 +232,7 @@ pub(super) fn header_text(parts: &Parts, name: &HeaderName) -> Result<Option<Str
     }
 }
 
-/// The text of a header that holds a list: its lines are one (RFC 9110, section 5.3). Nothing where it is absent.
+/// Returns a list header with its lines joined (RFC 9110, section 5.3), or `None` if it is absent.
 pub(super) fn header_list(parts: &Parts, name: &HeaderName) -> Result<Option<String>, ServiceError> {
     let lines: Result<Vec<&str>, _> = parts.headers.get_all(name).iter().map(HeaderValue::to_str).collect();
     let lines =

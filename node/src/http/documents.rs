@@ -1,4 +1,4 @@
-//! Documents: listed and read.
+//! Routes that list and read documents.
 
 use axum::{
     http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header, request::Parts},
@@ -41,7 +41,7 @@ pub(super) async fn read(
     }
     let is_whole = query.at.is_none() && query.pointer.is_none();
     if is_whole {
-        // Its heads are known without building it, and there is nothing else that might not be found.
+        // The heads are known without building the document, and there is no version or pointer that could be missing.
         let heads = service.heads(&space, &name)?;
         if let Some(answer) = judged_by_tag(&parts, &heads)? {
             return Ok(answer);
@@ -65,7 +65,7 @@ pub(super) async fn read(
     Ok(response)
 }
 
-/// What is answered instead of a value that was found, where the client named entity tags (RFC 9110, section 13.2).
+/// Evaluates If-Match and If-None-Match (RFC 9110, section 13.2). Returns the 304 response if it replaces the value.
 fn judged_by_tag(parts: &Parts, heads: &[ChangeHash]) -> Result<Option<Response>, ServiceError> {
     let tag = EntityTag::of(heads);
     if !input::lets_pass(parts, tag)? {
@@ -78,8 +78,7 @@ fn judged_by_tag(parts: &Parts, heads: &[ChangeHash]) -> Result<Option<Response>
     Ok(is_known.then(|| (StatusCode::NOT_MODIFIED, heads_headers(heads)).into_response()))
 }
 
-/// The heads, unless they are too many, and the tag that follows from them. Both are hex digits, which any header may
-/// hold.
+/// Builds the `ETag` header and, unless there are too many heads, the heads header. Hex digits are valid in any header.
 pub(super) fn heads_headers(heads: &[ChangeHash]) -> HeaderMap {
     let tag = format!("\"{}\"", EntityTag::of(heads));
     let heads = report::heads(heads).to_string();

@@ -1,4 +1,4 @@
-//! How the TCP listener is protected, and its TLS certificate.
+//! Protection of the TCP listener, and its TLS certificate.
 
 use std::{
     io,

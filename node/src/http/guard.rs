@@ -1,4 +1,4 @@
-//! What every request passes: where it comes from, how many there are, what is counted and logged.
+//! Middleware for every request: origin checks, concurrency limits, metrics and logging.
 
 use std::{net::IpAddr, panic::AssertUnwindSafe, sync::Arc, time::Instant};
 
@@ -18,7 +18,7 @@ use crate::{
     service::{ServiceError, refused},
 };
 
-/// What counts and bounds requests.
+/// The request limiter and metrics of one listener.
 #[derive(Clone)]
 pub(super) struct Guard {
     metrics: Metrics,
@@ -30,7 +30,7 @@ impl Guard {
         Self { metrics, requests: Arc::new(Semaphore::new(REQUESTS_MAX)) }
     }
 
-    /// Room for one more request, until it is dropped.
+    /// Acquires a request slot, which is held until the permit is dropped.
     fn room(&self, request: &Request) -> Result<OwnedSemaphorePermit, ServiceError> {
         if request.extensions().get::<Crowded>().is_some() {
             return Err(refused(
@@ -44,12 +44,11 @@ impl Guard {
     }
 }
 
-/// Marks the requests of a connection above the bound.
+/// Marks requests on a connection that exceeds the connection limit.
 #[derive(Clone, Copy)]
 pub(super) struct Crowded;
 
-/// Bounds, counts and logs one request. A handler that panics answers with a problem; its request is
-/// lost, the node lives on.
+/// Limits, counts and logs one request. A panic in the handler becomes a problem response and fails only that request.
 pub(super) async fn watch_over(State(guard): State<Guard>, request: Request, next: Next) -> Response {
     let started = Instant::now();
     let matched = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
@@ -69,7 +68,7 @@ pub(super) async fn watch_over(State(guard): State<Guard>, request: Request, nex
     guard.metrics.http_request(route, status);
     let micros = u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX);
     match response.extensions().get::<Problem>() {
-        // A failed probe is an answer, and no sign of overload.
+        // A failed readiness probe is a normal response and does not indicate overload.
         Some(problem) if route == route::READY => {
             tracing::debug!(event = "request_answered", %method, route, status, micros, detail = problem.detail, "not ready");
         }
@@ -92,13 +91,13 @@ pub(super) async fn watch_over(State(guard): State<Guard>, request: Request, nex
     response
 }
 
-/// The pattern as the program spells it: what a client sends never becomes a label.
+/// Returns the route's static pattern, so that client input never becomes a metric label.
 fn known_route(matched: Option<&str>) -> &'static str {
     route::ALL.iter().find(|known| Some(**known) == matched).copied().unwrap_or("other")
 }
 
-/// Refuses what a web page may have sent: on loopback TCP a browser can reach us, and no page of
-/// another origin may read or write here, also none that another port of this machine serves.
+/// Rejects cross-origin requests from web pages. A browser can reach loopback TCP, and no page of another origin may
+/// use the API, even one served from another local port.
 pub(super) async fn keep_web_pages_out(request: Request, next: Next) -> Response {
     match judge_origin(request.uri(), request.headers()) {
         Ok(()) => next.run(request).await,
@@ -106,12 +105,12 @@ pub(super) async fn keep_web_pages_out(request: Request, next: Next) -> Response
     }
 }
 
-/// In which relation the page that asks stands to what it asks (W3C Fetch Metadata).
+/// The relation between the requesting page's origin and the target (W3C Fetch Metadata).
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
 fn judge_origin(uri: &Uri, headers: &HeaderMap) -> Result<(), ServiceError> {
     let text = |name| headers.get(name).map(|value: &header::HeaderValue| value.to_str().unwrap_or_default());
-    // A page whose own name was made to resolve to loopback (DNS rebinding) gives itself away here.
+    // Checking the host defeats DNS rebinding, in which a page's own name resolves to loopback.
     let host = uri.authority().map(axum::http::uri::Authority::as_str).or_else(|| text(header::HOST));
     if !host.is_some_and(is_loopback) {
         let said = host.unwrap_or("nothing");
@@ -124,14 +123,14 @@ fn judge_origin(uri: &Uri, headers: &HeaderMap) -> Result<(), ServiceError> {
             return Err(refused(Code::ForeignOrigin, format!("pages of {origin:?} may not use this API")));
         }
     }
-    // What a page only embeds or leads to comes without an origin, but says this.
+    // Embedded resources and navigations have no Origin header, but do have this one.
     if let Some(site @ ("cross-site" | "same-site")) = text(SEC_FETCH_SITE) {
         return Err(refused(Code::ForeignOrigin, format!("a {site} page may not use this API")));
     }
     Ok(())
 }
 
-/// Whether `HOST` or `HOST:PORT` is this machine's loopback.
+/// Returns true if `HOST` or `HOST:PORT` is a loopback name or address.
 fn is_loopback(authority: &str) -> bool {
     let (host, port) = match authority.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         Some((host, "")) => (host, None),

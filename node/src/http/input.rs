@@ -1,4 +1,4 @@
-//! From the texts of a request to what the core is asked: names, heads, conditions; and what is wrong with a body.
+//! Parses heads, preconditions and request IDs for the core, and maps body errors to problems.
 
 use axum::http::{HeaderName, header, request::Parts};
 use starling_api::{
@@ -18,7 +18,7 @@ use crate::service::{ServiceError, refused};
 /// Hex digits of an entity tag.
 const TAG_HEX_LENGTH: usize = 32;
 
-/// Comma separated heads, sorted; nothing where the text is absent.
+/// Parses and sorts comma-separated heads. Returns `None` if the text is absent.
 pub(super) fn heads(text: Option<&str>) -> Result<Option<Vec<ChangeHash>>, ServiceError> {
     let Some(text) = text else { return Ok(None) };
     let heads: starling_api::Heads =
@@ -27,7 +27,7 @@ pub(super) fn heads(text: Option<&str>) -> Result<Option<Vec<ChangeHash>>, Servi
     parsed.map(Some).map_err(|error: starling_crdt::id::IdError| refused(Code::BadHeads, error.to_string()))
 }
 
-/// What a body asks for nothing that can be done with, as a problem.
+/// Converts a body error to a problem.
 pub(super) fn wrong_body(error: BodyError) -> ServiceError {
     let code = match &error {
         BodyError::Json(error) => json_code(&error.kind),
@@ -64,7 +64,7 @@ fn json_code(kind: &JsonErrorKind) -> Code {
     }
 }
 
-/// Only a whole document has a base it was derived from.
+/// Rejects `base`, which applies only to a put of a whole document.
 pub(super) fn without_base(query: &WriteQuery) -> Result<(), ServiceError> {
     match query.base {
         None => Ok(()),
@@ -75,7 +75,7 @@ pub(super) fn without_base(query: &WriteQuery) -> Result<(), ServiceError> {
     }
 }
 
-/// What must hold of the document for a write to happen: If-Match, If-None-Match and `if_heads`.
+/// Parses a write's precondition from If-Match, If-None-Match and `if_heads`.
 pub(super) fn condition(parts: &Parts, query: &WriteQuery) -> Result<Condition, ServiceError> {
     let mut condition = Condition { heads: heads(query.if_heads.as_deref())?, ..Condition::default() };
     match header_list(parts, &header::IF_MATCH)?.as_deref().map(str::trim) {
@@ -94,19 +94,18 @@ pub(super) fn condition(parts: &Parts, query: &WriteQuery) -> Result<Condition, 
     Ok(condition)
 }
 
-/// The tags of an If-Match header that could be ours. A weak or foreign tag never matches.
+/// Parses the tags of an If-Match header, skipping weak and foreign ones, which never match.
 fn strong_tags(text: &str) -> Vec<EntityTag> {
     text.split(',').filter_map(|tag| tag_of(tag.trim())).collect()
 }
 
-/// Whether an If-Match header lets what has this tag be read. The comparison is the strong one (RFC 9110, 13.1.1).
+/// Returns true if If-Match is absent or matches `tag`, by strong comparison (RFC 9110, 13.1.1).
 pub(super) fn lets_pass(parts: &Parts, tag: EntityTag) -> Result<bool, ServiceError> {
     let Some(text) = header_list(parts, &header::IF_MATCH)? else { return Ok(true) };
     Ok(text.trim() == "*" || strong_tags(&text).contains(&tag))
 }
 
-/// Whether an If-None-Match header names this tag, or any. The comparison is the weak one (RFC 9110,
-/// 13.1.2).
+/// Returns true if If-None-Match is `*` or contains `tag`, by weak comparison (RFC 9110, 13.1.2).
 pub(super) fn names_tag(parts: &Parts, tag: EntityTag) -> Result<bool, ServiceError> {
     let Some(text) = header_list(parts, &header::IF_NONE_MATCH)? else { return Ok(false) };
     let names = |part: &str| tag_of(part.strip_prefix("W/").unwrap_or(part)) == Some(tag);
@@ -121,7 +120,7 @@ fn tag_of(quoted: &str) -> Option<EntityTag> {
     u128::from_str_radix(text, 16).ok().map(|number| EntityTag(number.to_be_bytes()))
 }
 
-/// The id that makes a write safe to send again.
+/// Returns the `Idempotency-Key`, which makes a write safe to resend.
 pub(super) fn request_id(parts: &Parts) -> Result<Option<String>, ServiceError> {
     let id = header_text(parts, &HeaderName::from_static(IDEMPOTENCY_HEADER))?;
     match id {

@@ -1,8 +1,8 @@
-//! The sockets of the API: a Unix socket, and TCP where it is wanted.
+//! The API's listeners: a Unix socket, and optionally TCP.
 //!
-//! It promises that nobody but the owner (and the group, where one is named) can ever connect to the
-//! Unix socket, that the group gets no further in the data directory than to it, that a socket somebody listens on is never taken away, and that the file goes when the
-//! listener does.
+//! Only the owner, and the group if one is configured, can ever connect to the Unix socket. The group can access
+//! nothing else in the data directory. A socket that another process listens on is never removed. The socket file is
+//! removed when its listener is dropped.
 
 use std::{
     fs, io,
@@ -13,33 +13,33 @@ use std::{
 
 use tokio::net::{TcpListener, UnixListener, UnixSocket, UnixStream};
 
-/// Connections the kernel keeps for us until they are accepted.
+/// Length of the kernel's accept queue.
 const BACKLOG: u32 = 1_024;
 
-/// The bit of a directory's mode that lets everybody pass.
+/// Mode bit that lets all users traverse a directory.
 const ALL_PASS: u32 = 0o001;
-/// The group may pass it.
+/// Mode bit that lets the group traverse a directory.
 const GROUP_PASSES: u32 = 0o010;
 
 const GROUP_FILE: &str = "/etc/group";
 
-/// Why the API has no socket.
+/// An error from binding an API listener.
 #[derive(Debug, thiserror::Error)]
 pub enum ListenError {
-    /// Something answers at the socket already.
+    /// Another process is listening on the socket.
     #[error("another process serves the API at {}; stop it, or choose another --data-dir", .0.display())]
     SocketInUse(PathBuf),
-    /// A file that is no socket is in the way.
+    /// The path exists and is not a socket.
     #[error("{} exists and is not a socket; move it, or choose another --api-socket", .0.display())]
     NotASocket(PathBuf),
-    /// The Unix socket cannot be made.
+    /// The Unix socket cannot be created.
     #[error("cannot {action} the API socket {}", path.display())]
     Socket {
-        /// What was tried.
+        /// The operation that failed.
         action: &'static str,
         /// The socket.
         path: PathBuf,
-        /// What the operating system said.
+        /// The operating system's error.
         source: io::Error,
     },
     /// The group cannot reach the Unix socket.
@@ -47,7 +47,7 @@ pub enum ListenError {
     Directory {
         /// The data directory.
         path: PathBuf,
-        /// What the operating system said.
+        /// The operating system's error.
         source: io::Error,
     },
     /// The group is not known on this host.
@@ -58,12 +58,12 @@ pub enum ListenError {
     /// The TCP port is taken.
     #[error("{0} is already in use; choose another port with --http")]
     PortInUse(SocketAddr),
-    /// The TCP address cannot be listened at.
+    /// The TCP address cannot be bound.
     #[error("cannot listen on {address}")]
     Tcp {
         /// The address.
         address: SocketAddr,
-        /// What the operating system said.
+        /// The operating system's error.
         source: io::Error,
     },
 }
@@ -72,14 +72,14 @@ pub enum ListenError {
 pub(super) struct OwnSocket {
     pub(super) listener: UnixListener,
     path: PathBuf,
-    /// Device and inode of the file we made: another process may have put its own there since.
+    /// Device and inode of the file that was created. Another process may have replaced it since.
     file: Option<(u64, u64)>,
 }
 
 impl Drop for OwnSocket {
     fn drop(&mut self) {
         if self.file.is_some() && self.file == file_at(&self.path) {
-            // Nothing is lost when it stays: the next start finds that nobody listens.
+            // Failure is harmless: the next start detects the stale socket.
             let _ = fs::remove_file(&self.path);
         }
     }
@@ -89,7 +89,7 @@ fn file_at(path: &Path) -> Option<(u64, u64)> {
     fs::symlink_metadata(path).ok().map(|metadata| (metadata.dev(), metadata.ino()))
 }
 
-/// Makes the API's Unix socket, with mode 0600, or 0660 for a group.
+/// Creates the API's Unix socket, with mode 0600, or 0660 for a group.
 pub(super) async fn unix(path: &Path, group: Option<&str>) -> Result<OwnSocket, ListenError> {
     let group = group.map(group_number).transpose()?;
     remove_stale(path).await?;
@@ -97,7 +97,7 @@ pub(super) async fn unix(path: &Path, group: Option<&str>) -> Result<OwnSocket, 
     let socket = UnixSocket::new_stream().map_err(failed("make"))?;
     socket.bind(path).map_err(failed("bind"))?;
     let file = file_at(path);
-    // The kernel refuses every connection until `listen`, so nobody slips in before the mode is right.
+    // The kernel refuses connections until `listen`, so no client can connect before the mode is set.
     if let Some(group) = group {
         chown(path, None, Some(group)).map_err(failed("set the group of"))?;
     }
@@ -107,8 +107,8 @@ pub(super) async fn unix(path: &Path, group: Option<&str>) -> Result<OwnSocket, 
     Ok(OwnSocket { listener, path: path.to_owned(), file })
 }
 
-/// Lets a group through a data directory to the socket in it: its members may pass, but not list, and the files there
-/// stay their owner's alone.
+/// Lets a group traverse the data directory to reach the socket. The group cannot list the directory, and its files
+/// stay private to their owner.
 pub(super) fn let_through(directory: &Path, group: &str) -> Result<(), ListenError> {
     let group = group_number(group)?;
     let failed = |source| ListenError::Directory { path: directory.to_owned(), source };
@@ -117,7 +117,7 @@ pub(super) fn let_through(directory: &Path, group: &str) -> Result<(), ListenErr
     if mode & ALL_PASS != 0 {
         return Ok(());
     }
-    // Until now the directory kept everybody out, whatever the modes of its files.
+    // The directory's mode has protected these files so far. Restrict their own modes before opening it.
     for entry in fs::read_dir(directory).map_err(failed)? {
         let entry = entry.map_err(failed)?;
         let found = entry.metadata().map_err(failed)?;
@@ -130,7 +130,8 @@ pub(super) fn let_through(directory: &Path, group: &str) -> Result<(), ListenErr
             tracing::warn!(event = "file_open_to_group", path = %path.display(), %error, "the group of the API socket can open a file");
         }
     }
-    // Whoever may use a directory of this group need not be its owner, who alone could change it.
+    // Skip the change if the group already has access: this process may not own the directory, and only the owner can
+    // change it.
     if found.gid() == group && mode & GROUP_PASSES != 0 {
         return Ok(());
     }
@@ -138,7 +139,7 @@ pub(super) fn let_through(directory: &Path, group: &str) -> Result<(), ListenErr
     fs::set_permissions(directory, fs::Permissions::from_mode(mode & 0o700 | GROUP_PASSES)).map_err(failed)
 }
 
-/// Removes a socket at which nobody listens any more.
+/// Removes a socket that no process listens on.
 async fn remove_stale(path: &Path) -> Result<(), ListenError> {
     let failed = |action| move |source| ListenError::Socket { action, path: path.to_owned(), source };
     match fs::symlink_metadata(path) {
@@ -158,12 +159,12 @@ async fn remove_stale(path: &Path) -> Result<(), ListenError> {
     }
 }
 
-/// Why a group cannot be given the socket; nothing where it is known on this host.
+/// Returns an error message if the group is unknown on this host.
 pub(super) fn group_fault(group: &str) -> Option<String> {
     group_number(group).err().map(|error| error.to_string())
 }
 
-/// The number of a group, by number or by its name in `/etc/group`.
+/// Resolves a group ID from a number or from a name in `/etc/group`.
 fn group_number(group: &str) -> Result<u32, ListenError> {
     let unknown = || ListenError::UnknownGroup(group.to_owned());
     if let Ok(number) = group.parse() {
@@ -181,7 +182,7 @@ fn number_in(groups: &str, name: &str) -> Option<u32> {
     })
 }
 
-/// Listens at a TCP address.
+/// Binds a TCP listener.
 pub(super) async fn tcp(address: SocketAddr) -> Result<TcpListener, ListenError> {
     TcpListener::bind(address).await.map_err(|source| match source.kind() {
         io::ErrorKind::AddrInUse => ListenError::PortInUse(address),
@@ -269,7 +270,7 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("api.sock");
         let own = unix(&path, None).await.expect("a socket");
-        // Both stand at once, so that the second cannot be given the first one's inode.
+        // Both files exist at once, so the second cannot reuse the first one's inode.
         let other = directory.path().join("other.sock");
         let _theirs = std::os::unix::net::UnixListener::bind(&other).expect("a socket");
         fs::rename(&other, &path).expect("a rename");

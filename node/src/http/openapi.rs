@@ -1,8 +1,7 @@
-//! The API described by itself: an OpenAPI 3.1 document, made from one table of operations and the types
-//! that requests and answers are read into and written from.
+//! The OpenAPI 3.1 document, generated from a table of operations and the request and response types.
 //!
-//! Promises: every route of the router and every code of a refusal is in it; tests compare. Leaves out:
-//! what operations mean beyond a sentence, which `docs/api.md` says.
+//! Tests check that it contains every route and every problem code. Each operation has only a one-sentence summary; the
+//! details are in `docs/api.md`.
 
 mod operations;
 
@@ -15,7 +14,7 @@ use starling_api::{Code, Problem, problem::PROBLEM_MEDIA_TYPE};
 
 use super::answer::Answer;
 
-/// Where OpenAPI keeps schemas that are used more than once.
+/// Location of shared schemas in an OpenAPI document.
 const SCHEMAS: &str = "/components/schemas";
 
 pub(super) async fn serve() -> Answer<Value> {
@@ -56,11 +55,11 @@ pub(super) fn document() -> Value {
     })
 }
 
-/// The form of a body.
+/// The media type of a body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Media {
     Json,
-    /// A schema is that of one line.
+    /// The schema describes one line.
     Ndjson,
     EventStream,
     Text,
@@ -121,7 +120,7 @@ impl Writer {
         self.paths.entry(path).or_default().insert(method.to_owned(), value);
     }
 
-    /// The members of a query, each a parameter.
+    /// Converts the fields of a query type to parameters.
     fn query<T: JsonSchema>(&mut self) -> Vec<Value> {
         let schema = T::json_schema(&mut self.schemas).to_value();
         let required = |name: &String| {
@@ -219,7 +218,7 @@ impl Operation {
     }
 }
 
-/// What any request may meet. The two foreign ones on TCP only.
+/// Codes that any request can return. The two `Foreign` codes occur only on TCP.
 const EVERYWHERE: &[Code] = &[Code::ForeignOrigin, Code::ForeignHost, Code::NotAllowed, Code::Internal];
 
 fn by_status(codes: &[Code]) -> BTreeMap<u16, Vec<Code>> {
@@ -247,7 +246,7 @@ other => (other, "A part of the path."),
     })
 }
 
-/// Absent means absent: no answer and no request has `null` where a member may be left out.
+/// Removes `null` from the schemas. Optional fields are omitted in requests and responses, never `null`.
 fn without_null(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(without_null),

@@ -1,4 +1,4 @@
-//! Documents through time: who changed what, when by their own word, and what was hidden.
+//! Routes for history, blame, diffs, conflicts, quarantine and forks.
 
 use starling_api::{
     document::ConflictList,

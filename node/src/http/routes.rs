@@ -1,4 +1,4 @@
-//! Which path leads where. The patterns are those the client fills in.
+//! The routing table. It uses the same patterns as the client.
 
 use axum::{
     Router,
@@ -15,7 +15,7 @@ pub(super) fn routes() -> Router {
     table().into_iter().fold(Router::new(), |router, (path, methods)| router.route(path, methods))
 }
 
-/// The routes of the monitoring listener, which anybody may call. They reveal no names or data.
+/// The routes of the monitoring listener, which need no authentication. They reveal no names or data.
 pub(super) fn monitoring() -> Router {
     Router::new()
         .route(route::HEALTH, get(status::health))
@@ -23,7 +23,7 @@ pub(super) fn monitoring() -> Router {
         .route(route::METRICS, get(status::metrics))
 }
 
-/// The routes, as a list that a test can compare with what is described.
+/// The routes, as a list that a test can compare with the client's.
 fn table() -> Vec<(&'static str, MethodRouter)> {
     vec![
         (route::STATUS, get(status::status)),

@@ -1,4 +1,4 @@
-//! From listeners to requests: connections are bounded in number and patience, and end with the node.
+//! The accept loop, with connection limits, timeouts and graceful shutdown.
 
 use std::{io, pin::pin, sync::Arc};
 
@@ -29,7 +29,7 @@ use super::{
 };
 use crate::shutdown::Shutdown;
 
-/// Completes an accepted connection. It runs in the connection's task, so that a slow client delays nobody else.
+/// Completes an accepted connection. It runs in the connection's task, so that a slow client does not delay others.
 pub(super) type Handshake<S> = BoxFuture<'static, io::Result<S>>;
 
 /// One kind of listener.
@@ -52,14 +52,14 @@ impl Listener for TcpListener {
 
     async fn accept(&self) -> io::Result<Handshake<Self::Stream>> {
         let (stream, _) = Self::accept(self).await?;
-        // An answer is one write; waiting to fill a packet only delays it.
+        // A response is a single write, so Nagle's algorithm would only delay it.
         stream.set_nodelay(true)?;
         Ok(future::ok(stream).boxed())
     }
 }
 
-/// Serves until somebody asks to stop, then gives requests in progress a little time. Whoever comes above the
-/// bound is served one request, of which the guard answers health and figures only.
+/// Serves until shutdown is requested, then gives requests in progress a grace period. A connection above the limit
+/// gets one request, which the guard rejects unless it is for health or metrics.
 pub(super) async fn serve<L: Listener>(listener: &L, router: Router, mut shutdown: Shutdown) {
     let (places, crowded) =
         (Arc::new(Semaphore::new(CONNECTIONS_MAX)), Arc::new(Semaphore::new(CROWDED_MAX)));
@@ -71,7 +71,7 @@ pub(super) async fn serve<L: Listener>(listener: &L, router: Router, mut shutdow
     let mut tasks = JoinSet::new();
     loop {
         let next = async {
-            // Had before there is a client, since nobody who was accepted may be forgotten while waiting for it.
+            // Acquire the permit before accepting: cancellation during this wait must not drop an accepted client.
             let spare = crowded.clone().acquire_owned().await;
             (listener.accept().await, spare)
         };
@@ -92,7 +92,7 @@ pub(super) async fn serve<L: Listener>(listener: &L, router: Router, mut shutdow
                     let connection =
                         connection(one_request.clone(), stream, refusing.clone(), shutdown.clone());
                     tasks.spawn(async move {
-                        // Whoever has not asked by then is not told.
+                        // A client that has sent no request by then gets no response.
                         timeout(CROWDED_TIME_MAX, connection).await.ok();
                         drop(spare);
                     });
@@ -108,7 +108,7 @@ pub(super) async fn serve<L: Listener>(listener: &L, router: Router, mut shutdow
     finish(tasks).await;
 }
 
-/// Gives what is open a little time to end.
+/// Waits for open connections to finish, up to the grace period.
 async fn finish(mut tasks: JoinSet<()>) {
     let all_ended = async { while tasks.join_next().await.is_some() {} };
     if timeout(STOP_TIME_MAX, all_ended).await.is_err() {
@@ -152,7 +152,7 @@ async fn connection<S>(
         }
     };
     if let Err(error) = outcome {
-        // Clients break connections all the time; it matters to whoever looks for a cause.
+        // Clients often break connections, so log this only for debugging.
         tracing::debug!(event = "api_connection_ended", %error, "an API connection ended early");
     }
 }

@@ -19,7 +19,7 @@ use crate::{
     shutdown::{self, ShutdownTrigger},
 };
 
-/// Far above what any of these needs; passing it is a failure, not a pace.
+/// Far longer than any test needs. Reaching it is a failure.
 const DEADLINE: Duration = Duration::from_secs(20);
 
 struct Running {
@@ -193,7 +193,7 @@ async fn whoever_sends_all_of_a_body_over_the_limit_before_reading_is_told_why()
         Answer(axum::http::StatusCode::OK, bytes.len())
     }
     let running = run(Router::new().route("/swallow", post(swallow))).await;
-    // Far more than the socket holds, announced and in chunks.
+    // Far more than the socket buffers, sent once with Content-Length and once chunked.
     let body = vec![b'x'; 8 * limits::BODY_BYTES_MAX];
     let announced = format!("POST /swallow HTTP/1.1\r\nHost: x\r\nContent-Length: {}\r\n\r\n", body.len());
     let chunked = format!(

@@ -54,8 +54,8 @@ fn position_header(position: Position) -> Result<HeaderValue, ServiceError> {
     HeaderValue::try_from(position.to_string()).map_err(|error| refused(Code::Internal, error.to_string()))
 }
 
-/// Where the watch began, as an id without data: a client keeps it, tells nobody (WHATWG HTML, section 9.2.6), and
-/// comes back with it when the connection breaks before the first event.
+/// Encodes the starting position as an ID without data. A client stores it without dispatching an event (WHATWG HTML,
+/// section 9.2.6), and resumes from it if the connection breaks before the first event.
 fn beginning(began: Position) -> Bytes {
     format!("id: {began}\n\n").into()
 }

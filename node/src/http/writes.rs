@@ -1,4 +1,4 @@
-//! Writes to one document: put, patched, deleted, operated on.
+//! Routes that put, patch, delete or apply an operation to one document.
 
 use axum::{
     http::{StatusCode, header, request::Parts},
@@ -133,18 +133,18 @@ async fn write(
     Ok((headers, Answer(status, answer)).into_response())
 }
 
-/// Whether the request can apply to an expiring entry, which has no heads to compare or confirm.
+/// Returns true if the request can apply to an expiring entry, which has no heads to compare or confirm.
 fn is_plain(query: &WriteQuery, parts: &Parts) -> Result<bool, ServiceError> {
     Ok(*query == WriteQuery::default() && input::condition(parts, query)? == Condition::default())
 }
 
-/// Whether the document may hold more after the write than its client knows: what others wrote since the base. A tag
-/// would say that the client has it, and its next write would take that back.
+/// Returns true if the result may include concurrent changes since the base, which the client has not seen. An entity
+/// tag would imply that it has, and its next write would undo those changes.
 fn may_hold_more(edit: &Edit, condition: &Condition) -> bool {
     matches!(edit, Edit::Put { base, .. } if base.is_some() && *base != condition.heads)
 }
 
-/// What the body of a `PATCH` is.
+/// The format of a `PATCH` body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum PatchKind {
     Merge,

@@ -1,4 +1,4 @@
-//! Who wrote each value of a document.
+//! Blame: the author of each value in a document.
 
 use std::collections::BTreeMap;
 
@@ -19,10 +19,10 @@ use super::{
 };
 
 impl Inspector<'_> {
-    /// One page of a document's values, each with who wrote it.
+    /// Returns one page of a document's values with their authors.
     ///
     /// # Errors
-    /// A problem, when the document, the pointer or the heads are unknown.
+    /// A problem if the document, the pointer or the heads are unknown.
     pub fn blame(&mut self, name: &DocumentName, query: &BlameQuery) -> Inspected<BlamePage> {
         let pointer = query.pointer.as_deref().unwrap_or_default().parse::<Pointer>();
         let pointer = pointer.map_err(|error| problem(Code::BadPointer, error.to_string()))?;
@@ -73,7 +73,7 @@ impl Inspector<'_> {
         Ok(BlamePage { heads, items, next: page.next.map(|next| next as u64) })
     }
 
-    /// Who made the changes named in a page, each checked.
+    /// Returns the authors of the changes in a page, after checking their signatures.
     fn writers(
         &self,
         document: &Document,

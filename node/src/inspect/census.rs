@@ -1,4 +1,4 @@
-//! Which documents of a space have open conflicts, kept up to date by examining those that changed.
+//! Tracks the documents of a space that have open conflicts, by examining those that changed.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Instant;
@@ -11,7 +11,7 @@ use super::{Inspected, Inspector, PAGE_DOCUMENTS_MAX, unread};
 /// Bytes of history above which a document is not built only to be counted.
 const UNASKED_BYTES_MAX: u64 = 8 * 1024 * 1024;
 
-/// The count of one space, and how far it has come.
+/// The conflict count of one space, and the progress of its scan.
 #[derive(Default)]
 pub(crate) struct Census {
     conflicted: BTreeSet<DocumentName>,

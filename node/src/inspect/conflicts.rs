@@ -1,4 +1,4 @@
-//! Places where concurrent writes left more than one value, in one document or in all of a space.
+//! Conflicts: locations where concurrent writes left more than one value, in one document or a whole space.
 
 use std::time::Instant;
 
@@ -18,10 +18,10 @@ use super::{
 };
 
 impl Inspector<'_> {
-    /// The conflicts of one document, and the heads at which it holds them.
+    /// Returns the conflicts of one document, and the heads at which they were read.
     ///
     /// # Errors
-    /// A problem, when the document is unknown.
+    /// A problem if the document is unknown.
     pub fn conflicts(&mut self, name: &DocumentName) -> Inspected<(Vec<Conflict>, Vec<ChangeHash>)> {
         let seen = self.look(name, |document, _| {
             let found = document.conflicts().map_err(|error| unreadable(&error))?;
@@ -34,23 +34,23 @@ impl Inspector<'_> {
             return Ok((Vec::new(), heads));
         }
         let mut witness = self.reader.witness(self.space).map_err(|fault| unread(&fault))?;
-        // Whoever is named signed what is shown.
+        // Check that the reported authors signed these changes.
         witness.authors(name, changes).map_err(|error| broken(&error))?;
         let told = found.iter().map(|conflict| self.conflict(conflict, &mut witness));
         Ok((told.collect::<Inspected<_>>()?, heads))
     }
 
-    /// One page of the conflicts of a space's documents, by name.
+    /// Returns one page of the conflicts in a space, sorted by document name.
     ///
     /// # Errors
-    /// A problem of the store.
+    /// A problem if the store fails.
     pub fn space_conflicts(&mut self, query: &ConflictsQuery) -> Inspected<ConflictsPage> {
         let prefix = query.prefix.as_deref().unwrap_or_default();
         let listed = self.reader.list(self.space, prefix, query.after.as_deref(), PAGE_DOCUMENTS_MAX, false);
         let listed = listed.map_err(|fault| unread(&fault))?;
         let (mut items, mut weight, began) = (Vec::new(), 0, Instant::now());
         for (name, _) in listed.documents {
-            // What one process of one host wrote alone has nothing concurrent in it.
+            // A document with a single actor has no concurrent changes.
             if self.reader.actors(self.space, &name).map_err(|fault| unread(&fault))? < 2 {
                 continue;
             }

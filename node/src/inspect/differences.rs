@@ -1,4 +1,4 @@
-//! What differs between two states of a document.
+//! Diffs between two versions of a document.
 
 use starling_api::past::{Diff, DiffQuery, Difference, PatchOp};
 use starling_crdt::{
@@ -9,10 +9,10 @@ use starling_crdt::{
 use super::{Inspected, Inspector, heads_of, moment, plain};
 
 impl Inspector<'_> {
-    /// A JSON Patch from one state of a document to another.
+    /// Returns a JSON Patch from one version of a document to another.
     ///
     /// # Errors
-    /// A problem, when the document or one of the states is unknown.
+    /// A problem if the document or either version is unknown.
     pub fn diff(&mut self, name: &DocumentName, query: &DiffQuery) -> Inspected<Diff> {
         moment::check(&query.from)?;
         query.to.as_deref().map_or(Ok(()), moment::check)?;

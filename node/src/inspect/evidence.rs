@@ -1,4 +1,4 @@
-//! What is kept out of documents, and proven forks.
+//! Quarantined changes and proven forks.
 
 use std::time::Instant;
 
@@ -19,18 +19,18 @@ use super::{
     moment, problem, unread,
 };
 
-/// The word for a change that is not at fault itself.
+/// Code for a change that is quarantined only because a dependency is.
 const RESTS: &str = "rests-on-quarantined";
-/// The word for a change of which a repair of the store lost the reason.
+/// Code for a change whose quarantine reason was lost in a store repair.
 const LOST: &str = "reason-lost";
-/// Between the parts of a cursor through forks: document, actor and number. No name holds it.
+/// Separates the sequence number, actor and document in a fork cursor. Document names cannot contain it.
 const CURSOR_SEPARATOR: char = '\n';
 
 impl Inspector<'_> {
-    /// One page of what is kept out of documents.
+    /// Returns one page of quarantined changes.
     ///
     /// # Errors
-    /// A problem of the store, or of the names in the query; also when there is no document of that name.
+    /// A problem if the store fails, a name in the query is invalid, or the document does not exist.
     pub fn quarantine(&mut self, query: &QuarantineQuery) -> Inspected<QuarantinePage> {
         let doc = query.doc.as_deref().map(name_of).transpose()?;
         let mut after = query.after.as_deref().map(name_of).transpose()?;
@@ -55,7 +55,7 @@ impl Inspector<'_> {
         Ok(page)
     }
 
-    /// That nothing is to be told of a document says something only where there is one.
+    /// Checks that the document exists, so that an unknown name gives an error instead of an empty page.
     fn is_there(&self, document: Option<&DocumentName>) -> Inspected<()> {
         let known = document.map(|name| self.reader.document(self.space, name)).transpose();
         known.map(drop).map_err(|fault| unread(&fault))
@@ -88,10 +88,10 @@ impl Inspector<'_> {
         }
     }
 
-    /// One page of proven forks.
+    /// Returns one page of proven forks.
     ///
     /// # Errors
-    /// As of [`Inspector::quarantine`].
+    /// As for [`Inspector::quarantine`].
     pub fn forks(&mut self, query: &ForksQuery) -> Inspected<ForksPage> {
         let doc = query.doc.as_deref().map(name_of).transpose()?;
         let mut after = query.after.as_deref().map(place).transpose()?;
@@ -141,7 +141,7 @@ impl Inspector<'_> {
     }
 }
 
-/// What to do about an author who signed two changes with one number.
+/// Advice for an author that signed two changes with the same sequence number.
 const FORK_ADVICE: &str = "stop all but one of the processes that use this author's identity; if there is only one, treat its key \
  as compromised and run `starling revoke`";
 

@@ -17,14 +17,13 @@ use super::{
     page_items, plain, problem, unread, unreadable,
 };
 
-/// Between the parts of a cursor through a space: commit, name and change. No name holds it.
+/// Separates the commit, name and change in a space history cursor. Document names cannot contain it.
 const CURSOR_SEPARATOR: char = '\n';
 
-/// Changes of a page that are read at once, each with its bytes, up to a MiB. The fewer, the more often a signature is
-/// checked that covers others, too.
+/// Number of changes read at once, each up to 1 MiB. A smaller value rechecks shared signatures more often.
 const TOLD_AT_ONCE: usize = 128;
 
-/// Which changes are wanted.
+/// The filter and page size of a history query.
 struct Wanted {
     author: Option<BTreeSet<AuthorKey>>,
     since: Option<i64>,
@@ -33,19 +32,19 @@ struct Wanted {
 
 /// The changes of one document that belong to a page.
 struct Part {
-    /// Whether it ends early, at a snapshot.
+    /// True if the part ends early, at a snapshot.
     is_short: bool,
     items: Vec<ChangeItem>,
-    /// The last change of the page, where more follow.
+    /// The last change of the page, if more follow.
     rest_after: Option<ChangeHash>,
     bytes: usize,
 }
 
 impl Inspector<'_> {
-    /// One page of a document's changes, newest first.
+    /// Returns one page of a document's changes, newest first.
     ///
     /// # Errors
-    /// A problem, when the document, the author or the cursor is unknown.
+    /// A problem if the document, the author or the cursor is unknown.
     pub fn history(&mut self, name: &DocumentName, query: &HistoryQuery) -> Inspected<HistoryPage> {
         let wanted = self.wanted(query)?;
         let after = query.after.as_deref().map(cursor).transpose()?;
@@ -53,11 +52,11 @@ impl Inspector<'_> {
         Ok(HistoryPage { items: part.items, next: part.rest_after.map(|hash| hash.to_string()) })
     }
 
-    /// One page of the changes of every document: the document that changed last on this node first, and
-    /// of each the newest change first.
+    /// Returns one page of a space's changes. Documents are ordered by their last change on this node, and both
+    /// documents and changes come newest first.
     ///
     /// # Errors
-    /// A problem, when the author or the cursor is unknown.
+    /// A problem if the author or the cursor is unknown.
     pub fn space_history(&mut self, query: &HistoryQuery) -> Inspected<HistoryPage> {
         let mut wanted = self.wanted(query)?;
         let mut place = query.after.as_deref().map(space_cursor).transpose()?.unwrap_or_default();
@@ -198,7 +197,7 @@ impl Inspector<'_> {
     }
 }
 
-/// The changes wanted, one more than the limit where there are more.
+/// Selects the matching changes, up to one more than the limit so that the caller can detect a next page.
 fn chosen(
     document: &Document,
     wanted: &Wanted,
@@ -253,12 +252,12 @@ fn cursor(text: &str) -> Inspected<ChangeHash> {
         .map_err(|_| problem(Code::BadHeads, "invalid `after`: pass the `next` value of the previous page"))
 }
 
-/// How far a walk through a space came.
+/// A cursor into a space's history.
 #[derive(Default)]
 struct SpacePlace {
-    /// The document shown last, as a whole.
+    /// The last document that was returned completely.
     before: Option<(u64, DocumentName)>,
-    /// The document shown in part, and its last change shown.
+    /// The partly returned document, and its last returned change.
     inside: Option<(u64, DocumentName, ChangeHash)>,
 }
 

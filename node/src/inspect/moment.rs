@@ -1,4 +1,4 @@
-//! From what people write to heads: hashes, beginnings of hashes, or a time.
+//! Resolves a user-supplied version (hashes, hash prefixes or a time) to heads.
 
 use std::collections::BTreeSet;
 
@@ -11,13 +11,13 @@ use starling_crdt::{
 
 use super::{Inspected, problem};
 
-/// What stands for the present state.
+/// The keyword for the current version.
 pub(super) const NOW: &str = "now";
 
-/// Refuses what can stand for no state of any document, before one is looked for.
+/// Checks the syntax of a version before any document is loaded.
 ///
 /// # Errors
-/// A problem that says what was expected.
+/// A problem that describes the expected syntax.
 pub(super) fn check(text: &str) -> Inspected<()> {
     let parts = parts(text);
     if text.trim() == NOW || seconds(text).is_some() {
@@ -34,8 +34,8 @@ pub(super) fn check(text: &str) -> Inspected<()> {
 }
 
 impl super::Inspector<'_> {
-    /// A version of a long history as a document of its own, with the heads that the text stands for. None where the
-    /// present document, or an older snapshot of it, must answer.
+    /// Loads a version of a long history as a separate document, with the heads that `text` resolves to. Returns `None`
+    /// if the current document, or an older snapshot of it, must be used instead.
     pub(super) fn version(
         &self,
         name: &DocumentName,
@@ -71,7 +71,7 @@ impl super::Inspector<'_> {
         Ok(reader.version(space, name, &heads).map_err(failed)?.map(|document| (document, heads)))
     }
 
-    /// The version at revoked or forked changes. None unless the text names only such.
+    /// Loads the version at revoked or forked changes. Returns `None` unless `text` names only such changes.
     pub(super) fn quarantined_version(&self, name: &DocumentName, text: &str) -> Inspected<Option<Document>> {
         let prefixes = Vec::from_iter(parts(text).into_iter().map(str::to_ascii_lowercase));
         self.reader.quarantined_version(self.space, name, &prefixes).map_err(|fault| super::unread(&fault))
@@ -82,7 +82,7 @@ fn parts(text: &str) -> Vec<&str> {
     text.split(',').map(str::trim).filter(|part| !part.is_empty()).collect()
 }
 
-/// The heads a text stands for.
+/// Resolves a version to heads.
 pub(super) fn heads(document: &Document, text: &str) -> Inspected<Vec<ChangeHash>> {
     if text.trim() == NOW {
         return Ok(document.heads());
@@ -94,8 +94,8 @@ pub(super) fn heads(document: &Document, text: &str) -> Inspected<Vec<ChangeHash
     }
 }
 
-/// Seconds since 1970 of a time; nothing for what is none. A `+` before its offset may have come as a space, which is
-/// what it says in a query.
+/// Parses a time to Unix seconds, or returns `None`. A space is accepted for the offset's `+`, because query decoding
+/// turns `+` into a space.
 pub(super) fn seconds(text: &str) -> Option<i64> {
     let text = text.trim();
     if let Ok(time) = text.parse::<Timestamp>() {
@@ -126,14 +126,14 @@ fn at_time(document: &Document, text: &str, seconds: i64) -> Inspected<Vec<Chang
     Err(Box::new(problem.with_hint("use a later time; `starling history` lists the changes")))
 }
 
-/// Makes a read go back to an older snapshot. A client sees it only if that is too far.
+/// The error that makes a read fall back to an older snapshot. A client sees it only if that is too far back.
 pub(super) fn too_old() -> Box<Problem> {
     let problem =
         Problem::new(Code::UnknownHeads, "that part of the history is further back than a node can load");
     Box::new(problem.with_hint("`starling get DOC --at TIME` reads a version of any age"))
 }
 
-/// RFC 3339 of a claimed time; nothing for one that no calendar holds.
+/// Formats an author's timestamp as RFC 3339. Returns `None` if it is out of range.
 pub(super) fn rfc3339(seconds: i64) -> Option<String> {
     Timestamp::from_second(seconds).ok().map(|time| time.to_string())
 }

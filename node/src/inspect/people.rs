@@ -1,4 +1,4 @@
-//! Who is behind a change.
+//! Resolves the authors of changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,11 +11,11 @@ use starling_crdt::{
 
 use super::{Inspected, Inspector, broken, moment, problem, unread};
 
-/// Fewest hex digits that stand for a whole key.
+/// Minimum number of hex digits in a key prefix.
 const PREFIX_DIGITS_MIN: usize = 4;
 
 impl Inspector<'_> {
-    /// The key that a name, a key or a unique beginning of a key stands for, with the keys that it has replaced.
+    /// Resolves a name, key or unique key prefix to a key and the keys that it has replaced.
     pub(super) fn author(&self, text: &str) -> Inspected<BTreeSet<AuthorKey>> {
         let space = self.reader.space(self.space).map_err(|fault| unread(&fault))?;
         let charter = Charter::load(self.reader.store(), &space).map_err(|error| broken(&error))?;
@@ -57,7 +57,7 @@ impl Inspector<'_> {
     }
 }
 
-/// Who wrote each of some changes.
+/// The authors of a set of changes, by hash.
 pub(super) struct Writers(pub(super) BTreeMap<ChangeHash, Writer>);
 
 impl Writers {

@@ -17,7 +17,7 @@ use starling_crdt::{
 
 use super::*;
 
-/// A store that counts how many deltas were read of it.
+/// A store that counts delta reads.
 struct Counted {
     store: Arc<dyn StoreRead>,
     deltas: AtomicUsize,
@@ -46,7 +46,7 @@ impl StoreRead for Counted {
     }
 }
 
-/// What a node holds that wrote these texts, each into the document of that name.
+/// Returns the store of a node that wrote each text to the named document.
 fn written<'a>(texts: impl IntoIterator<Item = (&'a str, String)>) -> (Arc<Counted>, SpaceId) {
     let name = Label::new("n").expect("a name");
     let options =

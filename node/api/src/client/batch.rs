@@ -1,4 +1,4 @@
-//! A batch: lines sent as they come, results read as they come.
+//! Streaming batches: lines are sent while results are read.
 
 use std::time::Duration;
 
@@ -12,41 +12,42 @@ use crate::{
     document::{BatchLine, BatchResult},
 };
 
-/// Lines handed over but not yet written to the connection; sending waits while so many stand.
+/// Capacity of the queue of lines not yet written to the connection. Sending waits while it is full.
 pub(super) const LINES_WAITING_MAX: usize = 256;
 
-/// Longest line of an answer that is read.
+/// Maximum length of a result line.
 const RESULT_BYTES_MAX: usize = 1024 * 1024;
 
-/// What makes lines safe to send again: each is remembered for 24 hours under the id and its number.
+/// The idempotency key of a batch. The node remembers each line for 24 hours by ID and line number, so that it is safe
+/// to resend.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BatchName {
     /// The `Idempotency-Key`.
     pub id: String,
-    /// The number of the first line: 1, or more where earlier lines went in another batch of this name.
+    /// Number of the first line: 1, or more if earlier lines were sent in another batch with this ID.
     pub first: u64,
 }
 
 /// The half of a batch that sends lines. Dropping it ends the batch.
 pub struct BatchLines {
     pub(super) sender: mpsc::Sender<Bytes>,
-    /// Closed when the results are given up. The connection may still hold lines then that nobody takes.
+    /// Closed when the reader gives up. The connection may then still hold lines that are never consumed.
     pub(super) reader: mpsc::Sender<()>,
 }
 
-/// The node no longer takes lines; the results say why.
+/// The node no longer accepts lines. The results contain the reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the node has stopped accepting lines for this batch")]
 pub struct BatchClosed;
 
 impl BatchLines {
-    /// Sends one line, waiting while the node is slower than the caller. Somebody must read the
-    /// results meanwhile, or both sides wait for each other.
+    /// Sends one line, waiting if the node is slower than the caller. The results must be read concurrently, or both
+    /// sides deadlock.
     ///
     /// # Errors
-    /// When the connection is gone; the results say why.
+    /// If the connection is closed. The results contain the reason.
     pub async fn send(&self, line: &BatchLine) -> Result<(), BatchClosed> {
-        // A line holds strings, numbers and JSON values only, and such a thing always has a JSON form.
+        // A line contains only strings, numbers and JSON values, so serialisation cannot fail.
         let mut text = serde_json::to_vec(line).map_err(|_| BatchClosed)?;
         text.push(b'\n');
         tokio::select! {
@@ -62,21 +63,21 @@ pub struct BatchResults {
     pub(super) address: NodeAddress,
     pub(super) body: Incoming,
     pub(super) read: Vec<u8>,
-    /// How much of `read` was given out.
+    /// Number of bytes of `read` already consumed.
     pub(super) given: usize,
-    /// How long the node may say nothing.
+    /// Idle timeout of the response.
     pub(super) silence_max: Duration,
-    /// Tells whoever sends lines that somebody reads.
+    /// Signals to the sending half that results are still being read.
     pub(super) read_by: mpsc::Receiver<()>,
     pub(super) _connection: Connection,
 }
 
 impl BatchResults {
-    /// Waits for the next result; nothing after the last.
+    /// Waits for the next result. Returns `None` after the last.
     ///
     /// # Errors
-    /// When the connection broke, the node said nothing for too long or the answer cannot be read: what became of the
-    /// lines without a result is not known.
+    /// If the connection broke, the idle timeout passed or the response cannot be parsed. The outcome of lines without
+    /// a result is then unknown.
     pub async fn next(&mut self) -> Result<Option<BatchResult>, ClientError> {
         let mut searched = self.given;
         loop {

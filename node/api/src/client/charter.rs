@@ -28,7 +28,7 @@ impl Client {
         self.send_json(Method::POST, &route::of_space(route::GRANTS, space), request).await
     }
 
-    /// What the holder of an admin key needs to issue tickets.
+    /// Exports the data needed to issue tickets with an admin key.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -69,7 +69,7 @@ impl Client {
         self.read_json(&route::invites(space)).await
     }
 
-    /// What became of the changes that removals did not accept.
+    /// Reports the changes that removals did not accept, and whether they were kept or quarantined.
     ///
     /// # Errors
     /// See [`ClientError`].

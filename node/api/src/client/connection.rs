@@ -1,4 +1,4 @@
-//! Connections to one node: opened when needed, kept for the next request, bounded in number.
+//! A pool of connections to one node, opened on demand and reused.
 
 use std::{
     io,
@@ -23,15 +23,16 @@ use super::batch::LINES_WAITING_MAX;
 use super::error::{Attempt, ClientError};
 use crate::NodeAddress;
 
-/// Idle connections kept; more are closed after their answer. One is used by one caller at a time.
+/// Maximum number of idle connections. Further ones are closed after their response. Each connection serves one caller
+/// at a time.
 pub(super) const IDLE_CONNECTIONS_MAX: usize = 8;
 
-/// How long opening a connection may take before the address counts as silent.
+/// Timeout for opening a connection.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
 
 pub(super) type Connection = SendRequest<RequestBody>;
 
-/// The body of a request: whole, or lines that are written as they come.
+/// A request body: either complete, or a stream of lines.
 pub(super) enum RequestBody {
     Whole(Option<Bytes>),
     Lines(mpsc::Receiver<Bytes>),
@@ -109,8 +110,8 @@ impl Connections {
         &self.address
     }
 
-    /// Sends over an idle connection, or over a new one. A request that an idle connection gave back
-    /// unsent, because the node had closed it meanwhile, goes over a new one.
+    /// Sends a request over an idle connection or a new one. If the node has closed an idle connection and the request
+    /// comes back unsent, the next connection is tried.
     pub(super) async fn send(
         &self,
         mut request: Request<RequestBody>,
@@ -141,7 +142,7 @@ impl Connections {
             .map_err(|error| ClientError::Unreachable(vec![Attempt { address: self.address.clone(), error }]))
     }
 
-    /// Keeps a connection whose answer was read to its end.
+    /// Returns a connection to the pool. Its response must have been read to the end.
     pub(super) fn keep(&self, connection: Connection) {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
         if !connection.is_closed() && idle.len() < IDLE_CONNECTIONS_MAX {
@@ -178,8 +179,8 @@ where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin + 'static,
 {
     let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
-    // The task ends with the connection, and that ends when its sender is dropped; what went wrong
-    // is told to whoever waits for an answer.
+    // The task ends with the connection, which closes when its sender is dropped. Errors reach the caller that awaits
+    // the response.
     tokio::spawn(connection);
     Ok(sender)
 }

@@ -1,4 +1,4 @@
-//! Documents: listed, read, written, patched, deleted.
+//! Requests that list, read, write, patch and delete documents.
 
 use std::time::Duration;
 
@@ -18,49 +18,49 @@ use crate::{
     route,
 };
 
-/// How a document is read.
+/// Options for reading a document.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReadOptions {
-    /// At these heads, or at this time, instead of the present view.
+    /// Read at these heads or at this time instead of the current view.
     pub at: Option<String>,
     /// Only the value at this pointer.
     pub pointer: Option<String>,
-    /// Not if the entity tag is still this one.
+    /// Skip the read if the entity tag still has this value.
     pub unless_etag: Option<String>,
 }
 
-/// A document, or that it is what the caller already has.
+/// The result of a conditional read.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Read {
-    /// The document as it is.
+    /// The document.
     Found(Document),
-    /// The entity tag given is still the present one.
+    /// The given entity tag is still current.
     NotModified,
 }
 
-/// Under what conditions a document is written. They hold against this node's view only.
+/// Options for writing a document. Preconditions are checked against this node's view only.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WriteOptions {
     /// The heads a whole-document put was derived from.
     pub base: Option<Heads>,
-    /// Only if these are the heads now.
+    /// Write only if these are the current heads.
     pub if_heads: Option<Heads>,
-    /// Only if this is the entity tag now.
+    /// Write only if this is the current entity tag.
     pub if_etag: Option<String>,
     /// Only if the document does not exist.
     pub if_absent: bool,
-    /// Makes the write safe to send again: the node remembers what it answered.
+    /// Makes the write idempotent: the node remembers its response.
     pub request_id: Option<String>,
-    /// Wait until others hold it too.
+    /// Wait until other nodes have the write.
     pub confirm: Option<Confirm>,
 }
 
-/// How many other nodes shall hold a write before it is answered, and for how long that is waited for.
+/// Replication to wait for before a write returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Confirm {
-    /// How many others.
+    /// Number of other nodes that must have the write.
     pub nodes: Nodes,
-    /// How long. After it the answer says who holds the write and who does not.
+    /// Maximum wait. After it, the response lists the nodes that have and have not confirmed.
     pub timeout: Duration,
 }
 
@@ -86,7 +86,7 @@ impl Client {
         })
     }
 
-    /// The present value of a document.
+    /// Reads the current value of a document.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -99,7 +99,7 @@ impl Client {
         }
     }
 
-    /// A document as the options say.
+    /// Reads a document with the given options.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -165,7 +165,7 @@ impl Client {
         self.written(request, options).await
     }
 
-    /// The whole present document with its history, as an automerge file.
+    /// Exports the current document with its history as an Automerge file.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -189,7 +189,7 @@ impl Client {
         self.written(request, options).await
     }
 
-    /// Does one operation in a document.
+    /// Applies one operation to a document.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -206,7 +206,7 @@ impl Client {
         self.written(request, options).await
     }
 
-    /// The places of a document that hold more than one value.
+    /// Lists a document's conflicts: the locations that hold more than one value.
     ///
     /// # Errors
     /// See [`ClientError`].

@@ -1,58 +1,58 @@
-//! What can go wrong between a client and a node.
+//! Client errors.
 
 use crate::{ExitCode, NodeAddress, Problem};
 
-/// One address that did not answer, and why.
+/// A failed connection attempt.
 #[derive(Debug)]
 pub struct Attempt {
-    /// What was tried.
+    /// The address that was tried.
     pub address: NodeAddress,
-    /// What the operating system said.
+    /// The operating system's error.
     pub error: std::io::Error,
 }
 
-/// Why a request has no answer that can be used.
+/// An error from a request to a node.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// No node answers at any address tried; nothing was sent.
+    /// No address accepted a connection. Nothing was sent.
     #[error("cannot reach a node: {}", said(.0))]
     Unreachable(Vec<Attempt>),
-    /// The connection broke before the answer was whole; a write may or may not have happened.
+    /// The connection broke before the response was complete. A write may or may not have happened.
     #[error("the connection to {address} was lost")]
     Lost {
         /// The node.
         address: NodeAddress,
-        /// What the connection said.
+        /// The connection error.
         source: hyper::Error,
     },
-    /// No whole answer within the client's time limit; a write may or may not have happened.
+    /// The response was not complete within the client's timeout. A write may or may not have happened.
     #[error("no answer from {address} within {seconds} s")]
     TimedOut {
         /// The node.
         address: NodeAddress,
-        /// The limit.
+        /// The timeout.
         seconds: u64,
     },
-    /// The node refused and said why.
+    /// The node rejected the request with a problem document.
     #[error(transparent)]
     Refused(Box<Problem>),
-    /// Something answers that does not speak this API.
+    /// The response does not conform to this API.
     #[error("{address} answered with status {status} and {what}")]
     NotUnderstood {
-        /// Who answered.
+        /// The address that responded.
         address: NodeAddress,
         /// The HTTP status.
         status: u16,
-        /// What was wrong with the answer.
+        /// A description of the fault in the response.
         what: String,
     },
-    /// The request itself cannot be put on the wire, such as an id with a line break in it.
+    /// The request cannot be encoded, for example because an ID contains a line break.
     #[error("cannot send the request: {0}")]
     BadRequest(String),
 }
 
 impl ClientError {
-    /// How a command that meets this ends.
+    /// The exit code of a command that fails with this error.
     #[must_use]
     pub fn exit_code(&self) -> ExitCode {
         match self {
@@ -63,7 +63,7 @@ impl ClientError {
         }
     }
 
-    /// The node's problem document, where the node refused.
+    /// The node's problem document, if it rejected the request.
     #[must_use]
     pub fn problem(&self) -> Option<&Problem> {
         match self {

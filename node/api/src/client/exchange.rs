@@ -1,4 +1,4 @@
-//! One request and its answer: headers, time limits, size limits, problems.
+//! A single request and response: headers, timeouts, size limits and problem documents.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use crate::{
     route,
 };
 
-/// Largest answer that is read into memory; far above what a node holds of one document.
+/// Maximum size of a buffered response. It is far above the size of any document.
 const ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 impl Client {
@@ -111,7 +111,7 @@ impl Client {
         Ok(request)
     }
 
-    /// The answer of a write, which takes as long as others are waited for.
+    /// Sends a write. The timeout is extended by the wait for confirmation.
     pub(super) async fn written(
         &self,
         request: Request<RequestBody>,
@@ -130,7 +130,7 @@ impl Client {
         self.exchange_within(self.request_time_max, request).await
     }
 
-    /// One request, its answer read to the end, its connection kept.
+    /// Sends a request, reads the whole response and returns the connection to the pool.
     pub(super) async fn exchange_within(
         &self,
         limit: Duration,
@@ -166,7 +166,7 @@ impl Client {
         self.accepted(request).await
     }
 
-    /// One request whose answer is a stream: given out once the node accepted it.
+    /// Sends a request with a streamed response, and returns once the node has accepted it.
     pub(super) async fn accepted(
         &self,
         request: Request<RequestBody>,

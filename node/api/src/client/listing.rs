@@ -56,7 +56,7 @@ impl Client {
 }
 
 impl ClientError {
-    /// Whether the node is too old to know this query parameter.
+    /// Returns true if the node is too old to know this query parameter.
     #[must_use]
     pub fn is_unknown_parameter(&self, name: &str) -> bool {
         self.problem().is_some_and(|problem| {

@@ -1,4 +1,4 @@
-//! Requests about documents through time.
+//! Requests for history, blame, diffs, quarantine, forks and conflicts.
 
 use super::{Client, ClientError};
 use crate::{
@@ -10,7 +10,7 @@ use crate::{
 };
 
 impl Client {
-    /// One page of a document's changes; of every document of the space without a name.
+    /// One page of a document's changes, or of the whole space's if `name` is `None`.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -50,7 +50,7 @@ impl Client {
         self.read_json(&route::with_query(&route::blame(space, name), &members)).await
     }
 
-    /// What differs between two states of a document.
+    /// The differences between two versions of a document.
     ///
     /// # Errors
     /// See [`ClientError`].
@@ -59,7 +59,7 @@ impl Client {
         self.read_json(&route::with_query(&route::diff(space, name), &members)).await
     }
 
-    /// One page of what is kept out of documents.
+    /// One page of quarantined changes.
     ///
     /// # Errors
     /// See [`ClientError`].

@@ -17,24 +17,23 @@ use crate::{
 };
 use entries::SeenEntries;
 
-/// Silence after which a watch counts as broken: the node sends a comment every 15 s.
+/// Idle timeout of a watch. The node sends a comment every 15 s.
 const SILENCE_MAX: Duration = Duration::from_secs(45);
 
-/// How long a watch tries to come back before it tells its caller.
+/// Default time for which a watch tries to reconnect before it returns an error.
 const RESUME_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// First and longest pause between two tries to come back.
+/// Initial and maximum backoff between reconnection attempts.
 const RESUME_PAUSE_MIN: Duration = Duration::from_millis(50);
 const RESUME_PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// Longest event that is read; a node sends far shorter ones.
+/// Maximum event size. Nodes send much smaller events.
 const EVENT_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// A running watch of one space.
 ///
-/// A broken connection is opened again at the last position seen, for half a minute unless told
-/// otherwise; so no event is missed or given twice unless the node forgot that position, which it says
-/// with a problem.
+/// After a broken connection it reconnects at the last position seen, retrying for 30 s by default. No event is missed
+/// or duplicated, unless the node no longer knows that position. The node then returns a problem.
 pub struct Watch<'client> {
     client: &'client Client,
     space: String,
@@ -47,7 +46,7 @@ pub struct Watch<'client> {
     synced: Option<Position>,
 }
 
-/// One connection of a watch. Dropping it tells the node that nobody watches any more.
+/// One connection of a watch. Dropping it ends the watch on the node.
 struct Open {
     body: Incoming,
     parser: EventParser,
@@ -74,22 +73,22 @@ impl<'client> Watch<'client> {
         Ok(watch)
     }
 
-    /// The position after the last event given, or where the watch began.
+    /// The position after the last delivered event, or the position at which the watch began.
     #[must_use]
     pub const fn position(&self) -> Option<&Position> {
         self.position.as_ref()
     }
 
-    /// Sets how long [`Watch::next`] tries to come back before it tells. With no patience it tries once:
-    /// for a caller that says what happens and calls [`Watch::reconnect`] at its own pace.
+    /// Sets the reconnection timeout of [`Watch::next`]. With zero it tries once, which suits a caller that reports the
+    /// outage and calls [`Watch::reconnect`] on its own schedule.
     pub const fn set_patience(&mut self, patience: Duration) {
         self.patience = patience;
     }
 
-    /// Comes back at the last position, if the connection is broken: tried once.
+    /// Makes one attempt to reconnect at the last position, if the connection is broken.
     ///
     /// # Errors
-    /// Why the node cannot be reached, or its refusal.
+    /// If the node is unreachable or rejects the request.
     pub async fn reconnect(&mut self) -> Result<(), ClientError> {
         if self.open.is_none() {
             self.open = Some(self.connect().await?);
@@ -100,7 +99,7 @@ impl<'client> Watch<'client> {
     /// Waits for the next event.
     ///
     /// # Errors
-    /// The node's refusal, or that it could not be reached again in time. The next call tries anew.
+    /// If the node rejects the request or reconnection times out. The next call tries again.
     pub async fn next(&mut self) -> Result<WatchEvent, ClientError> {
         loop {
             if let Update::Change(change) = self.next_update().await? {
@@ -206,7 +205,7 @@ impl<'client> Watch<'client> {
     }
 }
 
-/// Whether waiting a little may mend it: the node restarts, or is busy.
+/// Returns true if the error may be transient, as when the node is restarting or busy.
 fn may_pass(error: &ClientError) -> bool {
     match error {
         ClientError::Unreachable(_) | ClientError::Lost { .. } | ClientError::TimedOut { .. } => true,
@@ -215,7 +214,7 @@ fn may_pass(error: &ClientError) -> bool {
     }
 }
 
-/// One event as the stream spells it.
+/// One raw Server-Sent Event.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Event {
     id: Option<String>,
@@ -223,13 +222,12 @@ struct Event {
     data: String,
 }
 
-/// Reads `text/event-stream` (WHATWG HTML, section 9.2) from bytes in any division. Comments and retry
-/// times are skipped.
+/// An incremental parser for `text/event-stream` (WHATWG HTML, section 9.2). It skips comments and retry times.
 #[derive(Debug, Default)]
 struct EventParser {
     /// Bytes of the line that has not ended yet.
     line: Vec<u8>,
-    /// The last byte was a carriage return, so that a line feed right after it ends nothing.
+    /// True if the last byte was a carriage return. A line feed directly after it is skipped.
     after_return: bool,
     event: Event,
     has_data: bool,

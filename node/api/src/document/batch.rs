@@ -1,4 +1,4 @@
-//! Batches: the lines that are sent, and the lines that are answered.
+//! Request and result lines of a batch.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -11,8 +11,7 @@ use crate::{Heads, Problem};
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct BatchQuery {
-    /// The number of the first line, where these go on after others under the same `Idempotency-Key`;
-    /// absent means 1.
+    /// Number of the first line, if the batch continues an earlier one with the same `Idempotency-Key`. Default: 1.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub first: Option<u64>,
 }
@@ -26,7 +25,7 @@ pub enum BatchLine {
     Put {
         /// The document.
         doc: String,
-        /// What it shall be.
+        /// Its new value.
         value: Value,
         /// The heads the value was derived from.
         #[serde(skip_serializing_if = "Option::is_none", default)]
@@ -41,7 +40,7 @@ pub enum BatchLine {
     Set {
         /// The document.
         doc: String,
-        /// Where the value goes.
+        /// Pointer to the value.
         pointer: String,
         /// The value.
         value: Value,
@@ -50,23 +49,23 @@ pub enum BatchLine {
     Increment {
         /// The document.
         doc: String,
-        /// Where the counter is.
+        /// Pointer to the counter.
         pointer: String,
-        /// How much.
+        /// The amount.
         by: i64,
     },
     /// Remove one value.
     Remove {
         /// The document.
         doc: String,
-        /// Where the value is.
+        /// Pointer to the value.
         pointer: String,
     },
     /// Insert an element into a list.
     Insert {
         /// The document.
         doc: String,
-        /// Before which position.
+        /// Pointer to the position to insert before.
         pointer: String,
         /// The element.
         value: Value,
@@ -75,14 +74,14 @@ pub enum BatchLine {
     Splice {
         /// The document.
         doc: String,
-        /// Where the text is.
+        /// Pointer to the text.
         pointer: String,
         /// Position of the first character replaced.
         at: u64,
-        /// How many characters are removed.
+        /// Number of characters to remove.
         #[serde(default)]
         delete: u64,
-        /// What takes their place.
+        /// The replacement text.
         #[serde(default)]
         insert: String,
     },
@@ -103,7 +102,7 @@ pub enum BatchLine {
 }
 
 impl BatchLine {
-    /// The document it is about.
+    /// The target document.
     #[must_use]
     pub fn doc(&self) -> &str {
         match self {
@@ -120,17 +119,17 @@ impl BatchLine {
     }
 }
 
-/// One line of a batch's answer, in the order of the lines asked.
+/// One line of a batch's response. Results are in request order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "BatchResultWire", into = "BatchResultWire")]
 pub struct BatchResult {
-    /// The document; absent where the line could not be read.
+    /// The document; absent if the line could not be parsed.
     pub doc: Option<String>,
-    /// The heads after the write, or why it was refused.
+    /// The heads after the write, or the reason it was rejected.
     pub outcome: Result<Heads, Problem>,
 }
 
-/// The form of a [`BatchResult`] on the wire.
+/// The wire format of a [`BatchResult`].
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub(crate) struct BatchResultWire {

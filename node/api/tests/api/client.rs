@@ -1,4 +1,4 @@
-//! The client against a small server that answers as each test says.
+//! Tests of the client against a scripted mock server.
 
 use std::{
     convert::Infallible,
@@ -34,7 +34,7 @@ use tokio::{
     time::timeout,
 };
 
-/// Far above what any of these needs; passing it is a failure, not a pace.
+/// Far longer than any test needs. Reaching it is a failure.
 const DEADLINE: Duration = Duration::from_secs(20);
 
 /// A response body that ends when its sender is dropped.
@@ -63,7 +63,7 @@ fn whole(status: u16, text: impl Into<Bytes>) -> Response<Pieces> {
     Response::builder().status(status).body(body).expect("a response")
 }
 
-/// A server on a Unix socket, and how many connections it accepted.
+/// A mock server on a Unix socket that counts accepted connections.
 struct Server {
     directory: tempfile::TempDir,
     accepted: Arc<AtomicUsize>,
@@ -88,7 +88,7 @@ impl Server {
                         let answer = answer(request);
                         async move { Ok::<_, Infallible>(answer.await) }
                     });
-                    // A test may break the connection; the client's side says what matters.
+                    // A test may break the connection. Only the client's result is checked.
                     drop(http1::Builder::new().serve_connection(TokioIo::new(stream), service).await);
                 });
             }
@@ -281,7 +281,7 @@ async fn a_watch_comes_back_at_the_position_it_reached() {
             assert_eq!(last.as_deref(), expected.get(call).copied().flatten(), "call {call}");
             let (sender, body) = stream();
             match call {
-                // Breaks before any event: only the header says where the watch began.
+                // Close before any event, so that only the header gives the starting position.
                 0 => {}
                 1 => {
                     for piece in [event("a", "s-1"), event("b", "s-2")] {
@@ -325,7 +325,7 @@ async fn a_watch_whose_position_is_gone_says_so_at_once() {
     assert_eq!(error.problem().map(|problem| problem.code), Some(Code::PositionOfAnotherStore));
 }
 
-/// Answers each line with a result as soon as it is read.
+/// Responds to each line as soon as it is read.
 async fn echo_batch(request: Request<Incoming>) -> Response<Pieces> {
     let (sender, body) = stream();
     tokio::spawn(async move {
@@ -342,7 +342,7 @@ async fn echo_batch(request: Request<Incoming>) -> Response<Pieces> {
                         json!({"doc": other.doc(), "error": Problem::new(Code::BadOperation, "no")})
                     }
                 };
-                // In two pieces, for a line may arrive in any division.
+                // Split the line, because the client must handle any chunking.
                 let text = format!("{result}\n");
                 let (head, tail) = text.split_at(text.len() / 2);
                 for piece in [head, tail] {
@@ -387,7 +387,7 @@ async fn a_long_batch_gives_one_result_for_each_line_in_order() {
     }
 }
 
-/// Accepts a request and does nothing more: neither takes what else is sent nor answers.
+/// Accepts a request and then stalls, neither reading nor responding.
 async fn stand_still(request: Request<Incoming>) -> Response<Pieces> {
     let (sender, body) = stream();
     tokio::spawn(async move {
@@ -401,7 +401,7 @@ async fn stand_still(request: Request<Incoming>) -> Response<Pieces> {
 async fn a_node_that_stands_still_in_an_answer_runs_into_the_limit() {
     let server = Server::start(stand_still);
     let client = server.client().with_request_time_max(Duration::from_millis(250));
-    // More lines than the connection holds.
+    // More lines than the connection can buffer.
     let lines = (0..100_000).map(|n| BatchLine::Delete { doc: n.to_string() });
     let error = timeout(DEADLINE, client.batch_all("s", lines, |_| {})).await.expect("in time");
     assert!(matches!(error, Err(ClientError::TimedOut { .. })), "{error:?}");

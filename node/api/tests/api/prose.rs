@@ -1,4 +1,4 @@
-//! The prose about the API names every route and every code, as the program has them.
+//! Checks that `docs/api.md` lists every route and every problem code.
 
 use starling_api::{Code, route};
 

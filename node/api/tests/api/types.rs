@@ -1,4 +1,4 @@
-//! The JSON that goes over the wire: examples read, and written back as they were.
+//! Round-trip tests of the JSON wire format.
 
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
@@ -29,7 +29,7 @@ fn space() -> Value {
 
 #[test]
 fn numbers_in_a_line_are_written_as_they_were_read() {
-    // Any doubles, of which a fast reader rounds some to a neighbour; drawn by SplitMix64.
+    // Random doubles from SplitMix64. A fast float parser would round some of them to a neighbour.
     let mut state = 7_u64;
     let mut draw = || {
         state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);

@@ -1,4 +1,4 @@
-//! The lines of a body, each within its bounds of length and patience.
+//! Splits a request body into lines, with a length limit and an idle timeout.
 
 use std::collections::VecDeque;
 
@@ -16,10 +16,10 @@ use crate::{
 pub(super) struct Lines {
     body: BodyDataStream,
     shutdown: Shutdown,
-    /// What of the present line has arrived.
+    /// The bytes of the current line received so far.
     read: Vec<u8>,
     ready: VecDeque<Result<Vec<u8>, ServiceError>>,
-    /// The present line is too long: it was answered, and the rest of it is thrown away.
+    /// Set when the current line is too long: its error is queued and the rest of it is discarded.
     skipping: bool,
     ended: bool,
 }
@@ -36,7 +36,7 @@ impl Lines {
         })
     }
 
-    /// Waits until more has arrived, or nothing more comes. Given up half way it loses nothing.
+    /// Waits until a line is ready or the body ends. Cancellation-safe.
     async fn wait(&mut self) {
         while self.ready.is_empty() && !self.ended {
             let frame = tokio::select! {
@@ -94,7 +94,7 @@ impl Lines {
         }
     }
 
-    /// No more lines come. A line that broke off half way is not written.
+    /// Ends the stream. On a problem, the incomplete last line is discarded.
     fn end(&mut self, problem: Option<Problem>) {
         self.ended = true;
         match problem {
@@ -112,7 +112,7 @@ mod tests {
 
     fn lines(pieces: Vec<Result<Bytes, std::io::Error>>) -> Lines {
         let (trigger, shutdown) = crate::shutdown::channel();
-        // Nobody asks to stop in these tests; a dropped trigger would.
+        // Leak the trigger, because dropping it would request a shutdown.
         std::mem::forget(trigger);
         let body = Body::from_stream(stream::iter(pieces)).into_data_stream();
         Lines::new(body, shutdown)

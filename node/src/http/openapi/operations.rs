@@ -1,4 +1,4 @@
-//! The table of operations: what each method of each route takes, answers and refuses.
+//! The table of operations: the parameters, responses and problem codes of each method of each route.
 
 mod charter;
 
@@ -27,22 +27,22 @@ use starling_api::{
 
 use super::{Media, Operation, Writer, any, json_patch, object};
 
-/// A space must be found first.
+/// Errors from resolving a space.
 const SPACE: &[Code] = &[Code::BadRequest, Code::UnknownSpace, Code::AmbiguousSpace];
 
-/// What a request that goes through the node's inbox may meet.
+/// Errors of a request that goes through the replica's request queue.
 const INBOX: &[Code] = &[Code::Busy, Code::Stopping, Code::StoreFailed, Code::StorageFull];
 
-/// What a body that is read whole may be.
+/// Errors from reading a buffered body.
 const BODY: &[Code] = &[Code::BadRequest, Code::BadJson, Code::BodyTooLarge, Code::RequestTimeout];
 
-/// What a document that is read may not be.
+/// Errors from reading a document.
 const READ: &[Code] = &[Code::BadDocumentName, Code::UnknownDocument, Code::StoreFailed, Code::Busy];
 
-/// What may be wrong with the name of a state of a document: heads, beginnings of heads, or a time.
+/// Errors from resolving a document version: heads, prefixes of heads, or a time.
 const STATE: &[Code] = &[Code::BadHeads, Code::AmbiguousHeads, Code::UnknownHeads, Code::BadTime];
 
-/// What any write may meet.
+/// Errors of any write.
 const WRITE: &[Code] = &[
     Code::BadDocumentName,
     Code::BadHeads,
@@ -55,7 +55,7 @@ const WRITE: &[Code] = &[
     Code::SpaceFull,
 ];
 
-/// What a value or an operation in a document may not be.
+/// Errors in a value or an operation.
 const VALUE: &[Code] = &[
     Code::RootNotObject,
     Code::BadValue,
@@ -65,11 +65,11 @@ const VALUE: &[Code] = &[
     Code::BadOperation,
 ];
 
-/// What comes with a document's heads.
+/// Response headers that carry a document's heads.
 const HEADS: &[(&str, &str)] =
     &[("ETag", "Hash of the heads, quoted."), ("Starling-Heads", "The heads, comma separated.")];
 
-/// The one write that has a base.
+/// The only write operation that accepts a base.
 const PUT: &str = "put_document";
 
 const WRITTEN: &[u16] = &[200, 201, 202];
@@ -303,10 +303,10 @@ fn evidence(to: &mut Writer) {
     to.operation(route::FORKS, "get", operation);
 }
 
-/// What every write of one document takes, answers and refuses.
+/// Builds the parameters, responses and errors that all single-document writes share.
 fn write_of(to: &mut Writer, id: &'static str, summary: &'static str) -> Operation {
     let (mut query, written) = (to.query::<WriteQuery>(), to.schema::<Written>());
-    // Only a whole document has a base; elsewhere it is refused.
+    // Only a put accepts a base.
     query.retain(|parameter| id == PUT || parameter["name"] != "base");
     Operation::new(id, summary)
         .parameters(query)

@@ -4,7 +4,7 @@ use starling_api::route;
 
 use super::*;
 
-/// What only a path without a route, or a method a route does not have, is answered with.
+/// Codes returned only for an unknown path or method, which no operation describes.
 const OF_NO_ROUTE: [Code; 2] = [Code::UnknownRoute, Code::MethodNotAllowed];
 
 fn operations(document: &Value) -> impl Iterator<Item = &Value> {
