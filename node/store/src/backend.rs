@@ -1,11 +1,11 @@
-//! A simulated disk for redb: it loses what was not synced, tears writes, fills up and fails on
-//! demand. For tests of this crate and for simulations of whole nodes.
+//! A simulated disk for redb that loses unsynced data, tears writes, fills up and fails on demand. Used by this crate's
+//! tests and by simulations of whole nodes.
 //!
-//! Promises: what was synced survives [`LossyBackend::restart`]; of the rest, [`Loss`] decides; one
-//! seed gives one outcome. It models a page cache (reads see every write at once) over a disk that
-//! writes sectors of 512 bytes whole, in any order between two syncs.
+//! Synced data survives [`LossyBackend::restart`]. [`Loss`] decides the fate of unsynced data, deterministically for
+//! each seed. The model is a page cache (reads see every write immediately) over a disk that writes 512-byte sectors
+//! atomically, in any order between two syncs.
 //!
-//! Leaves out latency, and syncs that lie: whoever wants those wraps it.
+//! Latency and syncs that falsely report success are not modelled; wrap the backend to add them.
 
 mod disk;
 
@@ -19,7 +19,7 @@ use redb::StorageBackend;
 use self::disk::Disk;
 use crate::image::{BLOCK_BYTES, Image};
 
-/// What can be made to fail.
+/// A disk operation that can be made to fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Operation {
     /// Reading bytes.
@@ -32,41 +32,41 @@ pub enum Operation {
     Sync,
 }
 
-/// What happens to unsynced changes when the power goes.
+/// The fate of unsynced changes in a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Loss {
     /// All are lost.
     All,
     /// None is lost: the process died, not the machine.
     Nothing,
-    /// Each survives or not, and a surviving write may be torn between sectors; drawn from the seed.
+    /// Each change survives at random, and a surviving write may be torn at sector boundaries.
     Some {
-        /// One seed, one outcome.
+        /// Random seed. The same seed gives the same outcome.
         seed: u64,
     },
 }
 
-/// How long a planned failure lasts.
+/// Duration of a scheduled failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lasting {
-    /// For that one operation.
+    /// Only the scheduled operation fails.
     Once,
-    /// From then on, until [`LossyBackend::heal`].
+    /// The failure persists until [`LossyBackend::heal`].
     ForGood,
 }
 
-/// What goes wrong at a planned operation.
+/// A fault to inject at a scheduled operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Plan {
-    /// It fails.
+    /// The operation fails with this error kind.
     Fail(ErrorKind, Lasting),
-    /// The disk has room for what it holds by then, and no more.
+    /// The disk becomes full: its capacity is limited to its current usage.
     Fill,
-    /// The disk answers nothing any more, until [`LossyBackend::heal`].
+    /// All reads, writes, length changes and syncs fail until [`LossyBackend::heal`].
     Vanish,
 }
 
-/// The disk. Clones are further handles on the same one.
+/// A simulated disk with fault injection. Clones share the same disk.
 #[derive(Clone, Default)]
 pub struct LossyBackend {
     disk: Arc<Mutex<Disk>>,
@@ -90,11 +90,11 @@ impl LossyBackend {
     }
 
     fn disk(&self) -> MutexGuard<'_, Disk> {
-        // Nothing panics while it is held; after all it only simulates one.
+        // Nothing panics while holding the lock.
         self.disk.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What a reader sees: all writes, synced or not.
+    /// Returns the contents as a reader sees them, including unsynced writes.
     pub fn contents(&self) -> Vec<u8> {
         let disk = self.disk();
         let mut bytes = vec![0; disk.seen.len() as usize];
@@ -102,35 +102,35 @@ impl LossyBackend {
         bytes
     }
 
-    /// Writes, length changes and syncs asked for so far.
+    /// Number of writes, length changes and syncs attempted so far.
     pub fn operations(&self) -> u64 {
         self.disk().operations
     }
 
-    /// Reads asked for so far.
+    /// Number of reads attempted so far.
     pub fn reads(&self) -> u64 {
         self.disk().reads
     }
 
-    /// Syncs done so far.
+    /// Number of syncs completed so far.
     pub fn syncs(&self) -> u64 {
         self.disk().syncs
     }
 
-    /// Lets the power go once `operations` writes, length changes and syncs have been done: the next
-    /// one and everything after it fail.
+    /// Schedules a power cut after a total of `operations` writes, length changes and syncs. Every later operation
+    /// fails.
     pub fn cut_power_after(&self, operations: u64) {
         self.disk().power_cut_at = Some(operations);
     }
 
-    /// Lets the power go now.
+    /// Cuts the power immediately.
     pub fn cut_power(&self) {
         let mut disk = self.disk();
         disk.power_cut_at = Some(disk.operations);
     }
 
-    /// Cuts the power and returns the disk as it is when the power is back, with no fault left. The
-    /// handles on the old one stay dead.
+    /// Cuts the power and returns the disk as it is after a reboot, with all faults cleared. Handles on the old disk
+    /// keep failing.
     pub fn restart(&self, loss: Loss) -> LossyBackend {
         self.cut_power();
         let disk = self.disk();
@@ -142,54 +142,53 @@ impl LossyBackend {
         self.disk().failing.insert(operation, kind);
     }
 
-    /// Lets something go wrong once `operations` writes, length changes and syncs have been done. One
-    /// plan replaces another.
+    /// Schedules a fault after a total of `operations` writes, length changes and syncs. Replaces the previous plan.
     pub fn plan_after(&self, operations: u64, plan: Plan) {
         let mut disk = self.disk();
         (disk.planned, disk.fired) = (Some((operations, plan)), false);
     }
 
-    /// Lets something go wrong once `reads` reads have been done. One plan replaces another.
+    /// Schedules a fault after a total of `reads` reads. Replaces the previous plan for reads.
     pub fn plan_after_reads(&self, reads: u64, plan: Plan) {
         let mut disk = self.disk();
         (disk.planned_read, disk.fired) = (Some((reads, plan)), false);
     }
 
-    /// Whether what was planned last came to pass.
+    /// Returns true if a scheduled fault has been triggered since the last one was scheduled.
     pub fn fired(&self) -> bool {
         self.disk().fired
     }
 
-    /// Leaves room for `bytes` of data in all: writing where nothing was written before then fails
-    /// as on a full disk, writing over what is there goes on.
+    /// Limits the disk's capacity to `bytes`. Beyond it, writes to new blocks fail as on a full disk; overwrites still
+    /// succeed.
     pub fn limit_room(&self, bytes: usize) {
         self.disk().blocks_max = Some(bytes / BLOCK_BYTES);
     }
 
-    /// Takes so many bytes of room, or what is left of it, for nothing; once more takes what is missing.
+    /// Tops the reserve up to `bytes`, as far as free space allows.
     pub(crate) fn set_aside(&self, bytes: usize) {
         let mut disk = self.disk();
         let missing = (bytes / BLOCK_BYTES).saturating_sub(disk.aside);
         disk.aside += disk.room().map_or(missing, |room| room.min(missing));
     }
 
-    /// Gives back what was set aside; whether anything was.
+    /// Frees the reserve. Returns true if there was one.
     pub(crate) fn give_back(&self) -> bool {
         std::mem::take(&mut self.disk().aside) > 0
     }
 
-    /// Makes every read that touches these bytes fail, as a sector does that went bad, until
-    /// [`heal`](Self::heal). One range replaces another.
+    /// Simulates bad sectors: every read that overlaps `range` fails until [`heal`](Self::heal). Replaces the previous
+    /// range.
     pub fn make_unreadable(&self, range: Range<u64>) {
         self.disk().unreadable = Some(range);
     }
 
-    /// Bytes that hold data now, in whole blocks.
+    /// Allocated bytes, in whole blocks.
     pub fn occupied(&self) -> usize {
         self.disk().seen.blocks() * BLOCK_BYTES
     }
 
-    /// Ends every failure and limit, but brings no power back.
+    /// Clears all failures and limits, except a power cut.
     pub fn heal(&self) {
         let mut disk = self.disk();
         disk.failing.clear();

@@ -1,12 +1,12 @@
-//! Every page of a store compared with its checksum, before redb is let at it: read only, each page once, in the
-//! order in which they lie and in large pieces, which is as fast as the disk gives them.
+//! Checksum verification of every page before redb opens the store. The scan is read-only and reads each page once, in
+//! file order and in large chunks, so it runs at disk speed.
 //!
-//! redb compares pages with checksums only where it recovers after a kill, and by then it has written. Where a
-//! file lay closed, a bit that flipped would show when its page is read, or never.
+//! redb verifies checksums only during crash recovery, and by then it has written to the file. Bit rot in a cleanly
+//! closed file would show only when the page is read, or never.
 //!
-//! Promises: what is called sound redb opens with just the commit that was looked at, and after a kill with the
-//! one before where the newest was cut short. Which pages redb calls free is not looked at: that is written down in
-//! pages that are, and redb makes it anew after a kill.
+//! If the check passes, redb opens exactly the commit that was checked: the newest, or the previous one if a crash left
+//! the newest incomplete. The free list is not checked against the trees. It is stored in pages that are verified, and
+//! redb rebuilds it after a crash.
 
 use std::collections::BTreeMap;
 
@@ -19,29 +19,29 @@ use crate::pages::{
     Checksum, Commit, Header, LEVELS_MAX, Link, PAGE_BYTES, Page, Regions, TableShape, Widths,
 };
 
-/// Bytes read at once: enough for the disk to be busy with them, and few beside what a node needs.
+/// Maximum size of a combined read: enough to keep the disk busy, and small compared with a node's memory use.
 const READ_BYTES: u64 = 1024 * 1024;
 
-/// Bytes between two pages that are read along with them: less than what a seek costs.
+/// Largest gap between two pages that one read spans. Reading the gap is cheaper than a seek.
 const GAP_BYTES: u64 = 64 * 1024;
 
-/// Pages remembered at once, of 40 bytes each. Past it those found so far are read before the others of their level.
+/// Limit on queued pages (40 bytes each). When it is reached, the walk descends before finishing the current level.
 const PAGES_MAX: usize = 512 * 1024;
 
-/// Rows of the store's own table that are kept; it has three.
+/// Limit on rows kept from the identity table, which has three.
 const IDENTITY_ROWS_MAX: usize = 16;
 
-/// What a store's pages hold, as far as it concerns whether it may be opened.
+/// The scan results that decide if the store may be opened.
 #[derive(Debug, Default)]
 pub(crate) struct Looked {
-    /// Rows of the store's own table, if it has one.
+    /// Rows of the identity table, if there is one.
     pub(crate) identity: Option<BTreeMap<Vec<u8>, Vec<u8>>>,
-    /// Whether there is any other table.
+    /// True if there is any other table.
     pub(crate) has_tables: bool,
 }
 
-/// Looks at every page that redb would use; none where redb is to say what lies there. `identity` is the name of
-/// the store's own table.
+/// Verifies every page that redb would use. Returns `None` if there is no redb header, which leaves the diagnosis to
+/// redb. `identity` is the name of the identity table.
 pub(crate) fn look(
     backend: &dyn StorageBackend,
     start: u64,
@@ -59,7 +59,7 @@ pub(crate) fn look(
     for commit in &header.commits {
         match Walk::over(backend, start, header.regions, identity).map_err(Refusal::Disk)?.commit(commit) {
             Ok(looked) => return Ok(Some(looked)),
-            // The newest, which a kill may have cut short.
+            // A crash may have left the newest commit incomplete, so try the previous one.
             Err(Refusal::Store(StoreError::Corrupt(why))) => damage = damage.or(Some(why)),
             Err(other) => return Err(other),
         }
@@ -68,7 +68,7 @@ pub(crate) fn look(
     Err(StoreError::Corrupt(why).into())
 }
 
-/// A page to be looked at, and the tree it is of.
+/// A page to verify, with the index of its tree.
 #[derive(Clone, Copy)]
 struct Next {
     at: u64,
@@ -77,7 +77,7 @@ struct Next {
     tree: usize,
 }
 
-/// A tree, and what its leaves hold.
+/// A B-tree and the kind of rows in its leaves.
 struct Tree {
     name: String,
     widths: Widths,
@@ -86,11 +86,11 @@ struct Tree {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Holds {
-    /// The tables of the store.
+    /// The list of the store's tables.
     Tables,
-    /// redb's own tables.
+    /// The list of redb's system tables.
     OwnTables,
-    /// What says that this is a store.
+    /// The identity table, which marks the file as a store.
     Identity,
     Rows,
 }
@@ -98,12 +98,12 @@ enum Holds {
 struct Walk<'a> {
     backend: &'a dyn StorageBackend,
     start: u64,
-    /// Bytes from there to the end.
+    /// Bytes from `start` to the end of the file.
     len: u64,
     regions: Regions,
     identity: &'a str,
     trees: Vec<Tree>,
-    /// Pages that there can still be: each belongs to one place of one tree.
+    /// Remaining page budget. A valid file references each page only once.
     left: u64,
     looked: Looked,
 }
@@ -136,7 +136,7 @@ impl<'a> Walk<'a> {
         Next { at, bytes, checksum, tree }
     }
 
-    /// Looks at the pages, and at all below them.
+    /// Verifies the pages and all their descendants.
     fn level(&mut self, mut pages: Vec<Next>, depth: usize) -> Result<(), Refusal> {
         let count = pages.len() as u64;
         self.left = self.left.checked_sub(count).filter(|_| depth < LEVELS_MAX).ok_or_else(|| {
@@ -159,7 +159,7 @@ impl<'a> Walk<'a> {
         if below.is_empty() { Ok(()) } else { self.level(below, depth + 1) }
     }
 
-    /// Reads the first pages in one piece; says how many.
+    /// Reads a prefix of `pages` in one read and returns the number of pages read.
     fn read_together(&self, pages: &[Next], piece: &mut Vec<u8>) -> Result<usize, Refusal> {
         let (from, mut end, mut count) = (pages[0].at, pages[0].at, 0);
         for page in pages {
@@ -200,7 +200,7 @@ impl<'a> Walk<'a> {
         Ok(())
     }
 
-    /// Takes what the row says; the root of the table that it tells of.
+    /// Records a row of the identity table or of a table list. Returns the root page of the listed table, if any.
     fn row(&mut self, holds: Holds, (key, value): (&[u8], &[u8])) -> Result<Option<Next>, StoreError> {
         if holds == Holds::Identity {
             let rows = self.looked.identity.get_or_insert_default();
@@ -224,7 +224,7 @@ impl<'a> Walk<'a> {
         Ok(root.map(|root| self.next(root, self.trees.len() - 1)))
     }
 
-    /// Where a page lies, for who looks at the file.
+    /// Describes a page's location for an error message.
     fn place(&self, page: &Next) -> String {
         format!("{}, at byte {}", self.trees[page.tree].name, self.start + page.at)
     }

@@ -1,11 +1,11 @@
-//! From redb's errors, and its panics, to the contract's, and to why a medium is not opened.
+//! Conversion of redb errors and panics into store errors and open failures.
 
 use std::io::{Error as IoError, ErrorKind};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use starling_crdt::store::StoreError;
 
-/// What redb said, in the words of the contract.
+/// Converts a redb error into a `StoreError`.
 pub(crate) fn store_error(error: impl Into<redb::Error>) -> StoreError {
     match error.into() {
         redb::Error::Io(error) => io_error(&error),
@@ -15,12 +15,12 @@ pub(crate) fn store_error(error: impl Into<redb::Error>) -> StoreError {
         redb::Error::ValueTooLarge(bytes) => {
             StoreError::Io(format!("a value of {bytes} bytes exceeds the store's limit"))
         }
-        // What remains says that tables, pages or locks are not as this crate left them.
+        // The remaining errors mean that tables, pages or locks are not as this crate left them.
         other => StoreError::Corrupt(other.to_string()),
     }
 }
 
-/// What the operating system said, in the words of the contract.
+/// Converts an I/O error into a `StoreError`.
 pub(crate) fn io_error(error: &IoError) -> StoreError {
     match error.kind() {
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::FileTooLarge => StoreError::Full,
@@ -28,11 +28,10 @@ pub(crate) fn io_error(error: &IoError) -> StoreError {
     }
 }
 
-/// Runs `work` and turns a panic into [`StoreError::Corrupt`]: redb asserts much about pages that a
-/// damaged file can break.
+/// Runs `work` and turns a panic into [`StoreError::Corrupt`]: a damaged file can violate many of redb's assertions.
 ///
-/// Unwind safety: whoever calls this throws the redb handle away after an error, and keeps nothing
-/// else that `work` could have left half done.
+/// Unwind safety: after an error, callers discard the redb handle and keep no other state that `work` could have left
+/// half updated.
 pub(crate) fn contain<T>(work: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
         let why = panic
@@ -44,7 +43,7 @@ pub(crate) fn contain<T>(work: impl FnOnce() -> Result<T, StoreError>) -> Result
     })
 }
 
-/// Why a medium could not be opened; [`crate::OpenError`] adds where and what to do.
+/// The reason a medium could not be opened. [`crate::OpenError`] adds the path and advice.
 #[derive(Debug)]
 pub(crate) enum Refusal {
     InUse,
@@ -68,7 +67,7 @@ impl From<redb::DatabaseError> for Refusal {
             redb::DatabaseError::DatabaseAlreadyOpen => Refusal::InUse,
             redb::DatabaseError::UpgradeRequired(_) => Refusal::NotAStore,
             redb::DatabaseError::Storage(redb::StorageError::Io(error)) => match error.kind() {
-                // The one use redb makes of this kind: the magic number is missing.
+                // redb uses this kind only for a missing magic number.
                 ErrorKind::InvalidData => Refusal::NotAStore,
                 _ => Refusal::Disk(error),
             },

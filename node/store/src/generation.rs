@@ -1,4 +1,4 @@
-//! One redb handle and its log: opened, identified, used, and thrown away after the first error of the disk.
+//! A generation: one redb handle and its WAL, used from opening until the first disk error.
 
 mod snapshot;
 
@@ -21,41 +21,41 @@ use crate::tables::{IDENTITY_NAME, Identity, Tables};
 use crate::takeover::{Hand, Takeover};
 pub(crate) use snapshot::Snapshot;
 
-/// How a medium is opened.
+/// Options for opening a medium.
 #[derive(Clone, Copy)]
 pub(crate) struct How {
     pub(crate) missing: WhenMissing,
-    /// redb's page cache.
+    /// Size of redb's page cache.
     pub(crate) cache_bytes: usize,
-    /// Blocks of the log of a store that is made now.
+    /// WAL size in blocks, if the store is created.
     pub(crate) log_blocks: u32,
-    /// Who takes a full part of the log over.
+    /// The thread that runs checkpoints.
     pub(crate) takeover: Takeover,
-    /// What a damaged log means.
+    /// Handling of a corrupt WAL.
     pub(crate) damage: Damage,
 }
 
-/// A redb handle on a medium, and the log before it.
+/// A redb handle on a medium, and the WAL in front of it.
 pub(crate) struct Generation {
-    /// Only the writer takes it. Ends first, since its hand may be at work on the tables.
+    /// State of the writer. Dropped first, because a running checkpoint may still use the tables.
     writer: Mutex<Writer>,
-    /// `None` only while dropping. Shared with the hand while that is at work.
+    /// `None` only while dropping. Shared with a running checkpoint.
     tables: Option<Arc<Tables>>,
     handle: Handle,
     id: StoreId,
     writes: bool,
-    /// What is wrong with its log, where that was read as far as it goes.
+    /// Description of the WAL's corruption, if replay stopped at it.
     log_damage: Option<String>,
 }
 
-/// Whether a crash cut short the creation of a store on the medium.
+/// Returns true if a crash interrupted the creation of a store on the medium.
 fn is_half_made(medium: &Medium) -> Result<bool, Refusal> {
     let start = Layout::read(medium.backend()).map_or(0, Layout::pages_start);
     creation_was_interrupted(medium.backend(), start).map_err(Refusal::Disk)
 }
 
-/// Refuses a medium on which redb would begin anew although something was stored there. The log is written only once
-/// there are pages, so a crash while a store is made leaves it blank.
+/// Rejects a medium that redb would reinitialise although it has held data. The WAL is written only once pages exist,
+/// so a crash during creation leaves it blank.
 fn check_creation(medium: &Medium, layout: Layout) -> Result<(), Refusal> {
     let backend = medium.backend();
     let has_no_pages = backend.len().map_err(Refusal::Disk)? <= layout.pages_start();
@@ -70,7 +70,7 @@ fn check_creation(medium: &Medium, layout: Layout) -> Result<(), Refusal> {
     Err(StoreError::Corrupt("it has a WAL but no pages".to_owned()).into())
 }
 
-/// What the writer has to itself.
+/// State that only the writer uses.
 struct Writer {
     log: Log,
     hand: Hand,
@@ -90,7 +90,7 @@ impl Generation {
         };
         match create() {
             Err(Refusal::NotAStore) if is_half_made(medium)? => {
-                // The failed attempt took the medium's lock and the medium keeps it.
+                // The failed attempt locked the medium, and the lock is still held.
                 medium.backend().set_len(0).map_err(Refusal::Disk)?;
                 create()
             }
@@ -108,14 +108,13 @@ impl Generation {
         Self::create(handle, How { missing: WhenMissing::Refuse, ..how }, false)
     }
 
-    /// Looks at all that is on a medium, without a single write: whether its pages and its log are what was
-    /// written, and whether it is a store.
+    /// Verifies the page and WAL checksums and that the medium is a store, without writing to it.
     ///
-    /// Without this a bit that flipped while the file lay closed shows when its page is read, or never: redb
-    /// compares checksums only when it recovers, and then it writes first.
+    /// Without this, bit rot in a closed file would show only when the page is read, or never: redb verifies checksums
+    /// only during recovery, and writes before it does.
     pub(crate) fn check(medium: &Arc<Medium>, how: How) -> Result<(), Refusal> {
         let backend = medium.backend();
-        // What somebody else writes meanwhile would look like damage.
+        // A concurrent writer would make the file look corrupt.
         lock(backend)?;
         let layout = Layout::read(backend)?;
         let Some(looked) = check::look(backend, layout.pages_start(), IDENTITY_NAME)? else {
@@ -124,7 +123,7 @@ impl Generation {
         let identity = match (looked.identity, how.missing) {
             (Some(rows), _) => Identity::read(|key| Ok(rows.get(key.as_bytes()).cloned()))?,
             (None, _) if looked.has_tables => return Err(Refusal::NotAStore),
-            // Made, and cut short before its first row.
+            // Creation was interrupted before the first row.
             (None, WhenMissing::Create(_)) => return Ok(()),
             (None, WhenMissing::Refuse) => return Err(Refusal::Missing),
         };
@@ -149,7 +148,7 @@ impl Generation {
         let (tables, identity) = Tables::open(database, how.missing, handle.layout().has_log())?;
         let read = Self::read_log(&tables, identity.kept, &handle, how.damage, writes);
         let (log, log_damage) = read.inspect_err(|_| {
-            // redb writes when it closes, and an older handle may still be read for want of a better one.
+            // redb writes on close, and readers may still fall back to an older handle.
             handle.allow(Access::Nothing);
         })?;
         let writer = Writer { log, hand: Hand::new(how.takeover), pace: Arc::clone(handle.pace()) };
@@ -163,7 +162,7 @@ impl Generation {
         })
     }
 
-    /// Reads the log and lays what it holds over redb's tables.
+    /// Replays the WAL into the in-memory overlay on redb's tables.
     fn read_log(
         tables: &Tables,
         kept: u64,
@@ -186,7 +185,7 @@ impl Generation {
         Ok((log, held.damage))
     }
 
-    /// What is wrong with its log, where that was read as far as it goes.
+    /// Description of the WAL's corruption, if replay stopped at it.
     pub(crate) fn log_damage(&self) -> Option<&str> {
         self.log_damage.as_deref()
     }
@@ -195,37 +194,37 @@ impl Generation {
         self.id
     }
 
-    /// Whether commits reach the medium, as far as is known.
+    /// Returns true if the handle is writable and no failure has been recorded.
     pub(crate) fn takes_commits(&self) -> bool {
         self.writes && !self.has_failed()
     }
 
-    /// Whether this is only a view beside a medium that refuses writes.
+    /// Returns true for a read-only view of a medium that refuses writes.
     pub(crate) fn is_view(&self) -> bool {
         !self.writes
     }
 
-    /// Whether the disk failed a reader or a writer, after which redb reads no more than what it has in memory.
+    /// Returns true if a read or write hit a disk error. After that, redb serves only cached pages.
     pub(crate) fn has_failed(&self) -> bool {
         self.tables().has_failed()
     }
 
-    /// Remembers that the handle is of no more use for writing.
+    /// Marks the handle as unusable for writing.
     pub(crate) fn note_failure(&self) {
         self.tables().note_failure();
     }
 
-    /// Whether a reader that met the error is to put a new handle in this one's place; `failed` counts the reads that
-    /// the disk failed. Waits for a takeover that runs, and tells of one that failed once.
+    /// Returns true if the reader that got `error` should replace this handle. `failed` counts the reads that hit a
+    /// disk error. Waits for a running checkpoint; a failed checkpoint triggers one replacement.
     ///
-    /// To look for a new handle takes long where much is stored, and is in vain while the disk fails. So the first
-    /// reader does, the second, the fourth and so on: once the disk answers again, no more reads fail than did before.
+    /// Reopening is slow for a large store and futile while the disk is failing, so only the 1st, 2nd, 4th, 8th and so
+    /// on failed read tries it. Once the disk recovers, at most as many reads fail as had failed before.
     pub(crate) fn is_to_be_replaced(&self, error: &StoreError, failed: &mut u64) -> bool {
         let _ = self.writer().wait();
         if self.tables().lost_a_takeover() {
             return true;
         }
-        // redb goes on after damage it could name, but not after an error of the disk.
+        // redb stays usable after corruption that it detected, but not after a disk error.
         if matches!(error, StoreError::Corrupt(_)) {
             return false;
         }
@@ -234,14 +233,14 @@ impl Generation {
         self.writes && failed.is_power_of_two()
     }
 
-    /// Ends all reading and writing through this handle, also that of a takeover.
+    /// Stops all reads and writes through this handle, including those of a checkpoint.
     pub(crate) fn retire(&self) {
         self.handle.allow(Access::Nothing);
-        // The log's next reader finds out what became of it.
+        // The next WAL replay determines the checkpoint's outcome.
         let _ = self.writer().hand.wait();
     }
 
-    /// Lets readers use the handle again, for want of a better one.
+    /// Re-enables reads, as a fallback when no new handle can be opened.
     pub(crate) fn keep_for_reading(&self) {
         self.note_failure();
         self.handle.allow(Access::Read);
@@ -253,11 +252,12 @@ impl Generation {
     }
 
     fn writer(&self) -> MutexGuard<'_, Writer> {
-        // A panic is an error, after which nothing more is written through this handle.
+        // A panic counts as an error, after which nothing more is written through this handle.
         self.writer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits for the takeover whose part the batch needs. If that failed, the handle takes no commits.
+    /// Waits for the running checkpoint if the batch does not fit in the active segment. If the checkpoint failed, the
+    /// handle accepts no more commits.
     pub(crate) fn make_room(&self, batch: &WriteBatch) {
         let mut writer = self.writer();
         if writer.log.place(batch) != Place::Here {
@@ -265,13 +265,14 @@ impl Generation {
         }
     }
 
-    /// Writes the batch, durably, with one sync: into the log, or with all of the log into redb.
+    /// Commits the batch durably: appends it to the WAL with one sync, or writes it to redb together with the whole
+    /// WAL.
     pub(crate) fn commit(&self, batch: &WriteBatch) -> Result<(), StoreError> {
         let mut writer = self.writer();
         match writer.log.place(batch) {
             Place::Here => {}
             Place::OtherPart if writer.other_part_is_free()? => self.freeze(&mut writer)?,
-            // Too large for a part; or both are in use and nobody is at it: so a crash left them.
+            // The batch is too large for a segment, or a crash left both segments in use with no checkpoint running.
             Place::OtherPart | Place::Redb => return self.take_all_over(&mut writer, batch),
         }
         writer.log.append(&self.handle, batch)?;
@@ -281,20 +282,19 @@ impl Generation {
         self.tables().lay_over(batch)
     }
 
-    /// Goes on in the other part of the log, and lets the one that was written be taken over.
+    /// Switches to the other WAL segment and starts a checkpoint of the full one.
     fn freeze(&self, writer: &mut Writer) -> Result<(), StoreError> {
         let frozen = self.tables().freeze()?;
         writer.log.freeze();
         let (tables, kept) = (Arc::clone(self.tables()), writer.log.last());
         writer.hand.begin(move || {
-            // The next commit, or a read that fails, puts a new handle in this one's place, which reads the log
-            // again.
+            // On failure, the next commit or failed read replaces this handle and replays the WAL.
             contain(|| tables.take_over(&frozen, kept)).inspect_err(|_| tables.note_lost_takeover())
         });
         Ok(())
     }
 
-    /// Commits what the log holds and one more batch in redb, here and now.
+    /// Synchronously commits the whole WAL and `batch` to redb.
     fn take_all_over(&self, writer: &mut Writer, batch: &WriteBatch) -> Result<(), StoreError> {
         writer.wait()?;
         let kept = writer.log.last() + 1;
@@ -303,7 +303,7 @@ impl Generation {
         Ok(())
     }
 
-    /// Leaves nothing in the log.
+    /// Checkpoints the whole WAL.
     fn empty_log(&self) -> Result<(), StoreError> {
         let mut writer = self.writer();
         writer.wait()?;
@@ -332,25 +332,25 @@ impl Generation {
         last_row(&pages, table, range, written)
     }
 
-    /// Moves pages to the front of the file and cuts it; needs the handle for itself.
+    /// Moves pages to the front of the file and truncates it. Needs exclusive access to the handle.
     pub(crate) fn shrink(&mut self) -> Result<(), StoreError> {
         self.empty_log()?;
         self.tables_alone().map_or(Ok(()), Tables::compact)
     }
 
-    /// The tables, which nobody else holds while no takeover runs.
+    /// Returns the tables for exclusive use, which is possible while no checkpoint is running.
     fn tables_alone(&mut self) -> Option<&mut Tables> {
         self.tables.as_mut().and_then(Arc::get_mut)
     }
 
-    /// The last commit, kept.
+    /// Returns a snapshot of the last commit.
     pub(crate) fn snapshot(self: &Arc<Self>) -> Result<Snapshot, StoreError> {
         Ok(Snapshot { seen: self.tables().seen()?, generation: self.clone() })
     }
 }
 
 impl Writer {
-    /// Waits for the takeover that was begun, if one was; then its part is free.
+    /// Waits for the running checkpoint, if any, and frees its segment.
     fn wait(&mut self) -> Result<(), StoreError> {
         self.pace.set(Load::Pressing);
         let done = self.hand.wait();
@@ -362,7 +362,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Whether the part of the log that is not written is free, now or when its takeover has ended.
+    /// Waits for the running checkpoint, if any, and returns true if the inactive segment is then free.
     fn other_part_is_free(&mut self) -> Result<bool, StoreError> {
         self.wait()?;
         Ok(!self.log.is_frozen())
@@ -371,13 +371,13 @@ impl Writer {
 
 impl Drop for Generation {
     fn drop(&mut self) {
-        // Closing writes redb's allocator state, so that the next open need not walk every page, and
-        // before it what the log holds, so that it need not read that. Both may fail or panic on a
-        // damaged file; the next open then does so.
+        // Checkpoint the WAL so that the next open need not replay it. Closing then saves redb's allocator state, so
+        // that the next open need not walk every page. Either may fail or panic on a damaged file, which leaves that
+        // work to the next open.
         if self.takes_commits() {
             let _ = contain(|| self.empty_log());
         }
-        // What is left to do is done here, and not where a takeover ends.
+        // Wait for the checkpoint so that redb is closed on this thread, not the checkpoint thread.
         let _ = self.writer().hand.wait();
         let tables = self.tables.take();
         let _ = contain(|| {

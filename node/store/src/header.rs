@@ -1,18 +1,18 @@
-//! What the first bytes of redb's pages say, before redb is asked.
+//! Inspection of the redb header before redb opens the file.
 
 use std::io::Result as IoResult;
 
 use redb::StorageBackend;
 
-/// Bytes of a redb file that its creation writes before the magic number, which comes last.
+/// Size of the header that redb writes on creation. The magic number is written last.
 const REDB_HEADER_BYTES: usize = 512;
 /// The magic number.
 pub(crate) const REDB_MAGIC: &[u8; REDB_MAGIC_BYTES] = b"redb\x1a\x0a\xa9\x0d\x0a";
 const REDB_MAGIC_BYTES: usize = 9;
-/// A file larger than this was more than created: redb starts with less than 2 MiB.
+/// Upper bound on the size of a newly created file. redb starts with less than 2 MiB.
 const CREATION_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-/// Whether a header with redb's magic number lies at `start`.
+/// Returns true if there is a header with redb's magic number at `start`.
 pub(crate) fn has_magic(backend: &dyn StorageBackend, start: u64) -> IoResult<bool> {
     let mut magic = [0; REDB_MAGIC_BYTES];
     if backend.len()?.saturating_sub(start) >= REDB_HEADER_BYTES as u64 {
@@ -21,8 +21,8 @@ pub(crate) fn has_magic(backend: &dyn StorageBackend, start: u64) -> IoResult<bo
     Ok(magic == *REDB_MAGIC)
 }
 
-/// Whether the bytes from `start` on are those of redb pages whose creation a crash cut short: no magic number yet,
-/// which is written last, and nothing after the header.
+/// Returns true if the bytes from `start` are a redb file whose creation was interrupted by a crash: the magic number,
+/// which is written last, is blank, and so is everything after the header.
 pub(crate) fn creation_was_interrupted(backend: &dyn StorageBackend, start: u64) -> IoResult<bool> {
     let len = backend.len()?.saturating_sub(start);
     if len == 0 || len > CREATION_BYTES_MAX {

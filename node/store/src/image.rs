@@ -1,5 +1,5 @@
-//! A sparse byte image: what a simulated disk holds, or what was written beside a disk that refuses
-//! writes. Blocks never written take no memory and read as zeros.
+//! A sparse in-memory byte image, used for a simulated disk's contents and for the write overlay on a disk that refuses
+//! writes. Unwritten blocks take no memory and read as zeros.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ pub(crate) struct Image {
     blocks: BTreeMap<u64, Arc<Block>>,
 }
 
-/// The parts of the range of `len` bytes from `offset`, one per block: block, place in the block, place in the range.
+/// Splits the `len` bytes at `offset` by block. Yields the block number, the offset in the block and the subrange.
 fn parts(offset: u64, len: usize) -> impl Iterator<Item = (u64, usize, std::ops::Range<usize>)> {
     let mut done = 0;
     std::iter::from_fn(move || {
@@ -35,7 +35,7 @@ impl Image {
         self.len
     }
 
-    /// Sets the length; what lies past it is gone, what is new is zero.
+    /// Truncates the image or extends it with zeros.
     pub(crate) fn resize(&mut self, len: u64) {
         if len < self.len {
             let partial = len / BLOCK_BYTES as u64;
@@ -47,7 +47,7 @@ impl Image {
         self.len = len;
     }
 
-    /// Writes `bytes`, which the length grows to hold.
+    /// Writes `bytes`, extending the image if necessary.
     pub(crate) fn write(&mut self, offset: u64, bytes: &[u8]) {
         for (block, start, range) in parts(offset, bytes.len()) {
             let taken = range.len();
@@ -57,13 +57,13 @@ impl Image {
         self.len = self.len.max(offset + bytes.len() as u64);
     }
 
-    /// Writes the whole of one block, which the length grows to hold, without copying it.
+    /// Stores a whole block without copying it, extending the image if necessary.
     pub(crate) fn put(&mut self, number: u64, block: Arc<Block>) {
         self.blocks.insert(number, block);
         self.len = self.len.max((number + 1) * BLOCK_BYTES as u64);
     }
 
-    /// Copies the blocks that were written over `out` and leaves the rest of it alone.
+    /// Copies the written blocks into `out` and leaves the rest of it unchanged.
     pub(crate) fn lay_over(&self, offset: u64, out: &mut [u8]) {
         for (block, start, range) in parts(offset, out.len()) {
             if let Some(block) = self.blocks.get(&block) {
@@ -73,12 +73,12 @@ impl Image {
         }
     }
 
-    /// Blocks written.
+    /// Number of written blocks.
     pub(crate) fn blocks(&self) -> usize {
         self.blocks.len()
     }
 
-    /// The blocks that `len` bytes from `offset` touch and that were never written.
+    /// Returns the unwritten blocks that overlap the `len` bytes at `offset`.
     pub(crate) fn missing(&self, offset: u64, len: usize) -> Vec<u64> {
         parts(offset, len).map(|part| part.0).filter(|block| !self.blocks.contains_key(block)).collect()
     }

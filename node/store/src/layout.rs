@@ -1,11 +1,11 @@
-//! Where on a medium things lie: one block that says so, the log, then redb's pages.
+//! The file layout: a header block, the WAL, then redb's pages.
 //!
-//! A medium without that first block is one of a release before the log: redb's pages begin at its first
-//! byte. It is read and written as such, and every commit is one of redb's.
+//! A medium without the header block comes from a release that had no WAL. Its redb pages start at byte 0, it keeps
+//! that layout, and every commit goes directly to redb.
 //!
-//! Version 2 of the layout has a log of two parts, the halves of what is one part in version 1. A release
-//! that knows version 1 only would take the end of the first for the end of the log, so it must refuse the
-//! store. A store of version 1 is read as such, and becomes one of version 2 where its log is found empty.
+//! Layout version 2 splits the single WAL segment of version 1 into two halves. A release that knows only version 1
+//! would mistake the end of the first segment for the end of the WAL, so it must reject the store. A version 1 store is
+//! read as such, and upgraded when it is opened with an empty WAL.
 
 use std::io::Result as IoResult;
 use std::ops::Bound;
@@ -18,49 +18,49 @@ use crate::fault::Refusal;
 use crate::header::REDB_MAGIC;
 use crate::image::BLOCK_BYTES;
 
-/// First bytes of a medium laid out as here.
+/// Magic number of the header block.
 const MAGIC: [u8; 8] = *b"starling";
 /// Version of this layout.
 const VERSION: u32 = 2;
-/// The version whose log has one part.
+/// The layout version with a single WAL segment.
 const VERSION_OF_ONE_PART: u32 = 1;
-/// Magic, version, blocks of the log, and the first half of the SHA-256 of those.
+/// Header size: magic, version, WAL blocks, and the first half of the SHA-256 of those fields.
 const FIRST_BYTES: usize = 8 + 4 + 4 + 16;
 
-/// Longest log that is read, in blocks: 64 MiB. Past it the file is refused.
+/// Maximum WAL size in blocks (64 MiB). A file with a larger WAL is rejected.
 pub(crate) const LOG_BLOCKS_MAX: u32 = 16 * 1024;
 
-/// Where log and pages lie.
+/// Positions of the WAL and redb's pages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Layout {
     version: u32,
-    /// Blocks of the log; none where a release before it made the store.
+    /// WAL size in blocks. Zero for a store without a WAL.
     log_blocks: u32,
 }
 
 impl Layout {
-    /// redb's pages and nothing else.
+    /// Only redb's pages, with no header block or WAL.
     const PAGES_ONLY: Layout = Layout { version: VERSION, log_blocks: 0 };
 
-    /// Offset of the log's first block.
+    /// Offset of the WAL's first block.
     pub(crate) const LOG_START: u64 = BLOCK_BYTES as u64;
 
-    /// Bytes of the log.
+    /// WAL size in bytes.
     pub(crate) fn log_bytes(self) -> usize {
         self.log_blocks as usize * BLOCK_BYTES
     }
 
-    /// Whether there is a log.
+    /// Returns true if the store has a WAL.
     pub(crate) fn has_log(self) -> bool {
         self.log_blocks > 0
     }
 
-    /// Parts of the log.
+    /// Number of WAL segments.
     pub(crate) fn parts(self) -> usize {
         if self.version <= VERSION_OF_ONE_PART { 1 } else { 2 }
     }
 
-    /// Blocks of each part.
+    /// Blocks per segment.
     pub(crate) fn part_blocks(self) -> usize {
         self.log_blocks as usize / self.parts()
     }
@@ -70,7 +70,7 @@ impl Layout {
         if self.has_log() { Self::LOG_START + self.log_bytes() as u64 } else { 0 }
     }
 
-    /// What lies on the medium. What is nothing known counts as redb's, which then says what it is.
+    /// Reads the layout. An unrecognised medium is treated as a plain redb file, which leaves the diagnosis to redb.
     pub(crate) fn read(backend: &dyn StorageBackend) -> Result<Self, Refusal> {
         let mut first = [0; FIRST_BYTES];
         let len = backend.len().map_err(Refusal::Disk)?;
@@ -90,14 +90,15 @@ impl Layout {
         if version > VERSION {
             return Err(Refusal::Newer { found: version, known: VERSION });
         }
-        // The log is read into memory, and whoever made the file says how long it is.
+        // The WAL is read into memory, and its length is untrusted input.
         if log_blocks > LOG_BLOCKS_MAX || found.pages_start() > len {
             return Err(StoreError::Corrupt("its WAL length is invalid".to_owned()).into());
         }
         Ok(found)
     }
 
-    /// Where things seem to lie on a damaged medium: as its first block says, or else as redb's first page does.
+    /// Determines the layout of a damaged medium from its header block or, failing that, by searching for redb's first
+    /// page.
     pub(crate) fn find(backend: &dyn StorageBackend) -> Result<Self, Refusal> {
         let damage = match Self::read(backend) {
             Err(Refusal::Store(damage)) => damage,
@@ -113,8 +114,8 @@ impl Layout {
         Err(damage.into())
     }
 
-    /// Lays out an empty medium. The log is written once with zeros, so that the disk has room for it
-    /// from then on and a commit changes no metadata of the file system. Without a log nothing is written.
+    /// Initialises an empty medium. The WAL is zero-filled to allocate its disk space, so that a commit changes no file
+    /// system metadata. Writes nothing if there is no WAL.
     pub(crate) fn create(backend: &dyn StorageBackend, log_blocks: u32) -> Result<Self, Refusal> {
         let layout = Self { version: VERSION, log_blocks };
         if layout == Self::PAGES_ONLY {
@@ -122,7 +123,7 @@ impl Layout {
         }
         lock(backend)?;
         if backend.len().map_err(Refusal::Disk)? > 0 {
-            // Another process was quicker, and is gone.
+            // Another process created the store first and has since exited.
             return Self::read(backend);
         }
         let write = || {
@@ -135,20 +136,20 @@ impl Layout {
         Ok(layout)
     }
 
-    /// Whether it is of a version before this one, with a log that could have two parts.
+    /// Returns true for an older layout whose WAL can be split into two segments.
     pub(crate) fn is_old(self) -> bool {
         self.version < VERSION && self.has_log()
     }
 
-    /// Makes it one of this version, durably; the log must be empty. Nothing moves: what changes lies in the
-    /// medium's first sector, which a disk writes whole.
+    /// Durably upgrades the layout to the current version. The WAL must be empty. No data moves, and only the first
+    /// sector changes, which a disk writes atomically.
     pub(crate) fn raise(self, backend: &dyn StorageBackend) -> IoResult<Self> {
         let raised = Self { version: VERSION, ..self };
         raised.write(backend)?;
         Ok(raised)
     }
 
-    /// Writes the first block, and syncs.
+    /// Writes the header block and syncs.
     fn write(self, backend: &dyn StorageBackend) -> IoResult<()> {
         let mut first = vec![0; BLOCK_BYTES];
         first[..FIRST_BYTES].copy_from_slice(&self.first_bytes());
@@ -167,8 +168,8 @@ impl Layout {
     }
 }
 
-/// Locks the first byte of a medium: nobody else has it open, or opens it from now on. redb takes the lock of the
-/// whole medium, which includes this byte, and gives both back.
+/// Locks the medium's first byte to exclude other processes. redb later locks the whole medium, including this byte,
+/// and releases both locks.
 pub(crate) fn lock(backend: &dyn StorageBackend) -> Result<(), Refusal> {
     match backend.try_lock_range(Bound::Included(0), Bound::Included(0)) {
         Ok(true) | Err(BackendError::Unsupported) => Ok(()),
@@ -178,7 +179,7 @@ pub(crate) fn lock(backend: &dyn StorageBackend) -> Result<(), Refusal> {
     }
 }
 
-/// Whether redb's pages could begin there.
+/// Returns true if redb's magic number is at `start`.
 fn begins_redb(backend: &dyn StorageBackend, start: u64) -> Result<bool, Refusal> {
     let mut magic = [0; REDB_MAGIC.len()];
     if backend.len().map_err(Refusal::Disk)? < start + magic.len() as u64 {
@@ -190,7 +191,7 @@ fn begins_redb(backend: &dyn StorageBackend, start: u64) -> Result<bool, Refusal
 
 #[cfg(test)]
 impl Layout {
-    /// Lays out an empty medium as the version before did.
+    /// Initialises an empty medium with layout version 1.
     pub(crate) fn create_of_one_part(backend: &dyn StorageBackend, log_blocks: u32) -> Self {
         Self::create(backend, log_blocks).unwrap();
         let layout = Self { version: VERSION_OF_ONE_PART, log_blocks };

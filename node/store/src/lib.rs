@@ -1,14 +1,12 @@
-//! Starling's store on disk: redb behind the `Store` contract of `starling_crdt`.
+//! Starling's on-disk store: the `Store` trait of `starling_crdt`, implemented with a write-ahead log (WAL) and redb.
 //!
-//! Promises what the contract asks, on a file ([`RedbStore::open`]) and on any
-//! [`redb::StorageBackend`] ([`RedbStore::with_backend`]): a batch is there whole or not at all; after
-//! `Ok` it survives every crash; reads never wait for a write that goes well. When the disk refuses
-//! a write, that commit fails, reads go on, and the store recovers by itself once the disk does.
-//! Damaged bytes end in an error, never in a panic: every page is compared with its checksum when the store
-//! is opened.
+//! The store runs on a file ([`RedbStore::open`]) or on any [`redb::StorageBackend`] ([`RedbStore::with_backend`]).
+//! Batches are atomic, and durable once a commit returns `Ok`. Reads never wait for a successful write. If the disk
+//! refuses a write, that commit fails, reads continue, and the store recovers automatically when the disk does.
+//! Corruption causes an error, never a panic: every page's checksum is verified when the store is opened.
 //!
-//! Leaves out what the bytes mean: history is checked again by the core when it is loaded, because
-//! redb does not compare checksums on every read.
+//! The store does not interpret rows. The core verifies history again on load, because redb does not verify checksums
+//! on every read.
 
 pub mod backend;
 
@@ -36,16 +34,16 @@ pub use salvage::{Copied, Salvage};
 pub use store::RedbStore;
 pub use takeover::Takeover;
 
-/// The version of the tables' layout that this program writes, and the only one it reads. Version 0 had longer
-/// keys and records of deltas.
+/// The table schema version that this program writes, and the only one it reads. Version 0 had longer keys and delta
+/// records.
 pub const SCHEMA_VERSION: u32 = 1;
 
-/// Bytes of a new store's log, in whole blocks of 4 KiB. redb takes over one half of it when that is full, and the
-/// disk is slower for commits meanwhile. Too small and that is often; too large and what a start has to read from it, and
-/// the memory that holds it meanwhile, grow.
+/// WAL size of a new store, in bytes, as a multiple of 4 KiB. Each half is checkpointed into redb when it is full,
+/// which slows concurrent commits. A smaller WAL needs more frequent checkpoints; a larger one takes longer to replay
+/// at startup and uses more memory.
 pub const LOG_BYTES: usize = 4 * 1024 * 1024;
 
-/// Memory redb may use for pages, in bytes. The whole idle node must stay under 60 MiB; too small
-/// and a random read costs a system call and a copy, too large and the cache outgrows the documents
-/// it serves. While a broken handle is replaced two caches exist for a moment.
+/// Size of redb's page cache, in bytes. An idle node must stay under 60 MiB in total. If the cache is too small, a
+/// random read costs a system call and a copy; if too large, it outgrows the documents it serves. Two caches exist
+/// briefly while a failed handle is replaced.
 pub const CACHE_BYTES: usize = 16 * 1024 * 1024;

@@ -1,17 +1,17 @@
-//! The log: what was committed since redb's last commit, each batch written in one piece.
+//! The write-ahead log (WAL): the batches committed since redb's last commit, each written contiguously.
 //!
-//! redb writes some fifteen scattered pages for one small commit; a batch in the log is one block and
-//! one sync. A batch is durable once it is in the log. The log has two parts. When one is full it is
-//! frozen, batches go into the other, and redb takes all of the frozen part in one commit of its own,
-//! which says up to which batch it did. A log of the version before has one part.
+//! For one small commit redb writes about fifteen scattered pages, whereas the WAL needs one block and one sync. A
+//! batch is durable once it is in the WAL. The WAL has two segments (one in layout version 1). A full segment is frozen
+//! and new batches go to the other. A checkpoint then writes the frozen segment to redb in one commit, together with
+//! the number of its last batch.
 //!
-//! Promises: what [`Log::append`] took survives every crash until [`Log::release`] or [`Log::restart`] is
-//! told that redb holds it. A batch that a crash cut short is not there; damage before the end is told from
-//! such an end. No block that holds an acknowledged batch is written with anything else while redb lacks it.
+//! A batch accepted by [`Log::append`] survives any crash until [`Log::release`] or [`Log::restart`] marks it as
+//! checkpointed, and its blocks are not overwritten with other data before then. A batch torn by a crash is discarded.
+//! Corruption before the tail is distinguished from a torn tail.
 //!
-//! Reading: batches are numbered without a gap, and a part is written from its first block, only when redb
-//! holds all that was in it. So the first batch that redb lacks begins one of the parts, and where a part's
-//! batches end the next one, if there is one, begins the other part.
+//! Replay relies on two facts: batches are numbered consecutively, and a segment is reused from its first block only
+//! after it has been fully checkpointed. So the first batch missing from redb starts one of the segments, and the batch
+//! after a segment's last, if any, starts the other.
 
 mod block;
 
@@ -23,57 +23,57 @@ use crate::layout::Layout;
 use crate::medium::Handle;
 use block::{batch_at, batch_of, blocks_of, decode, sealed};
 
-/// A batch larger than this share of a part goes to redb at once: two of them would fill the part.
+/// A batch larger than `1 / LARGE_SHARE` of a segment goes directly to redb: two of them would fill the segment.
 const LARGE_SHARE: usize = 2;
 
-/// The log of a store that is open.
+/// The WAL of an open store.
 pub(crate) struct Log {
     parts: usize,
-    /// Blocks of each part.
+    /// Blocks per segment.
     part_blocks: usize,
-    /// The part that is written.
+    /// Index of the active segment.
     current: usize,
-    /// Blocks of it that hold batches.
+    /// Blocks used in the active segment.
     used: usize,
-    /// Whether the other part holds batches that redb may lack.
+    /// True if the other segment holds batches that may not be checkpointed yet.
     frozen: bool,
     last: u64,
 }
 
-/// Where there is room for a batch.
+/// The destination of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Place {
-    /// In the part that is written.
+    /// The active segment.
     Here,
-    /// In the other part, once redb holds what is in it.
+    /// The other segment, once it has been checkpointed.
     OtherPart,
-    /// In redb only.
+    /// Directly to redb.
     Redb,
 }
 
-/// What damage before the end of a log means to who reads it.
+/// Handling of corruption before the tail of the WAL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Damage {
-    /// An error: what is behind it was acknowledged.
+    /// Fail, because the batches after the corruption were acknowledged.
     Refuse,
-    /// The end of what can be read.
+    /// Replay the batches before the corruption and stop.
     ReadBefore,
 }
 
-/// What a log held when it was opened: the batches that redb does not hold, in order.
+/// The result of WAL replay: the batches that are not yet in redb, in order.
 #[derive(Default)]
 pub(crate) struct Held {
-    /// Those of the part that is frozen.
+    /// Batches of the frozen segment.
     pub(crate) frozen: Vec<WriteBatch>,
-    /// Those of the part that is written.
+    /// Batches of the active segment.
     pub(crate) current: Vec<WriteBatch>,
-    /// The damage at which the reading ended, if any did.
+    /// Description of the corruption at which replay stopped, if any.
     pub(crate) damage: Option<String>,
-    /// What is to lie where, so that nothing but those batches can be read again.
+    /// Offsets and bytes to write back, so that a later replay finds only these batches.
     settled: Vec<(usize, Vec<u8>)>,
 }
 
-/// The batches of one part.
+/// The batches of one segment.
 struct Run {
     part: usize,
     blocks: usize,
@@ -86,7 +86,7 @@ impl Log {
         Self { parts: layout.parts(), part_blocks, current: 0, used: 0, frozen: false, last: kept }
     }
 
-    /// Reads the log of a medium whose redb holds every batch up to the one numbered `kept`.
+    /// Reads the WAL. `kept` is the number of the last batch that is already in redb.
     pub(crate) fn read(handle: &Handle, kept: u64, means: Damage) -> Result<(Self, Held), StoreError> {
         let mut log = Self::new(handle.layout(), kept);
         if log.part_blocks == 0 {
@@ -105,8 +105,8 @@ impl Log {
             log.last += run.batches.len() as u64;
             runs.push(run);
         }
-        // The next batch is written only when the one before is durable, so a whole block of a later one
-        // says that this is not where a crash ended the log.
+        // A batch is written only after the previous one is durable, so a valid block of a later batch means corruption
+        // rather than a torn tail.
         let is_later = |block: &&[u8]| batch_of(block).is_some_and(|batch| batch > log.last + 1);
         let damage = blocks
             .iter()
@@ -129,7 +129,7 @@ impl Log {
         Ok((log, held))
     }
 
-    /// What was read, each part with an empty block behind.
+    /// Returns each segment's offset and valid blocks, followed by a zeroed block if one fits.
     fn settled(&self, bytes: &[u8], runs: &[Run]) -> Vec<(usize, Vec<u8>)> {
         let part = |part: usize| {
             let used = runs.iter().find(|run| run.part == part).map_or(0, |run| run.blocks);
@@ -141,39 +141,39 @@ impl Log {
         (0..self.parts).map(part).collect()
     }
 
-    /// Writes what the log held once more, and syncs everything: what was read may only have been in the
-    /// operating system's memory, where it stays after a sync that failed. What is left of an attempt that
-    /// failed goes: the next one has its number, and may have its place in the other part.
+    /// Rewrites the replayed batches and syncs the medium. After a failed sync they may exist only in the page cache.
+    /// Also erases the remains of a failed append, because the next batch reuses its number and may go to the other
+    /// segment.
     pub(crate) fn settle(&self, handle: &Handle, held: &Held) -> Result<(), StoreError> {
         handle.settle_log(&held.settled).map_err(|error| io_error(&error))
     }
 
-    /// Divides a log that is empty into two parts, as the layout now has it.
+    /// Splits an empty WAL into the two segments of the upgraded layout.
     pub(crate) fn divide(&mut self, layout: Layout) {
         *self = Self::new(layout, self.last);
     }
 
-    /// Whether no batch is in it that redb lacks.
+    /// Returns true if every batch has been checkpointed.
     pub(crate) fn is_empty(&self) -> bool {
         self.used == 0 && !self.frozen
     }
 
-    /// Whether one part is frozen.
+    /// Returns true if a segment is frozen.
     pub(crate) fn is_frozen(&self) -> bool {
         self.frozen
     }
 
-    /// Whether more than half of the part that is written is in use.
+    /// Returns true if the active segment is more than half full.
     pub(crate) fn is_half_full(&self) -> bool {
         self.used * 2 > self.part_blocks
     }
 
-    /// Number of the last batch taken.
+    /// Number of the last accepted batch.
     pub(crate) fn last(&self) -> u64 {
         self.last
     }
 
-    /// Where there is room for the batch.
+    /// Chooses the batch's destination by its size and the free space.
     pub(crate) fn place(&self, batch: &WriteBatch) -> Place {
         let taken = blocks_of(batch);
         if taken > self.part_blocks / LARGE_SHARE {
@@ -187,7 +187,7 @@ impl Log {
         }
     }
 
-    /// Makes a batch durable, with one sync, for which there is room [here](Place::Here).
+    /// Appends a batch durably, with one sync. The batch must fit in the [active segment](Place::Here).
     pub(crate) fn append(&mut self, handle: &Handle, batch: &WriteBatch) -> Result<(), StoreError> {
         let blocks = sealed(self.last + 1, batch);
         let at = (self.current * self.part_blocks + self.used) * BLOCK_BYTES;
@@ -197,24 +197,24 @@ impl Log {
         Ok(())
     }
 
-    /// Freezes the part that is written, and begins the other, in which redb lacks nothing.
+    /// Freezes the active segment and switches to the other, which must have been checkpointed.
     pub(crate) fn freeze(&mut self) {
         assert!(!self.frozen && self.parts > 1, "the other WAL segment is in use");
         (self.current, self.used, self.frozen) = (1 - self.current, 0, true);
     }
 
-    /// Gives the frozen part free: redb holds what is in it.
+    /// Frees the frozen segment after its checkpoint.
     pub(crate) fn release(&mut self) {
         self.frozen = false;
     }
 
-    /// Begins again: redb holds every batch up to the one numbered `kept`.
+    /// Resets the WAL once redb holds every batch up to number `kept`.
     pub(crate) fn restart(&mut self, kept: u64) {
         (self.used, self.frozen, self.last) = (0, false, kept);
     }
 }
 
-/// Reads a log block by block; says how many cannot be read, which are then empty.
+/// Reads the WAL block by block, zeroing unreadable blocks. Returns their number.
 fn read_blocks(handle: &Handle, bytes: &mut [u8]) -> usize {
     let blocks = bytes.chunks_exact_mut(BLOCK_BYTES).enumerate();
     blocks
@@ -224,7 +224,7 @@ fn read_blocks(handle: &Handle, bytes: &mut [u8]) -> usize {
         .count()
 }
 
-/// The batches from the numbered one on in the part that begins with it; `read` are the parts before.
+/// Reads the segment that starts with batch `next`, if any. Skips the segments already in `read`.
 fn next_run(parts: &[&[&[u8]]], read: &[Run], mut next: u64) -> Result<Option<Run>, StoreError> {
     let mut unread = (0..parts.len()).filter(|part| read.iter().all(|run| run.part != *part));
     let Some(part) = unread.find(|part| batch_at(parts[*part], next).is_some()) else { return Ok(None) };

@@ -1,9 +1,8 @@
-//! Between redb, the log and the bytes: one medium, used by one handle after another.
+//! The storage medium under redb and the WAL, shared by successive handles.
 //!
-//! After any error of the disk a redb handle refuses everything for ever, so the store opens a new
-//! one on the same medium. [`Handle`] makes that safe: a retired handle neither writes nor reads
-//! (pages it knew may have been written over since), and the medium's lock is held throughout, so
-//! no other process gets in between two handles.
+//! A redb handle is permanently unusable after any disk error, so the store opens a new one on the same medium.
+//! [`Handle`] makes that safe. A retired handle can neither write nor read, because its pages may have been
+//! overwritten. The medium's lock is held throughout, so no other process can open it between two handles.
 
 use std::fmt;
 use std::fs::File;
@@ -22,15 +21,15 @@ use crate::layout::Layout;
 use crate::pace::Pace;
 use crate::reserve::{self, Reserve};
 
-/// Room a disk that was full must offer before a commit is tried again, in bytes. Too small and a
-/// commit fails half way and costs another repair; too large and a small disk never recovers.
+/// Free bytes required before a commit is retried on a disk that was full. If too small, a commit fails halfway and
+/// costs another recovery; if too large, a small disk never recovers.
 const ROOM_BYTES: u64 = 4 * 1024 * 1024;
 
-/// Bytes that may be written beside a medium that refuses writes: opening touches the header and a
-/// few pages of redb's own bookkeeping. Past it the write fails.
+/// Size limit of the in-memory overlay on a medium that refuses writes. Opening writes only the header and a few of
+/// redb's metadata pages. Writes beyond the limit fail.
 const BESIDE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// The bytes of one store, closed when the last handle is gone.
+/// The storage of one store. Closed when the last handle is dropped.
 #[derive(Debug)]
 pub(crate) struct Medium {
     backend: Box<dyn StorageBackend>,
@@ -38,12 +37,12 @@ pub(crate) struct Medium {
     pub(crate) reserve: Reserve,
 }
 
-/// What a medium that is a file can do beyond reading and writing.
+/// File handles and path of a file-backed medium.
 #[derive(Debug)]
 pub(crate) struct OnFile {
     /// The file the backend uses.
     pub(crate) file: File,
-    /// The same file, opened once more, for the log alone: a write that returned is durable.
+    /// A second open of the same file, used only for WAL appends. Writes are durable when they return.
     pub(crate) log: File,
     /// Its path.
     pub(crate) path: PathBuf,
@@ -67,12 +66,11 @@ impl Medium {
         Pages { backend: self.backend(), start: layout.pages_start() }
     }
 
-    /// Writes into the log, durably.
+    /// Writes to the WAL durably.
     ///
-    /// Linux reports that a page could not be written once to each opening of a file. With one opening for
-    /// the log and redb, the sync of a takeover could be told of a block of the log, and the commit that
-    /// wrote it not. And what the log's opening writes waits for its own blocks only, not for what redb
-    /// wrote meanwhile.
+    /// Linux reports a write-back error once per open file description. If the WAL and redb shared one, a checkpoint's
+    /// sync could consume the error for a WAL block, and the commit that wrote the block would miss it. A write through
+    /// the WAL's own descriptor also waits only for its own blocks, not for redb's.
     fn append_log(&self, offset: u64, bytes: &[u8]) -> IoResult<()> {
         match &self.file {
             Some(on_file) => on_file.log.write_all_at(bytes, offset),
@@ -83,8 +81,8 @@ impl Medium {
         }
     }
 
-    /// Whether a full disk has room again. Asked by writing: free space as a number knows nothing of
-    /// quotas. A medium that is no file is always worth a try.
+    /// Returns true if a full disk has free space again. Tests with a real write, because the reported free space
+    /// ignores quotas. Always true for a medium that is not a file.
     pub(crate) fn has_room(&self) -> bool {
         let Some(on_file) = &self.file else {
             return true;
@@ -96,21 +94,21 @@ impl Medium {
         tried.is_ok() && removed.is_ok()
     }
 
-    /// Forgets what the operating system holds in memory of the file. After a failed sync, Linux
-    /// marks pages as clean that never reached the disk; the next handle must see the disk itself.
+    /// Evicts the file from the page cache. After a failed sync, Linux marks pages clean that never reached the disk,
+    /// and the next handle must read the disk's real contents.
     pub(crate) fn distrust_cache(&self) {
         if let Some(on_file) = &self.file {
-            // Advice: where it is not taken, the next sync still reports what it can.
+            // Only a hint. If it is ignored, the next sync still reports any errors it can.
             let _ = rustix::fs::fadvise(&on_file.file, 0, None, rustix::fs::Advice::DontNeed);
         }
     }
 
-    /// Drops the log from the operating system's memory. Read or written in one piece it lies there in folios of up to
-    /// 2 MiB, and ext4 goes through all blocks of a folio for each one that a commit writes.
+    /// Evicts the WAL from the page cache. A bulk read or write caches it in folios of up to 2 MiB, and ext4 iterates
+    /// over all blocks of a folio for each block that a commit writes.
     fn uncache_log(&self, layout: Layout) {
         if let Some(on_file) = &self.file {
             let bytes = NonZeroU64::new(layout.pages_start());
-            // Advice: where it is not taken, commits take a little longer.
+            // Only a hint. If it is ignored, commits are slightly slower.
             let _ = rustix::fs::fadvise(&on_file.file, 0, bytes, rustix::fs::Advice::DontNeed);
         }
     }
@@ -118,12 +116,12 @@ impl Medium {
 
 impl Drop for Medium {
     fn drop(&mut self) {
-        // Nobody is left to tell; the lock goes with the file anyway.
+        // There is no caller to report an error to, and closing the file releases the lock anyway.
         let _ = self.backend.close();
     }
 }
 
-/// The part of a medium that is redb's.
+/// The region of a medium that holds redb's pages.
 #[derive(Clone, Copy)]
 struct Pages<'a> {
     backend: &'a dyn StorageBackend,
@@ -148,18 +146,18 @@ impl Pages<'_> {
     }
 }
 
-/// Where one handle's writes go.
+/// The destination of a handle's writes.
 enum Writes {
-    /// To the medium.
+    /// The medium.
     Through,
-    /// Into memory: the medium refuses writes, and only reading is wanted.
+    /// An in-memory overlay, for read-only use of a medium that refuses writes.
     Beside(Mutex<Beside>),
 }
 
-/// What was written beside a medium.
+/// An in-memory write overlay on a medium.
 struct Beside {
     image: Image,
-    /// How much of the medium still shows through.
+    /// Length of the medium's prefix that is still visible under the overlay.
     shows: u64,
 }
 
@@ -181,7 +179,7 @@ impl Beside {
         if (self.image.blocks() + missing.len()) * BLOCK_BYTES > BESIDE_BYTES_MAX {
             return Err(IoError::from(ErrorKind::StorageFull));
         }
-        // The image holds whole blocks, so what the write leaves of one comes from the medium.
+        // The image holds whole blocks, so first fill each new block from the medium.
         let len = self.image.len();
         for block in missing {
             let start = block * BLOCK_BYTES as u64;
@@ -201,10 +199,10 @@ impl Beside {
     }
 }
 
-/// What a handle may do.
+/// A handle's permissions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Access {
-    /// Nothing: another handle took its place.
+    /// No access: the handle has been replaced.
     Nothing,
     /// Read.
     Read,
@@ -213,8 +211,8 @@ pub(crate) enum Access {
     ReadAndWrite,
 }
 
-/// One redb handle's way to the medium: redb's offsets count from its first page, past the log, which the
-/// store reads and writes by itself.
+/// The storage backend of one redb handle. redb's offsets are relative to its first page, which follows the WAL. The
+/// store accesses the WAL through separate methods.
 #[derive(Clone)]
 pub(crate) struct Handle {
     medium: Arc<Medium>,
@@ -252,22 +250,22 @@ impl Handle {
         self.medium.pages(self.layout)
     }
 
-    /// How redb shares the disk with the log.
+    /// The throttle for redb's writes.
     pub(crate) fn pace(&self) -> &Arc<Pace> {
         &self.pace
     }
 
-    /// Where log and pages lie.
+    /// Positions of the WAL and redb's pages.
     pub(crate) fn layout(&self) -> Layout {
         self.layout
     }
 
-    /// Makes the layout one of this version.
+    /// Upgrades the layout to the current version.
     pub(crate) fn raise_layout(&self) -> IoResult<Layout> {
         self.with(Access::ReadAndWrite, || self.layout.raise(self.medium.backend()))
     }
 
-    /// Reads the log from so far into it.
+    /// Reads from offset `at` of the WAL.
     pub(crate) fn read_log(&self, at: usize, out: &mut [u8]) -> IoResult<()> {
         if out.is_empty() {
             return Ok(());
@@ -275,13 +273,13 @@ impl Handle {
         self.with(Access::Read, || self.medium.backend.read(Layout::LOG_START + at as u64, out))
     }
 
-    /// Writes so far into the log, durably.
+    /// Writes durably at offset `at` of the WAL.
     pub(crate) fn append_log(&self, at: usize, bytes: &[u8]) -> IoResult<()> {
         let offset = Layout::LOG_START + at as u64;
         self.with(Access::ReadAndWrite, || self.medium.append_log(offset, bytes))
     }
 
-    /// Writes pieces of the log, each so far into it, and syncs the whole medium.
+    /// Writes each piece at its WAL offset, then syncs the whole medium.
     pub(crate) fn settle_log(&self, pieces: &[(usize, Vec<u8>)]) -> IoResult<()> {
         self.with(Access::ReadAndWrite, || {
             for (at, bytes) in pieces {
@@ -295,12 +293,12 @@ impl Handle {
         })
     }
 
-    /// Changes what the handle may do, once it has finished what it is doing now.
+    /// Changes the handle's permissions, after waiting for operations in progress.
     pub(crate) fn allow(&self, access: Access) {
         *self.access.write().unwrap_or_else(PoisonError::into_inner) = access;
     }
 
-    /// Runs `work` if the handle may do what `needed` says, which does not change meanwhile.
+    /// Runs `work` if the handle has the `needed` access. The access cannot change until `work` returns.
     fn with<T>(&self, needed: Access, work: impl FnOnce() -> IoResult<T>) -> IoResult<T> {
         let access = self.access.read().unwrap_or_else(PoisonError::into_inner);
         if *access < needed {
@@ -311,7 +309,7 @@ impl Handle {
 }
 
 fn lock(beside: &Mutex<Beside>) -> MutexGuard<'_, Beside> {
-    // A panic between two block copies leaves half a write in memory, which redb's checksums find.
+    // A panic between two block copies leaves a partial write in memory, which redb's checksums detect.
     beside.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

@@ -1,4 +1,4 @@
-//! How a store is opened, and why it may not be.
+//! Options and errors for opening a store.
 
 use std::path::PathBuf;
 
@@ -9,27 +9,26 @@ use crate::fault::Refusal;
 use crate::takeover::Takeover;
 use crate::{CACHE_BYTES, LOG_BYTES};
 
-/// What to do where no store is.
+/// The action to take if the store does not exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WhenMissing {
-    /// Create one with this id, which the caller draws at random each time and which is used only
-    /// when the store is new.
+    /// Create a store with this ID. The caller generates a random ID each time; it is ignored if the store exists.
     Create(StoreId),
     /// Fail with [`OpenError::Missing`].
     Refuse,
 }
 
-/// How to open a store.
+/// Options for opening a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoreOptions {
-    /// What to do where no store is.
+    /// The action to take if the store does not exist.
     pub when_missing: WhenMissing,
-    /// Memory for pages, in bytes; [`CACHE_BYTES`] says what too small and too large do.
+    /// Page cache size, in bytes. See [`CACHE_BYTES`] for the trade-off.
     pub cache_bytes: usize,
-    /// Bytes of the log of a store that is created now; [`LOG_BYTES`] says what too small and too large do.
-    /// Without a log, as in stores of releases before it, every commit is one of redb's.
+    /// WAL size in bytes, used only when the store is created. See [`LOG_BYTES`] for the trade-off. Without a WAL, as
+    /// in stores from early releases, every commit goes directly to redb.
     pub log_bytes: usize,
-    /// Who takes a full part of the log over into redb.
+    /// The thread that checkpoints a full WAL segment into redb.
     pub takeover: Takeover,
 }
 
@@ -39,7 +38,7 @@ impl StoreOptions {
         Self::of(WhenMissing::Create(id))
     }
 
-    /// Opens the store, which must be there.
+    /// Opens the store, which must exist.
     pub fn existing() -> Self {
         Self::of(WhenMissing::Refuse)
     }
@@ -49,12 +48,11 @@ impl StoreOptions {
     }
 }
 
-/// Why a store could not be opened. Nothing was changed on the disk, except that a crash's traces
-/// may have been cleaned up.
+/// An error opening a store. The disk is unchanged, except that crash recovery may have run.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum OpenError {
-    /// No store is there and none was to be created.
+    /// The store does not exist, and creation was not requested.
     #[error(
         "there is no store at {place}; start a node with this data directory first, or name the right one with --data-dir"
     )]
@@ -75,7 +73,7 @@ pub enum OpenError {
     NotPermitted {
         /// Path of the store.
         place: String,
-        /// What the operating system said.
+        /// The operating system's error.
         #[source]
         source: std::io::Error,
     },
@@ -87,7 +85,7 @@ pub enum OpenError {
         /// Path of the store.
         place: String,
     },
-    /// Something else is there.
+    /// The path holds something other than a store.
     #[error("{place} is not a Starling store; move it away, or name another data directory")]
     NotAStore {
         /// Path of the store.
@@ -105,7 +103,7 @@ pub enum OpenError {
         /// Highest version this program knows.
         known: u32,
     },
-    /// An earlier release wrote the store, in a form that this one does not read.
+    /// An earlier release wrote the store, in a format that this one cannot read.
     #[error(
         "{place} has schema version {found}, and this program reads version {known} only; export its documents with the release that wrote it and import them into a new store, or move it away and join the spaces again, whose other nodes hold the history"
     )]
@@ -117,7 +115,7 @@ pub enum OpenError {
         /// The version this program reads.
         known: u32,
     },
-    /// The disk has no room to open the store.
+    /// There is not enough disk space to open the store.
     #[error("no space left on the disk of {place}; free some and start again, no data is lost")]
     Full {
         /// Path of the store.
@@ -131,10 +129,10 @@ pub enum OpenError {
     Io {
         /// Path of the store.
         place: String,
-        /// What the operating system or redb said.
+        /// The error message from the operating system or redb.
         why: String,
     },
-    /// The file holds bytes that cannot be what was written.
+    /// The file is corrupt.
     #[error(
         "{place} is damaged: {why}; make a copy, then run `starling verify --repair` to recover the \
          readable data. Otherwise restore a backup, or move the file away and join the spaces again"
@@ -142,7 +140,7 @@ pub enum OpenError {
     Corrupt {
         /// Path of the store.
         place: String,
-        /// What was found.
+        /// Description of the corruption.
         why: String,
     },
 }

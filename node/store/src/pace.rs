@@ -1,43 +1,44 @@
-//! How a takeover shares the disk with the commits beside it.
+//! Checkpoint throttling, which limits the latency that a checkpoint adds to concurrent commits.
 //!
-//! A disk does one flush after another, so a commit into the log waits for the flush that is under way: 5 to 15 ms
-//! where a takeover syncs all of its pages at once. While there is room in the log it therefore syncs few at a time, and
-//! leaves the disk alone in between. When room gets short it goes on without rests, and in larger pieces.
+//! A disk flushes serially, so a WAL commit waits for the flush in progress: 5 to 15 ms if a checkpoint syncs all its
+//! pages at once. While the WAL has free space, the checkpoint therefore syncs a few pages at a time and pauses in
+//! between. When space runs low, it syncs larger chunks without pausing.
 
 use std::io::{Error as IoError, Result as IoResult};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Bytes between two syncs while there is time.
+/// Bytes between syncs while the WAL has enough free space.
 const CALM_BYTES: usize = 64 * 1024;
-/// The same when there is none. Larger, and a commit waits longer; smaller, and the takeover does.
+/// Bytes between syncs when the WAL is running out of space. A larger value delays commits; a smaller one slows the
+/// checkpoint.
 const HURRIED_BYTES: usize = 256 * 1024;
-/// How many times as long as a sync the rest after it is. Larger, and more commits meet no sync; too large, and the
-/// takeover has not ended when its room is needed.
+/// Pause after a sync, as a multiple of the sync's duration. A larger value lets more commits avoid a sync; if too
+/// large, the checkpoint does not finish before its segment is needed.
 const REST_PER_SYNC: u32 = 3;
-/// Longest rest after a sync. A disk that hung for once is no reason to wait as long again.
+/// Longest pause after a sync, so that a single disk stall does not cause a long pause as well.
 const REST_MAX: Duration = Duration::from_millis(5);
 
-/// What is committed while redb writes.
+/// The commit load while redb is writing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Load {
-    /// Nothing: redb syncs when it commits, and not before.
+    /// No concurrent commits. redb syncs only when it commits.
     Nothing,
-    /// Batches into the log, which has room for a while.
+    /// Commits go to the WAL, which has enough free space.
     Calm,
-    /// Batches that will soon wait for this room, or do already.
+    /// Commits are waiting for the frozen segment, or soon will be.
     Pressing,
 }
 
-/// Counts what redb writes through one handle, and syncs it.
+/// Counts the bytes that redb writes through one handle and syncs them in chunks.
 #[derive(Debug)]
 pub(crate) struct Pace {
     /// Bytes between two syncs.
     piece: AtomicUsize,
-    /// Bytes written since the last of them.
+    /// Bytes written since the last sync.
     unsynced: AtomicUsize,
-    /// A sync failed. Linux tells of it once, and redb does not heed every error of a write.
+    /// Set when a sync has failed. Linux reports the error only once, and redb ignores some write errors.
     failed: AtomicBool,
 }
 
@@ -48,7 +49,7 @@ impl Default for Pace {
 }
 
 impl Pace {
-    /// Says what is committed meanwhile, from now on.
+    /// Sets the current commit load.
     pub(crate) fn set(&self, load: Load) {
         let piece = match load {
             Load::Nothing => usize::MAX,
@@ -58,7 +59,7 @@ impl Pace {
         self.piece.store(piece, Ordering::Relaxed);
     }
 
-    /// Takes note of bytes that were written, and syncs when it is time.
+    /// Records written bytes and syncs once a chunk is complete.
     pub(crate) fn wrote(&self, bytes: usize, sync: impl FnOnce() -> IoResult<()>) -> IoResult<()> {
         let piece = self.piece.load(Ordering::Relaxed);
         if self.unsynced.fetch_add(bytes, Ordering::Relaxed) + bytes < piece {
@@ -72,7 +73,7 @@ impl Pace {
         Ok(())
     }
 
-    /// Syncs all that was written; fails for good once it failed.
+    /// Syncs all writes. After one failure, every later call fails.
     pub(crate) fn sync(&self, sync: impl FnOnce() -> IoResult<()>) -> IoResult<()> {
         if self.failed.load(Ordering::Acquire) {
             return Err(IoError::other("an earlier sync failed"));

@@ -1,10 +1,8 @@
-//! redb's pages as they lie on a medium, read without redb and never written: the header with the two commits
-//! that it names, and what a page of a tree holds.
+//! A read-only parser for redb's file format, independent of redb: the header with its two commit slots, and B-tree
+//! pages.
 //!
-//! The layout is that of redb's file format 3, as redb 4 writes it. A header that is not of this sort is left
-//! to redb, which refuses it before it writes anything. Nothing here panics, whatever the bytes are.
-//!
-//! Leaves out which pages redb calls free.
+//! It reads file format 3, as written by redb 4. Any other header yields `None`, for the caller to handle. No input
+//! causes a panic. The free list is not parsed.
 
 use std::io::Result as IoResult;
 
@@ -14,29 +12,29 @@ use twox_hash::XxHash3_128;
 
 use crate::header::REDB_MAGIC;
 
-/// Bytes of the smallest page, and of the header's.
+/// Size of the smallest page and of the header page.
 pub(crate) const PAGE_BYTES: u64 = 4096;
-/// Bytes of the header that say anything.
+/// Used bytes of the header.
 const HEADER_BYTES: usize = COMMITS_AT + 2 * COMMIT_BYTES;
-/// Places within the header: flags, bytes of a page, pages of a region that hold none and that hold any, commits.
+/// Header offsets: flags, page size, header pages and data pages per region, and the commit slots.
 const FLAGS_AT: usize = REDB_MAGIC.len();
 const PAGE_BYTES_AT: usize = 12;
 const REGION_HEAD_AT: usize = 16;
 const REGION_PAGES_AT: usize = 20;
 const COMMITS_AT: usize = 64;
 const COMMIT_BYTES: usize = 128;
-/// Flag: of the two commits the second is the newer.
+/// Flag: the second commit slot is the newer.
 const SECOND_IS_NEWER: u8 = 1;
-/// Flag: the newer commit was durable before it became that.
+/// Flag: the newer commit used two-phase commit, so it was durable before it became current.
 const TWO_PHASES: u8 = 4;
-/// Places within a commit: format, roots and whether there are any, number; at the end a checksum.
+/// A commit slot's format version, and the offsets of its root flags, roots and number. A checksum ends the slot.
 const FORMAT: u8 = 3;
 const HAS_ROOT_AT: [usize; 2] = [1, 2];
 const ROOT_AT: [usize; 2] = [8, 40];
 const NUMBER_AT: usize = 104;
-/// Levels of a tree. redb's own bound; no real tree comes near it.
+/// Maximum tree depth. This is redb's own limit; no real tree comes near it.
 pub(crate) const LEVELS_MAX: usize = 128;
-/// Most pages of a region, and the highest power of two of pages that one page takes.
+/// Maximum pages per region, and maximum page order (a page spans 2^order base pages).
 const REGION_PAGES_MAX: u32 = 1 << 20;
 const ORDER_MAX: u64 = 20;
 
@@ -47,7 +45,7 @@ fn fits(checksum: &Checksum, bytes: &[u8]) -> bool {
     XxHash3_128::oneshot(bytes).to_le_bytes() == *checksum
 }
 
-/// A page: where it lies, counted from redb's first byte, how long it is, and what its checksum must be.
+/// A page reference: offset from redb's first byte, length and expected checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Link {
     pub(crate) at: u64,
@@ -55,7 +53,7 @@ pub(crate) struct Link {
     pub(crate) checksum: Checksum,
 }
 
-/// Where pages lie, which never changes.
+/// The region geometry, which never changes for a file.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Regions {
     head_bytes: u64,
@@ -63,7 +61,7 @@ pub(crate) struct Regions {
 }
 
 impl Regions {
-    /// The page of that number.
+    /// Resolves a page number.
     fn page(self, number: u64, checksum: Checksum) -> Option<Link> {
         let order = number >> 59;
         if order > ORDER_MAX {
@@ -75,21 +73,21 @@ impl Regions {
         Some(Link { at, bytes, checksum })
     }
 
-    /// A link as it is stored where one points to the root of a tree.
+    /// Parses a stored reference to the root of a tree.
     pub(crate) fn root(self, stored: &[u8]) -> Option<Link> {
         self.page(number(stored, 0)?, stored.get(8..24)?.try_into().ok()?)
     }
 }
 
-/// One of the two commits that the header names.
+/// One of the header's two commit slots.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Commit {
     number: u64,
-    /// The trees of tables: ours, and redb's own.
+    /// Roots of the store's table list and of redb's system table list.
     pub(crate) roots: [Option<Link>; 2],
 }
 
-/// What the header says.
+/// The parsed header.
 #[derive(Debug)]
 pub(crate) struct Header {
     pub(crate) regions: Regions,
@@ -98,7 +96,7 @@ pub(crate) struct Header {
 }
 
 impl Header {
-    /// The header of the pages that begin there; none where redb is to say what lies there.
+    /// Reads the header at `start`. Returns `None` if it is missing or has an unknown format.
     pub(crate) fn read(backend: &dyn StorageBackend, start: u64) -> IoResult<Option<Self>> {
         let mut bytes = [0; HEADER_BYTES];
         if backend.len()?.saturating_sub(start) < PAGE_BYTES {
@@ -129,17 +127,17 @@ impl Header {
             commits.reverse();
         }
         if bytes[FLAGS_AT] & TWO_PHASES != 0 {
-            // The other one is behind it, or was never finished.
+            // The other commit is older or was never completed.
             commits.truncate(1);
         }
         let mut commits: Vec<_> = commits.into_iter().flatten().collect();
-        // Of a commit with one sync only the flag, or all but the flag, may have reached the disk.
+        // In a one-phase commit, the flag and the rest of the commit may reach the disk independently.
         commits.sort_by_key(|commit| std::cmp::Reverse(commit.number));
         Some(Self { regions, commits })
     }
 }
 
-/// One commit, if its own checksum fits.
+/// Parses a commit slot if its checksum is valid.
 fn commit(regions: Regions, slot: &[u8; COMMIT_BYTES]) -> Option<Commit> {
     let (said, checksum) = slot.split_last_chunk::<16>()?;
     if !fits(checksum, said) {
@@ -152,14 +150,14 @@ fn commit(regions: Regions, slot: &[u8; COMMIT_BYTES]) -> Option<Commit> {
     Some(Commit { number: number(said, NUMBER_AT)?, roots: [root(0)?, root(1)?] })
 }
 
-/// Bytes of a key and of a value, where all of a tree's take as many.
+/// Key and value sizes in bytes, if they are fixed for the tree.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Widths {
     key: Option<usize>,
     value: Option<usize>,
 }
 
-/// A table, as the tree of tables tells of it.
+/// An entry of a table list.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct TableShape {
     pub(crate) widths: Widths,
@@ -167,8 +165,8 @@ pub(crate) struct TableShape {
 }
 
 impl TableShape {
-    /// Reads what is stored under a table's name: its sort (1 byte), rows (8), whether it has a root (1), the root
-    /// (32), and twice whether there is a width (1) and the width (4). None for a table of a sort that no store has.
+    /// Parses a table definition: kind (1 byte), row count (8), root flag (1), root (32), then a fixed-width flag (1)
+    /// and width (4) for both key and value. Returns `None` for a kind of table that stores do not use.
     pub(crate) fn read(stored: &[u8], regions: Regions) -> Result<Option<Self>, StoreError> {
         const NORMAL: u8 = 3;
         let cut = || StoreError::Corrupt("its table list has a malformed entry".to_owned());
@@ -198,7 +196,7 @@ pub(crate) struct Page<'a> {
 }
 
 impl<'a> Page<'a> {
-    /// The page, if it is one of a tree.
+    /// Returns `None` unless the bytes are a non-empty leaf or branch page.
     pub(crate) fn parse(bytes: &'a [u8], widths: Widths) -> Option<Self> {
         let head: &[u8; 4] = bytes.first_chunk()?;
         let is_leaf = match head[0] {
@@ -210,14 +208,14 @@ impl<'a> Page<'a> {
         (count > 0).then_some(Self { bytes, widths, count, is_leaf })
     }
 
-    /// Whether it is what was written.
+    /// Returns true if the page matches the checksum.
     pub(crate) fn fits(&self, checksum: &Checksum) -> bool {
         let last = self.count - 1;
         let end = if self.is_leaf { self.value_end(last) } else { self.separator_end(last) };
         end.and_then(|end| self.bytes.get(..end)).is_some_and(|bytes| fits(checksum, bytes))
     }
 
-    /// The pages below, of a branch.
+    /// The children of a branch.
     pub(crate) fn children(&self, regions: Regions) -> impl Iterator<Item = Option<Link>> {
         let children = if self.is_leaf { 0 } else { self.count + 1 };
         (0..children).map(move |child| {
@@ -226,7 +224,7 @@ impl<'a> Page<'a> {
         })
     }
 
-    /// The rows, of a leaf.
+    /// The rows of a leaf.
     pub(crate) fn rows(&self) -> impl Iterator<Item = Option<(&'a [u8], &'a [u8])>> {
         let rows = if self.is_leaf { self.count } else { 0 };
         (0..rows).map(move |row| {
@@ -238,7 +236,7 @@ impl<'a> Page<'a> {
         })
     }
 
-    /// Where the keys of a leaf begin: behind 4 bytes, and where each key and each value ends.
+    /// Offset of a leaf's first key, after the 4-byte header and the end offsets of variable-width keys and values.
     fn keys_at(&self) -> usize {
         let ends = usize::from(self.widths.key.is_none()) + usize::from(self.widths.value.is_none());
         4 + 4 * ends * self.count
@@ -259,7 +257,7 @@ impl<'a> Page<'a> {
         }
     }
 
-    /// Where a key of a branch ends: behind 8 bytes, and checksum and number of each child.
+    /// End offset of a branch key. Key data follows the 8-byte header and each child's checksum and page number.
     fn separator_end(&self, key: usize) -> Option<usize> {
         let keys = 8 + 24 * (self.count + 1);
         match self.widths.key {

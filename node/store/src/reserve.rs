@@ -1,11 +1,11 @@
-//! Room set aside on the disk of a store, for the commits that make room when the disk is full.
+//! Reserved disk space for commits that free space on a full disk.
 //!
-//! redb writes pages anew before it gives the old ones free, also to remove a row. On a full disk it may find
-//! nowhere to write to, and then nothing could ever be removed. So a file that holds nothing lies beside the store of
-//! a running node: it goes when such a commit finds no room, and comes back, as large as there is room for, with
-//! the next commit of another sort, which so finds no more room than before.
+//! redb is copy-on-write: even a deletion writes new pages before it frees the old ones. On a full disk nothing could
+//! ever be deleted. A running node therefore keeps a ballast file next to its store. The file is removed when a
+//! space-freeing commit fails on a full disk. It is recreated, as large as possible, before the next ordinary commit,
+//! so that ordinary commits cannot consume the reserve.
 //!
-//! A simulated disk sets room aside as well; beside any other backend there is none.
+//! A simulated disk also has a reserve. Other backends have none.
 
 use std::fs::{File, Metadata, OpenOptions};
 use std::io::{Result as IoResult, Write};
@@ -18,23 +18,24 @@ use twox_hash::XxHash3_128;
 
 use crate::backend::LossyBackend;
 
-/// Bytes set aside. Taking over a log full of single scattered writes took 12 MiB, merging signed runs takes 2 at once.
-/// Too small and a full store stays full; too large and small disks lose what they could hold.
+/// Size of the disk space reserve, in bytes. Checkpointing a WAL full of scattered single writes was measured to need
+/// 12 MiB, and delta compaction needs 2 MiB at a time. If too small, a full store stays full; if too large, small disks
+/// lose capacity.
 pub const RESERVE_BYTES: u64 = 16 * 1024 * 1024;
-/// The least worth setting aside.
+/// Smallest useful reserve.
 const RESERVE_BYTES_MIN: u64 = RESERVE_BYTES / 16;
 
-/// Where room is set aside.
+/// The location of the reserve.
 #[derive(Debug)]
 pub(crate) enum Reserve {
-    /// In a file beside the store's, whose path this is.
+    /// A file next to the store. Holds the path of the store itself.
     Beside(PathBuf),
     Simulated(LossyBackend),
     Nowhere,
 }
 
 impl Reserve {
-    /// Sets room aside, as much of [`RESERVE_BYTES`] as there is.
+    /// Reserves up to [`RESERVE_BYTES`], as far as free space allows.
     pub(crate) fn keep(&self) {
         match self {
             Self::Beside(store) => keep(store),
@@ -43,7 +44,7 @@ impl Reserve {
         }
     }
 
-    /// Gives the disk what was set aside; whether anything was.
+    /// Frees the reserve. Returns true if there was one.
     pub(crate) fn give(&self) -> bool {
         match self {
             Self::Beside(store) => std::fs::remove_file(place(store)).is_ok(),
@@ -66,7 +67,7 @@ fn keep(store: &Path) {
     }
     let mut bytes = RESERVE_BYTES;
     while bytes >= RESERVE_BYTES_MIN && make(&path, bytes).is_err() {
-        // Without it a store works as well, until its disk is full.
+        // The store works without a reserve until its disk is full.
         let _ = std::fs::remove_file(&path);
         bytes /= 2;
     }

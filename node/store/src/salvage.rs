@@ -1,11 +1,10 @@
-//! What can be read of a damaged store, copied into another: how a damaged file is left behind.
+//! Salvage: copies the readable rows of a damaged store into a new one.
 //!
-//! Pages are read without redb, which refuses everything after the first error of the disk, and goes through all of
-//! them before it opens a file that was not closed in order. Here one page that cannot be read, or is not what was
-//! written, costs the rows in it and below it.
+//! Pages are read without redb, which fails every operation after the first disk error, and walks all pages before it
+//! opens a file that was not closed cleanly. Here an unreadable or corrupt page loses only the rows of its subtree.
 //!
-//! Leaves out whether rows are right: of a page that does not fit its checksum those are copied that it still
-//! seems to hold, and whoever copies checks all of them against history.
+//! Rows are not validated. A page with a bad checksum still contributes the rows that can be parsed, so the caller must
+//! verify all rows against history.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -23,21 +22,21 @@ use crate::pages::{Commit, Header, LEVELS_MAX, Link, PAGE_BYTES, Page, Regions, 
 use crate::store::RedbStore;
 use crate::tables::{IDENTITY_NAME, Identity};
 
-/// Rows written at once.
+/// Rows per commit.
 const ROWS_AT_ONCE: usize = 64;
 
-/// What was copied.
+/// The result of a salvage copy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Copied {
-    /// Rows, those of the log apart.
+    /// Number of rows copied, excluding those in the WAL.
     pub rows: u64,
     /// Tables that could be read only in part, and why.
     pub partly: Vec<(Table, String)>,
-    /// What is wrong with the store's log, if anything: what was committed behind that place is not among the rows.
+    /// Description of the WAL's corruption, if any. Commits after the corruption were not copied.
     pub log_damage: Option<String>,
 }
 
-/// A damaged store, and what can be read of it. What is read may be wrong.
+/// Read access to a damaged store. The rows read may be corrupt.
 pub struct Salvage {
     medium: Arc<Medium>,
     place: String,
@@ -63,24 +62,24 @@ impl Salvage {
         RedbStore::view_damaged(&self.medium).map_err(|refusal| self.refused(refusal))
     }
 
-    /// Its rows as redb reads them. Reading may fail at any row, and after an error of the disk at every other.
+    /// Returns a reader that goes through redb. Any read may fail, and after a disk error all later reads may.
     ///
     /// # Errors
-    /// [`OpenError`] when redb does not open it.
+    /// [`OpenError`] if redb cannot open the store.
     pub fn rows(&self) -> Result<Arc<dyn StoreRead>, OpenError> {
         self.by_redb().map(|(rows, _)| rows)
     }
 
-    /// Copies every row that can be read.
+    /// Copies every readable row.
     ///
     /// # Errors
-    /// [`StoreError`] when nothing can be written; what was copied before stays. Damage is no error, and what
-    /// cannot be read is damage.
+    /// [`StoreError`] if the destination cannot be written; rows already copied remain. Corrupt or unreadable source
+    /// data is reported in the result, not as an error.
     pub fn copy_into(&self, to: &mut dyn Store) -> Result<Copied, StoreError> {
         if let Some(tree) = Tree::newest(&self.medium) {
             return tree.copy_into(&self.medium, to);
         }
-        // Nothing says where the tables of the newest commit are. redb may know of one before.
+        // The newest commit's tables cannot be located. redb may find an earlier commit.
         match self.by_redb() {
             Ok((rows, log_damage)) => copy_rows(rows.as_ref(), log_damage, to),
             Err(error) => {
@@ -96,12 +95,12 @@ struct Tree<'a> {
     layout: Layout,
     pages: Pages<'a>,
     tables: BTreeMap<Vec<u8>, TableShape>,
-    /// What is wrong with the list of tables.
+    /// Faults in the table list.
     wrong: Faults,
 }
 
 impl<'a> Tree<'a> {
-    /// The newest commit of which anything can be read.
+    /// Finds the newest commit that is at least partly readable.
     fn newest(medium: &'a Medium) -> Option<Self> {
         let backend = medium.backend();
         let layout = Layout::find(backend).ok()?;
@@ -134,7 +133,7 @@ impl<'a> Tree<'a> {
                     copied.rows += rows.end()?;
                 }
                 Some(TableShape { root: None, .. }) => {}
-                // It may be among those that could not be read.
+                // The table may be in the unreadable part of the list.
                 None => wrong = self.wrong.clone(),
             }
             copied.partly.extend(wrong.told().map(|why| (table, why)));
@@ -143,7 +142,7 @@ impl<'a> Tree<'a> {
         Ok(copied)
     }
 
-    /// Copies what the log holds and redb does not; says what is wrong with it.
+    /// Copies the WAL batches that were not checkpointed. Returns a description of the WAL's corruption, if any.
     fn copy_log(&mut self, medium: &Arc<Medium>, to: &mut dyn Store) -> Result<Option<String>, StoreError> {
         if !self.layout.has_log() {
             return Ok(None);
@@ -170,14 +169,14 @@ impl<'a> Tree<'a> {
                 rows.insert(key.to_vec(), value.to_vec());
                 Ok(())
             })?;
-            // The number of a commit must be right.
+            // The checkpoint position must be exact, so accept no fault here.
             wrong.told().map_or(Ok(()), |why| Err(StoreError::Corrupt(why)))?;
         }
         Identity::read(|key| Ok(rows.get(key.as_bytes()).cloned()))
     }
 }
 
-/// Rows on their way into one table.
+/// A buffer of rows for one destination table.
 struct Rows<'a> {
     table: Table,
     batch: WriteBatch,
@@ -204,7 +203,7 @@ impl Rows<'_> {
     }
 }
 
-/// What is wrong with a tree: the first place, and how many there are.
+/// The faults found in a tree: a description of the first, and the total count.
 #[derive(Clone, Default)]
 struct Faults {
     first: Option<String>,
@@ -226,13 +225,13 @@ impl Faults {
     }
 }
 
-/// Pages as far as they can be read.
+/// A page reader that tolerates damage.
 struct Pages<'a> {
     backend: &'a dyn StorageBackend,
     start: u64,
     len: u64,
     regions: Regions,
-    /// Pages that there can still be, so that damage cannot lead in circles.
+    /// Remaining page budget, so that corrupt links cannot cause an endless loop.
     left: u64,
 }
 
@@ -244,7 +243,7 @@ impl<'a> Pages<'a> {
         Some(Self { backend, start, len, regions, left: len / PAGE_BYTES })
     }
 
-    /// Gives every row of a tree that can be read, in order.
+    /// Calls `row` for every readable row of a tree, in order.
     fn rows(&mut self, root: Link, widths: Widths, row: OnRow<'_>) -> Result<Faults, StoreError> {
         let mut faults = Faults::default();
         self.below(root, widths, LEVELS_MAX, row, &mut faults)?;
@@ -303,8 +302,8 @@ impl<'a> Pages<'a> {
     }
 }
 
-/// Copies every row that redb reads: each table up to the first place that is damaged. Of rows that are
-/// out of order, which a damaged page may show, none is read twice.
+/// Copies each table through redb, up to its first damaged position. No row is read twice, even if a damaged page
+/// returns rows out of order.
 fn copy_rows(
     from: &dyn StoreRead,
     log_damage: Option<String>,
@@ -337,7 +336,7 @@ fn copy_rows(
     Ok(copied)
 }
 
-/// The next rows: many at once, or the one before a damaged place.
+/// Reads the next rows. If that fails, retries with one row, to get as close to the damage as possible.
 fn rows_after(from: &dyn StoreRead, table: Table, after: Option<&[u8]>) -> Result<Vec<Row>, StoreError> {
     let start = after.map_or(Bound::Unbounded, Bound::Excluded);
     let range = KeyRange { start, end: Bound::Unbounded };

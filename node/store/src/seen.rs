@@ -1,5 +1,5 @@
-//! What a reader sees: redb's tables as of its last commit and, over them, what was committed since: the
-//! rows of the log's frozen part and, over those, the rows of the part that is written.
+//! The merged read view: redb's tables as of its last commit, overlaid with the frozen WAL segment and then the active
+//! one.
 
 use std::cmp::Ordering;
 use std::iter::Peekable;
@@ -10,15 +10,15 @@ use starling_crdt::store::{KeyRange, Row, StoreError, Table, WriteBatch};
 
 use crate::fault::store_error;
 
-/// One commit's rows. Cloning it is cheap and keeps them; the next commit then has to copy those of the
-/// part that is written, so a clone is for what stays, and a single read copies what it needs instead.
+/// The rows of one commit. A clone is a cheap snapshot, but forces the next commit to copy the active segment's rows.
+/// Single reads therefore copy the rows they need instead of cloning.
 #[derive(Clone)]
 pub(crate) struct Seen {
     /// Tables of redb.
     pub(crate) pages: Arc<ReadTransaction>,
-    /// Rows of the part of the log that is being taken over.
+    /// Rows of the WAL segment that is being checkpointed.
     pub(crate) frozen: Arc<WriteBatch>,
-    /// Rows of the part of the log that is written.
+    /// Rows of the active WAL segment.
     pub(crate) current: Arc<WriteBatch>,
 }
 
@@ -26,20 +26,20 @@ pub(crate) struct Seen {
 pub(crate) type Write = (Vec<u8>, Option<Vec<u8>>);
 
 impl Seen {
-    /// What the log says of the key: nothing, removed, or a value.
+    /// Looks the key up in the WAL: `None` if absent, `Some(None)` for a tombstone.
     pub(crate) fn written(&self, table: Table, key: &[u8]) -> Option<Option<Vec<u8>>> {
         let written = self.current.written(table, key).or_else(|| self.frozen.written(table, key));
         written.map(|value| value.map(<[u8]>::to_vec))
     }
 
-    /// What the log says of the keys of the range, as far as the first `limit` rows need it.
+    /// Returns the WAL entries in the range that can affect its first `limit` rows.
     pub(crate) fn first_written(&self, table: Table, range: KeyRange<'_>, limit: usize) -> Vec<Write> {
         let current = self.current.written_in(table, range);
         let written = laid_over(current, self.frozen.written_in(table, range), <[u8]>::cmp);
         up_to(written, limit)
     }
 
-    /// What the log says of the keys of the range, from the last on, as far as the last row needs it.
+    /// Returns the WAL entries in the range that can affect its last row, in descending order.
     pub(crate) fn last_written(&self, table: Table, range: KeyRange<'_>) -> Vec<Write> {
         let current = self.current.written_in(table, range).rev();
         let frozen = self.frozen.written_in(table, range).rev();
@@ -49,7 +49,7 @@ impl Seen {
 
 type Written<'a> = (&'a [u8], Option<&'a [u8]>);
 
-/// Two sources in one order as one, of which the first decides where both know a key.
+/// Merges two sources sorted by `order`. `upper` wins for equal keys.
 fn laid_over<'a>(
     upper: impl Iterator<Item = Written<'a>>,
     lower: impl Iterator<Item = Written<'a>>,
@@ -69,7 +69,7 @@ fn laid_over<'a>(
     })
 }
 
-/// The first writes, until so many of them have set a value.
+/// Collects writes, including tombstones, until `values` of them have set a value.
 fn up_to<'a>(writes: impl Iterator<Item = Written<'a>>, values: usize) -> Vec<Write> {
     let mut left = values;
     let mut taken = Vec::new();
@@ -86,12 +86,12 @@ fn up_to<'a>(writes: impl Iterator<Item = Written<'a>>, values: usize) -> Vec<Wr
 type Rows = redb::ReadOnlyTable<&'static [u8], &'static [u8]>;
 type Found<'a> = (redb::AccessGuard<'a, &'static [u8]>, redb::AccessGuard<'a, &'static [u8]>);
 
-/// How redb knows a table of the contract.
+/// Returns the redb definition of a store table.
 pub(crate) fn definition(table: Table) -> TableDefinition<'static, &'static [u8], &'static [u8]> {
     TableDefinition::new(table.name())
 }
 
-/// redb's table; none when it was never written to.
+/// Opens a redb table. Returns `None` if it was never written.
 fn opened(pages: &ReadTransaction, table: Table) -> Result<Option<Rows>, StoreError> {
     match pages.open_table(definition(table)) {
         Ok(rows) => Ok(Some(rows)),
@@ -100,7 +100,7 @@ fn opened(pages: &ReadTransaction, table: Table) -> Result<Option<Rows>, StoreEr
     }
 }
 
-/// The value that redb's tables alone hold.
+/// Reads a value from redb, ignoring the WAL.
 pub(crate) fn stored_value(
     pages: &ReadTransaction,
     table: Table,
@@ -110,7 +110,7 @@ pub(crate) fn stored_value(
     Ok(rows.get(key).map_err(store_error)?.map(|value| value.value().to_vec()))
 }
 
-/// The first rows of the range, with what the [log](Seen::first_written) says of them.
+/// Returns the first rows of the range, merged with the [WAL entries](Seen::first_written).
 pub(crate) fn first_rows(
     pages: &ReadTransaction,
     table: Table,
@@ -127,7 +127,7 @@ pub(crate) fn first_rows(
     merged(stored.map(owned), written, limit)
 }
 
-/// The last row of the range, with what the [log](Seen::last_written) says of it.
+/// Returns the last row of the range, merged with the [WAL entries](Seen::last_written).
 pub(crate) fn last_row(
     pages: &ReadTransaction,
     table: Table,
@@ -161,7 +161,7 @@ fn owned(found: Result<Found<'_>, redb::StorageError>) -> Result<Row, StoreError
     Ok((key.value().to_vec(), value.value().to_vec()))
 }
 
-/// The first rows of two ordered sources, of which the second decides where both know a key.
+/// Merges two sorted sources into at most `limit` rows. `written` wins for equal keys.
 fn merged(
     stored: impl Iterator<Item = Result<Row, StoreError>>,
     written: impl Iterator<Item = Write>,
@@ -184,7 +184,7 @@ fn merged(
     Ok(rows)
 }
 
-/// Whether the second source holds the next key, or both are at their end.
+/// Returns true if `written` has the next key, or both sources are exhausted.
 fn written_comes_first(
     stored: &mut Peekable<impl Iterator<Item = Result<Row, StoreError>>>,
     written: &mut Peekable<impl Iterator<Item = Write>>,

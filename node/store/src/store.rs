@@ -1,4 +1,4 @@
-//! The store: one writer, many readers, and the replacement of a handle that an error broke.
+//! The store: one writer, many readers, and replacement of the redb handle after an error.
 
 use std::fs::{File, OpenOptions};
 use std::io::{Error as IoError, ErrorKind};
@@ -22,30 +22,29 @@ use crate::open::{OpenError, StoreOptions, WhenMissing};
 use crate::salvage::Salvage;
 use crate::takeover::Takeover;
 
-/// A read is tried again only after the handle it used was replaced, so a slow reader may meet several that
-/// broke meanwhile. Past this many the disk is failing faster than it is worth following.
+/// Maximum attempts per read. A read is retried only after its handle was replaced, which a slow reader may see several
+/// times. Beyond this limit the disk is failing too often for retries to help.
 const READ_ATTEMPTS: usize = 64;
 
-/// A [`Store`] kept by redb. Dropping it closes the file once the reads in flight have ended;
-/// readers kept beyond that get errors.
+/// A [`Store`] backed by redb. Dropping it closes the file once reads in flight have finished; readers that outlive it
+/// get errors.
 pub struct RedbStore {
     shared: Arc<Shared>,
-    /// The last commit met a full disk: room is looked for before the next one is tried.
+    /// Set when the last commit failed on a full disk. The next commit first probes for free space.
     full: bool,
-    /// What was set aside was given to a commit that made room.
+    /// Set when the reserve was released for a space-freeing commit.
     reserve_is_out: bool,
 }
 
-/// What the writer and the readers share.
+/// State shared by the writer and the readers.
 struct Shared {
     id: StoreId,
     medium: Arc<Medium>,
     how: How,
     /// `None` once the store is closed.
     current: RwLock<Option<Arc<Generation>>>,
-    /// Held through a commit and through what repairs after one. A reader waits for it only after
-    /// its read failed, to learn whether there is a new handle, or to get one. Counts the reads that the disk
-    /// failed since the last commit.
+    /// Held during a commit and during recovery. A reader takes it only after a failed read, to find or open a new
+    /// handle. The value counts the reads that hit a disk error since the last successful commit.
     writing: Mutex<u64>,
 }
 
@@ -53,7 +52,7 @@ impl RedbStore {
     /// Opens the store in the file `path`, with mode 0600 if it is created.
     ///
     /// # Errors
-    /// [`OpenError`], in words for an operator.
+    /// [`OpenError`], whose message is written for an operator.
     pub fn open(path: &Path, options: StoreOptions) -> Result<Self, OpenError> {
         let place = path.display().to_string();
         let existed = path.exists();
@@ -66,7 +65,7 @@ impl RedbStore {
         let on_file = OnFile { file, log, path: path.to_owned() };
         let store = Self::on_medium(Medium::new(Box::new(backend), Some(on_file)), options, place.clone())?;
         if !existed {
-            // The file's name must survive a crash as well as its bytes.
+            // Sync the directory so that the new file's name also survives a crash.
             let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
             File::open(directory.unwrap_or(Path::new("."))).and_then(|file| file.sync_all()).map_err(disk)?;
         }
@@ -81,7 +80,7 @@ impl RedbStore {
         Self::on_medium(Medium::new(Box::new(backend), None), options, "the backend".to_owned())
     }
 
-    /// Opens the store on a simulated disk, which can set room aside.
+    /// Opens the store on a simulated disk, with support for a space reserve.
     ///
     /// # Errors
     /// As [`Self::with_backend`].
@@ -98,7 +97,7 @@ impl RedbStore {
             takeover: options.takeover,
             damage: Damage::Refuse,
         };
-        // The last process may have ended after a sync that failed.
+        // The previous process may have exited after a failed sync.
         medium.distrust_cache();
         let generation = Generation::check(&medium, how)
             .and_then(|()| open_or_view(&medium, how))
@@ -110,10 +109,10 @@ impl RedbStore {
         })
     }
 
-    /// Opens a store that [`Self::open`] calls damaged, for what can be read of it, and writes nothing.
+    /// Opens a store that [`Self::open`] rejects as damaged, to salvage its readable rows. Never writes to it.
     ///
     /// # Errors
-    /// [`OpenError`] when there is nothing that can be read as a store.
+    /// [`OpenError`] if nothing can be read as a store.
     pub fn read_damaged(path: &Path) -> Result<Salvage, OpenError> {
         let place = path.display().to_string();
         let file = open_file(path, WhenMissing::Refuse, &place)?;
@@ -124,12 +123,12 @@ impl RedbStore {
     /// [`Self::read_damaged`] on any backend.
     ///
     /// # Errors
-    /// As there, with "the backend" as the place.
+    /// The same errors, with "the backend" as the place.
     pub fn read_damaged_backend(backend: impl StorageBackend) -> Result<Salvage, OpenError> {
         Salvage::of(Medium::new(Box::new(backend), None), "the backend".to_owned())
     }
 
-    /// What redb reads of a damaged medium, and what is wrong with its log.
+    /// Opens a damaged medium read-only through redb. Returns a reader and a description of any WAL corruption.
     pub(crate) fn view_damaged(
         medium: &Arc<Medium>,
     ) -> Result<(Arc<dyn StoreRead>, Option<String>), Refusal> {
@@ -145,8 +144,8 @@ impl RedbStore {
         Ok((Arc::new(Shared::new(Arc::clone(medium), how, view)), log_damage))
     }
 
-    /// Sets [`RESERVE_BYTES`](crate::RESERVE_BYTES) of the disk aside, in a file beside the store's, for commits that
-    /// [make room](WriteBatch::make_room).
+    /// Reserves [`RESERVE_BYTES`](crate::RESERVE_BYTES) of disk space, in a file next to the store, for commits that
+    /// [free space](WriteBatch::make_room).
     pub fn keep_reserve(&self) {
         self.shared.medium.reserve.keep();
     }
@@ -156,14 +155,14 @@ impl RedbStore {
         self.shared.medium.reserve.give()
     }
 
-    /// Makes the file as small as what it holds, and closes the store. Readers must be gone. Takes what was set
-    /// aside.
+    /// Compacts the file to its minimum size and closes the store. No read or snapshot may be in progress. Releases the
+    /// reserve.
     ///
     /// # Errors
-    /// [`StoreError`] when the disk fails or somebody still reads; nothing is lost then.
+    /// [`StoreError`] if the disk fails or the store is still being read. No data is lost.
     pub fn shrink(self) -> Result<(), StoreError> {
         let shared = Arc::clone(&self.shared);
-        // A reader that replaces a broken handle must not open the store again behind this.
+        // Prevent a reader that is replacing a failed handle from reopening the store.
         let _writing = shared.writing.lock().unwrap_or_else(PoisonError::into_inner);
         shared.medium.reserve.give();
         if let Some(view) = Some(shared.current()?).filter(|generation| generation.is_view()) {
@@ -193,7 +192,7 @@ impl RedbStore {
         }
         contain(|| generation.commit(batch)).inspect_err(|_| {
             generation.note_failure();
-            // Whether or not a new handle can be had now, this batch failed; the next commit tries again.
+            // The batch has failed even if recovery succeeds. If recovery fails, the next commit retries it.
             let _ = self.shared.recover(&generation);
         })
     }
@@ -245,8 +244,8 @@ fn open_file(path: &Path, when_missing: WhenMissing, place: &str) -> Result<File
     if metadata.is_file() { Ok(file) } else { Err(OpenError::NotAStore { place: place.to_owned() }) }
 }
 
-/// Opens the file of a store once more, for the log alone: what is written through it is durable when the
-/// write returns. Locks belong to the other opening and stay with it.
+/// Opens the store's file a second time for WAL appends, which are durable when the write returns. Locks stay with the
+/// first descriptor.
 fn open_log(path: &Path, file: &File) -> Result<File, IoError> {
     // rustix's `OFlags::DSYNC` is `O_SYNC`, which also waits for the file's timestamps.
     let log = OpenOptions::new().write(true).custom_flags(libc::O_DSYNC).open(path)?;
@@ -270,10 +269,10 @@ impl Shared {
         current.clone().ok_or_else(|| StoreError::Io("the store was closed".to_owned()))
     }
 
-    /// Puts a new handle in the place of a broken one; when the disk does not allow that, at least a
-    /// view for the readers. Whoever calls this holds `writing`.
+    /// Replaces a failed handle. If the disk does not allow that, falls back to a read-only view. The caller must hold
+    /// `writing`.
     fn recover(&self, broken: &Arc<Generation>) -> Result<(), StoreError> {
-        // A view shows what there is until there is a new handle, unless the disk failed it, too.
+        // An existing view keeps serving reads until there is a new handle, unless it has failed too.
         let shows = broken.is_view() && !broken.has_failed();
         if !shows {
             broken.retire();
@@ -292,7 +291,7 @@ impl Shared {
         if !shows {
             match Generation::view(&self.medium, self.how) {
                 Ok(view) if view.id() == self.id => self.replace(Some(view)),
-                // Nothing has been written since, so the pages it reads are still the right ones.
+                // Nothing has been written since the failure, so the old handle's pages are still valid.
                 _ => broken.keep_for_reading(),
             }
         }
@@ -303,7 +302,7 @@ impl Shared {
         let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
         let old = std::mem::replace(&mut *current, generation.map(Arc::new));
         drop(current);
-        // Closing a handle may take a while; readers have the new one by now.
+        // Closing a handle can be slow, so do it outside the lock.
         drop(old);
     }
 
@@ -317,7 +316,7 @@ impl Shared {
                     let mut current = self.current()?;
                     if Arc::ptr_eq(&current, &generation) && generation.is_to_be_replaced(&error, &mut failed)
                     {
-                        // No commit was there to notice, and none may come.
+                        // Recover here, because there may be no later commit to do it.
                         let _ = self.recover(&generation);
                         current = self.current()?;
                     }
@@ -405,7 +404,7 @@ impl Store for RedbStore {
 
 impl Drop for RedbStore {
     fn drop(&mut self) {
-        // A reader that replaces a broken handle must not open the store again behind this.
+        // Prevent a reader that is replacing a failed handle from reopening the store.
         let _writing = self.shared.writing.lock().unwrap_or_else(PoisonError::into_inner);
         self.shared.replace(None);
     }

@@ -1,7 +1,7 @@
-//! redb's side of a store: its tables, what is seen over them, and the taking over of what the log holds.
+//! The redb side of a store: its tables, the WAL overlay on them, and checkpoints.
 //!
-//! Promises: a takeover is one durable commit, which says with its rows up to which batch of the log it
-//! holds them; readers see what they saw until it is done, and the same rows after. One transaction at a time.
+//! A checkpoint is one durable redb commit that stores the rows together with the number of the last WAL batch
+//! included. Readers see the same rows before, during and after it. Only one write transaction runs at a time.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -15,51 +15,51 @@ use crate::fault::{Refusal, store_error};
 use crate::open::WhenMissing;
 use crate::seen::{Seen, definition};
 
-/// Name of the table that says what this file is; every other table belongs to the contract.
+/// Name of the identity table, which marks the file as a store. All other tables belong to the `Store` trait.
 pub(crate) const IDENTITY_NAME: &str = "starling";
 const IDENTITY: TableDefinition<'static, &str, &[u8]> = TableDefinition::new(IDENTITY_NAME);
-/// Row of [`IDENTITY`]: version of the tables' layout, 4 bytes, big-endian.
+/// Row of [`IDENTITY`]: the schema version, 4 bytes, big-endian.
 const SCHEMA: &str = "schema";
 /// Row of [`IDENTITY`]: the store's id.
 const ID: &str = "id";
-/// Row of [`IDENTITY`]: number of the last batch of the log that the tables hold, 8 bytes, big-endian;
-/// absent while that is none.
+/// Row of [`IDENTITY`]: number of the last checkpointed WAL batch, 8 bytes, big-endian. Absent before the first
+/// checkpoint.
 const KEPT: &str = "kept";
 
-/// How redb commits. After a kill it compares the pages of its newest commit with their checksums; what
-/// it does where they do not fit depends on how that was made.
+/// redb's commit protocol. After a crash redb verifies the checksums of its newest commit, and the protocol determines
+/// how it handles a mismatch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phases {
-    /// With one sync: it goes back to the commit before, since the new one may have been cut short. For what
-    /// the log holds still.
+    /// One sync. On a mismatch redb rolls back to the previous commit, since the newest may be incomplete. Used for
+    /// data that is still in the WAL.
     One,
-    /// With two: it says so, since the commit was whole before it became the newest. For what nothing else
-    /// holds.
+    /// Two syncs. A mismatch is reported as corruption, since the commit was durable before it became current. Used for
+    /// data that has no other copy.
     Two,
 }
 
-/// What a store says of itself.
+/// The contents of the identity table.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Identity {
     pub(crate) id: StoreId,
-    /// Number of the last batch of the log that redb holds.
+    /// Number of the last checkpointed WAL batch.
     pub(crate) kept: u64,
 }
 
-/// What redb holds, and what is seen of the store.
+/// The redb database and the current read view.
 pub(crate) struct Tables {
-    /// What is read; `None` only while nothing may be. Ends before the database may.
+    /// The read view; `None` only while reads are not allowed. Must be dropped before the database.
     seen: RwLock<Option<Seen>>,
     database: Database,
-    /// Whether there is a log, whose batches have numbers.
+    /// True if the store has a WAL, and so records a checkpoint position.
     logs: bool,
     failed: AtomicBool,
-    /// A takeover failed, and nobody has learned of it yet.
+    /// Set when a checkpoint has failed and the failure has not been handled yet.
     lost_a_takeover: AtomicBool,
 }
 
 impl Tables {
-    /// The tables of a database, which is found out to be a store or made one.
+    /// Opens the tables of a database, after verifying that it is a store or initialising it as one.
     pub(crate) fn open(
         database: Database,
         missing: WhenMissing,
@@ -77,40 +77,40 @@ impl Tables {
         Ok(Arc::new(self.database.begin_read().map_err(store_error)?))
     }
 
-    /// Remembers that no commit may follow.
+    /// Records a failure. No commit may follow.
     pub(crate) fn note_failure(&self) {
         self.failed.store(true, Ordering::Release);
     }
 
-    /// Whether an error ended all committing.
+    /// Returns true if a failure has been recorded.
     pub(crate) fn has_failed(&self) -> bool {
         self.failed.load(Ordering::Acquire)
     }
 
-    /// Remembers that a takeover failed, after which redb reads no more either than what it has in memory.
+    /// Records a failed checkpoint. After that, redb also serves only cached pages.
     pub(crate) fn note_lost_takeover(&self) {
         self.lost_a_takeover.store(true, Ordering::Release);
         self.note_failure();
     }
 
-    /// Whether a takeover failed; tells it once.
+    /// Returns true if a checkpoint has failed, and clears the flag.
     pub(crate) fn lost_a_takeover(&self) -> bool {
         self.lost_a_takeover.swap(false, Ordering::AcqRel)
     }
 
-    /// What is seen now, kept.
+    /// Returns a snapshot of the read view.
     pub(crate) fn seen(&self) -> Result<Seen, StoreError> {
         let seen = self.seen.read().unwrap_or_else(PoisonError::into_inner);
         seen.clone().ok_or_else(closed)
     }
 
-    /// redb's pages, and what `look` takes from what is seen over them.
+    /// Returns redb's read transaction and the result of `look` on the read view.
     pub(crate) fn look<T>(
         &self,
         look: impl FnOnce(&Seen) -> T,
     ) -> Result<(Arc<ReadTransaction>, T), StoreError> {
         let seen = self.seen.read().unwrap_or_else(PoisonError::into_inner);
-        // What is kept of the log past the lock would have to be copied by a commit meanwhile.
+        // Holding the overlay beyond the lock would force a concurrent commit to copy it.
         let seen = seen.as_ref().ok_or_else(closed)?;
         Ok((Arc::clone(&seen.pages), look(seen)))
     }
@@ -124,16 +124,16 @@ impl Tables {
         let mut seen = self.seen.write().unwrap_or_else(PoisonError::into_inner);
         let before = std::mem::replace(&mut *seen, now);
         drop(seen);
-        // Giving back what it holds takes a while, for which nobody waits.
+        // Freeing the old view is slow, so do it outside the lock.
         drop(before);
     }
 
-    /// Shows a batch that the log has taken.
+    /// Makes a batch visible after it has been appended to the WAL.
     pub(crate) fn lay_over(&self, batch: &WriteBatch) -> Result<(), StoreError> {
         self.change(|seen| Arc::make_mut(&mut seen.current).absorb(batch))
     }
 
-    /// Begins an empty part over the one that was written, and returns that.
+    /// Freezes and returns the active segment's rows, and starts an empty overlay on top.
     pub(crate) fn freeze(&self) -> Result<Arc<WriteBatch>, StoreError> {
         self.change(|seen| {
             seen.frozen = std::mem::take(&mut seen.current);
@@ -141,10 +141,10 @@ impl Tables {
         })
     }
 
-    /// Takes the frozen part over, up to the batch numbered `kept`.
+    /// Checkpoints the frozen segment, whose last batch has number `kept`.
     pub(crate) fn take_over(&self, frozen: &WriteBatch, kept: u64) -> Result<(), StoreError> {
-        // Until the next takeover began the part holds its batches; from then on it holds later ones, by which
-        // an open sees that some are missing.
+        // One phase is safe: the segment keeps these batches until the next checkpoint starts. After that it holds
+        // later batches, from which an open detects the gap.
         self.commit(&[frozen], kept, Phases::One)?;
         let pages = self.pages()?;
         let before = self
@@ -153,7 +153,7 @@ impl Tables {
         Ok(())
     }
 
-    /// Takes everything over, and one more batch, which is numbered `kept`. Nobody else may commit meanwhile.
+    /// Checkpoints both segments and `batch`, which has number `kept`. No other commit may run concurrently.
     pub(crate) fn take_all_over(&self, batch: &WriteBatch, kept: u64) -> Result<(), StoreError> {
         let seen = self.seen()?;
         self.commit(&[&*seen.frozen, &*seen.current, batch], kept, Phases::Two)?;
@@ -162,7 +162,7 @@ impl Tables {
         Ok(())
     }
 
-    /// One commit of redb, whose default durability is immediate.
+    /// Writes the batches in one redb commit, with redb's default, immediate durability.
     fn commit(&self, batches: &[&WriteBatch], kept: u64, phases: Phases) -> Result<(), StoreError> {
         let mut transaction = self.database.begin_write().map_err(store_error)?;
         transaction.set_two_phase_commit(phases == Phases::Two);
@@ -174,11 +174,11 @@ impl Tables {
         transaction.commit().map_err(store_error)
     }
 
-    /// Moves pages to the front of the file and cuts it.
+    /// Moves pages to the front of the file and truncates it.
     pub(crate) fn compact(&mut self) -> Result<(), StoreError> {
-        // redb moves no page that somebody reads.
+        // redb cannot move pages while a read transaction is open.
         self.replace(None);
-        // Each call moves what it can; none is left to move when it says so.
+        // `compact` returns false once there is nothing left to move.
         while self.database.compact().map_err(store_error)? {}
         Ok(())
     }
@@ -188,7 +188,7 @@ fn closed() -> StoreError {
     StoreError::Io("the store was closed".to_owned())
 }
 
-/// Finds out what the file is, or makes it a store.
+/// Reads the store's identity, or initialises the file as a store.
 fn identify(database: &Database, missing: WhenMissing) -> Result<Identity, Refusal> {
     if let Some(identity) = identity(database)? {
         return Ok(identity);
@@ -197,7 +197,7 @@ fn identify(database: &Database, missing: WhenMissing) -> Result<Identity, Refus
         WhenMissing::Refuse => Err(Refusal::Missing),
         WhenMissing::Create(id) => {
             let mut transaction = database.begin_write().map_err(store_error)?;
-            // Without these rows a store looks like a new one.
+            // Use two phases: if these rows were rolled back, the store would look new.
             transaction.set_two_phase_commit(true);
             let mut table = transaction.open_table(IDENTITY).map_err(store_error)?;
             table.insert(SCHEMA, &SCHEMA_VERSION.to_be_bytes()[..]).map_err(store_error)?;
@@ -209,7 +209,7 @@ fn identify(database: &Database, missing: WhenMissing) -> Result<Identity, Refus
     }
 }
 
-/// What the file says it is; nothing when it holds no table at all.
+/// Reads the identity table. Returns `None` if the file has no tables at all.
 fn identity(database: &Database) -> Result<Option<Identity>, Refusal> {
     let transaction = database.begin_read().map_err(store_error)?;
     let table = match transaction.open_table(IDENTITY) {
@@ -225,7 +225,7 @@ fn identity(database: &Database) -> Result<Option<Identity>, Refusal> {
 }
 
 impl Identity {
-    /// What the rows of the store's own table say.
+    /// Parses the rows of the identity table.
     pub(crate) fn read(row: impl Fn(&str) -> Result<Option<Vec<u8>>, StoreError>) -> Result<Self, Refusal> {
         let needed = |key| row(key)?.ok_or_else(|| StoreError::Corrupt(format!("it has no {key}")));
         let wrong = |what: &str| StoreError::Corrupt(what.to_owned());

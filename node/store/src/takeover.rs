@@ -1,7 +1,7 @@
-//! Who takes a full part of the log over into redb: a thread beside the writer, or the writer itself.
+//! Runs checkpoints of full WAL segments into redb, on a background thread or on the writer's thread.
 //!
-//! One takeover at a time. The thread is started by the first and ends with the [`Hand`], which waits for it.
-//! A panic in the work becomes an error of the work.
+//! Only one checkpoint runs at a time. The thread starts with the first checkpoint and is joined when the [`Hand`] is
+//! dropped. A panic in a checkpoint is returned as its error.
 
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::{self, JoinHandle};
@@ -10,20 +10,20 @@ use starling_crdt::store::StoreError;
 
 use crate::fault::contain;
 
-/// Who takes a full part of the log over into redb.
+/// Checkpoint mode: selects the thread that writes a full WAL segment into redb.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Takeover {
-    /// A thread of the store, while commits go on in the other part of the log.
+    /// Checkpoint on a background thread while commits continue in the other segment.
     Beside,
-    /// The commit that found the part full, before it goes on: one fixed order of what reaches the disk, for
-    /// simulations and for tests that count operations.
+    /// Checkpoint synchronously in the commit that finds the segment full. Disk operations then have a deterministic
+    /// order, for simulations and tests that count them.
     InTurn,
 }
 
 type Done = Result<(), StoreError>;
 type Work = Box<dyn FnOnce() -> Done + Send>;
 
-/// Does the takeovers of one handle.
+/// Runs the checkpoints of one handle.
 pub(crate) struct Hand {
     how: Takeover,
     worker: Option<Worker>,
@@ -32,7 +32,7 @@ pub(crate) struct Hand {
 
 enum State {
     Idle,
-    /// The worker has it.
+    /// The checkpoint was sent to the worker thread.
     Begun,
     Ended(Done),
 }
@@ -42,7 +42,7 @@ impl Hand {
         Self { how, worker: None, state: State::Idle }
     }
 
-    /// Begins the work; the one before must have been [waited for](Self::wait).
+    /// Starts a checkpoint. The previous one must have been [waited for](Self::wait).
     pub(crate) fn begin(&mut self, work: impl FnOnce() -> Done + Send + 'static) {
         assert!(matches!(self.state, State::Idle), "a checkpoint is still running");
         let work: Work = Box::new(work);
@@ -52,12 +52,12 @@ impl Hand {
         };
         self.state = match given {
             Ok(()) => State::Begun,
-            // Without a thread, for want of memory say, it only takes the writer's time.
+            // Run inline, also if no thread could be started (for example, out of memory). This only delays the writer.
             Err(work) => State::Ended(contain(work)),
         };
     }
 
-    /// Gives the work to the thread, or back when there is none.
+    /// Sends the work to the thread, or returns it if no thread is available.
     fn give(&mut self, work: Work) -> Result<(), Work> {
         if self.worker.is_none() {
             self.worker = Worker::start().ok();
@@ -68,7 +68,7 @@ impl Hand {
         }
     }
 
-    /// Waits for the work that was begun, if any was, and says how it ended.
+    /// Waits for the started checkpoint, if any, and returns its result.
     pub(crate) fn wait(&mut self) -> Option<Done> {
         match std::mem::replace(&mut self.state, State::Idle) {
             State::Idle => None,
@@ -81,7 +81,7 @@ impl Hand {
     }
 }
 
-/// The thread. Dropping this waits for it.
+/// The checkpoint thread. Joined on drop.
 struct Worker {
     /// `None` only while dropping.
     orders: Option<SyncSender<Work>>,
@@ -91,7 +91,7 @@ struct Worker {
 
 impl Worker {
     fn start() -> std::io::Result<Self> {
-        // One takeover at a time, so one place in each direction is enough for nobody ever to wait for room.
+        // Only one checkpoint runs at a time, so with a capacity of one neither sender blocks.
         let (orders, ordered) = sync_channel::<Work>(1);
         let (ended, done) = sync_channel(1);
         let work = move || {
@@ -109,7 +109,7 @@ impl Worker {
 impl Drop for Worker {
     fn drop(&mut self) {
         drop(self.orders.take());
-        // Its panics are contained, so there is nothing to learn from how it ended.
+        // Panics are caught in the thread, so the join result carries no information.
         let _ = self.thread.take().map(JoinHandle::join);
     }
 }
@@ -130,7 +130,7 @@ mod tests {
                 wait.recv().unwrap();
                 if round == 1 { Err(StoreError::Full) } else { Ok(()) }
             });
-            // If the caller had to do it, it would now wait for itself for ever.
+            // This would deadlock if the work ran on the caller's thread.
             go_on.send(()).unwrap();
             let expected = if round == 1 { Err(StoreError::Full) } else { Ok(()) };
             assert_eq!((hand.wait(), hand.wait()), (Some(expected), None));

@@ -1,5 +1,4 @@
-//! The disk behind a [`LossyBackend`](super::LossyBackend): what is on it, what would survive, and what is to go
-//! wrong.
+//! The state behind a [`LossyBackend`](super::LossyBackend): visible contents, durable contents and injected faults.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{Error as IoError, ErrorKind, Result as IoResult};
@@ -9,10 +8,10 @@ use std::sync::Arc;
 use super::{Lasting, Loss, Operation, Plan};
 use crate::image::{BLOCK_BYTES, Block, Image};
 
-/// What disks write whole, in bytes.
+/// Size of an atomic disk write, in bytes.
 pub(super) const SECTOR_BYTES: usize = 512;
 
-/// Unsynced bytes held back; past it the oldest reach the disk early, as a kernel's write-back does.
+/// Limit on buffered unsynced bytes. Beyond it the oldest become durable early, as in a kernel's write-back.
 const UNSYNCED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 enum Change {
@@ -20,7 +19,7 @@ enum Change {
         offset: u64,
         bytes: Vec<u8>,
     },
-    /// One whole block, as nearly every write is: what is seen and what is synced share it.
+    /// A write of one whole block, the common case. The visible and synced images share the block.
     Block {
         number: u64,
         block: Arc<Block>,
@@ -38,7 +37,7 @@ impl Change {
         }
     }
 
-    /// What is written, and where.
+    /// Offset and data of a write.
     fn written(&self) -> Option<(u64, &[u8])> {
         match self {
             Change::Write { offset, bytes } => Some((*offset, bytes)),
@@ -60,12 +59,12 @@ impl Change {
     }
 }
 
-/// What lies on the disk and what is wrong with it.
+/// Contents and faults of a simulated disk.
 #[derive(Default)]
 pub(super) struct Disk {
-    /// What readers see.
+    /// Contents visible to readers.
     pub(super) seen: Image,
-    /// What survives anything.
+    /// Durable contents.
     synced: Image,
     unsynced: VecDeque<Change>,
     pub(super) unsynced_bytes: usize,
@@ -73,13 +72,13 @@ pub(super) struct Disk {
     pub(super) syncs: u64,
     pub(super) power_cut_at: Option<u64>,
     pub(super) failing: BTreeMap<Operation, ErrorKind>,
-    /// Reads asked for so far.
+    /// Number of reads attempted so far.
     pub(super) reads: u64,
     pub(super) planned: Option<(u64, Plan)>,
     pub(super) planned_read: Option<(u64, Plan)>,
     pub(super) fired: bool,
     pub(super) blocks_max: Option<usize>,
-    /// Blocks that hold nothing and yet take room.
+    /// Reserved blocks. They hold no data but count against the capacity.
     pub(super) aside: usize,
     /// Bytes that cannot be read.
     pub(super) unreadable: Option<Range<u64>>,
@@ -95,7 +94,7 @@ impl Disk {
         self.power_cut_at.is_none_or(|at| self.operations < at)
     }
 
-    /// Whether the operation goes ahead. What changes the disk is counted, also when it fails.
+    /// Counts the operation, even if it fails, and returns the injected error, if any.
     fn admit(&mut self, operation: Operation) -> IoResult<()> {
         let done = match operation {
             Operation::Read => &mut self.reads,
@@ -105,7 +104,7 @@ impl Disk {
         let done = *done;
         let power = match operation {
             Operation::Read => self.has_power(),
-            // The operation at which the power goes is itself not done.
+            // The operation at which the power is cut does not happen.
             _ => self.power_cut_at.is_none_or(|at| self.operations <= at),
         };
         if !power {
@@ -115,7 +114,7 @@ impl Disk {
         self.failing.get(&operation).map_or(Ok(()), |kind| Err(IoError::from(*kind)))
     }
 
-    /// Does what is planned for the operation, which is the `done`th of its sort.
+    /// Triggers the scheduled fault if it is due. `done` counts reads, or modifications, including this one.
     fn follow_plan(&mut self, operation: Operation, done: u64) -> IoResult<()> {
         let plan = match operation {
             Operation::Read => self.planned_read,
@@ -192,7 +191,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Blocks that are free, if there is an end to them.
+    /// Number of free blocks, or `None` if the capacity is unlimited.
     pub(super) fn room(&self) -> Option<usize> {
         self.blocks_max.map(|max| max.saturating_sub(self.seen.blocks() + self.aside))
     }
@@ -207,7 +206,7 @@ impl Disk {
         Ok(())
     }
 
-    /// What is there when the power is back.
+    /// Returns the contents after a crash.
     pub(super) fn survivors(&self, loss: Loss) -> Image {
         match loss {
             Loss::All => self.synced.clone(),
@@ -221,7 +220,8 @@ impl Disk {
         for change in &self.unsynced {
             match (draw.below(4), change.written()) {
                 (0, Some((offset, bytes))) => {
-                    // Torn: each sector for itself. A sector starts where the disk's do, not the write's.
+                    // Torn write: each sector survives independently. Sectors are aligned to the disk, not to the
+                    // write.
                     let mut at = 0;
                     while at < bytes.len() {
                         let here = (offset as usize + at) % SECTOR_BYTES;

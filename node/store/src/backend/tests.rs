@@ -1,4 +1,4 @@
-//! A simulated disk does what it says, and only that.
+//! Tests of the simulated disk's crash model and fault injection.
 
 use super::disk::SECTOR_BYTES;
 use super::*;

@@ -13,7 +13,7 @@ fn database(disk: &LossyBackend) -> Database {
     Builder::new().set_cache_size(1024 * 1024).create_with_backend(disk.clone()).unwrap()
 }
 
-/// Tables of every width, values of many pages, rows written over and removed, so that pages are free in between.
+/// Writes fixed- and variable-width tables and multi-page values. Overwrites and deletions leave free pages in between.
 fn fill(database: &Database, rounds: std::ops::Range<u64>) {
     for round in rounds {
         let transaction = database.begin_write().unwrap();
@@ -47,7 +47,7 @@ fn damage(disk: &LossyBackend) -> String {
     }
 }
 
-/// Whether redb itself, which looks at every page, finds nothing wrong.
+/// Returns true if redb's own integrity check passes.
 fn redb_finds_nothing(bytes: &[u8]) -> bool {
     let disk = LossyBackend::holding(bytes);
     let check = || Ok(Builder::new().create_with_backend(disk).and_then(|mut store| store.check_integrity()));
@@ -117,7 +117,7 @@ fn after_a_kill_the_commit_before_counts_where_the_newest_was_cut_short() {
     for page in used_pages(&after) {
         let mut bytes = after.clone();
         bytes[page] ^= 1;
-        // The page is of one commit, of the other, of none, or of both: it is as redb says.
+        // The page may belong to either commit, both or neither. The result must match redb's.
         let opened = crate::fault::contain(|| {
             let database = Builder::new().create_with_backend(LossyBackend::holding(&bytes));
             let round = database.ok().and_then(|database| {

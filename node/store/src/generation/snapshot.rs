@@ -1,4 +1,4 @@
-//! One commit, kept for reading while others follow.
+//! A read snapshot of one commit, unaffected by later commits.
 
 use std::sync::Arc;
 
@@ -9,10 +9,10 @@ use super::Generation;
 use crate::fault::contain;
 use crate::seen::{Seen, first_rows, last_row, stored_value};
 
-/// What a reader saw of one commit. When the handle it was taken from is replaced after
-/// an error of the disk, reads through it fail: what it shows may have been written over.
+/// A reader's snapshot of one commit. Reads fail once its handle has been replaced after a disk error, because its
+/// pages may have been overwritten.
 pub(crate) struct Snapshot {
-    // Ends before the handle may.
+    // Must be dropped before the handle.
     pub(super) seen: Seen,
     pub(super) generation: Arc<Generation>,
 }
@@ -39,7 +39,7 @@ impl StoreRead for Snapshot {
         contain(|| last_row(&self.seen.pages, table, range, written))
     }
 
-    /// A new one of what is committed now.
+    /// Returns a new snapshot of the latest commit.
     fn snapshot(&self) -> Result<Arc<dyn StoreRead>, StoreError> {
         Ok(Arc::new(contain(|| self.generation.snapshot())?))
     }

@@ -1,29 +1,29 @@
-//! What one block of the log looks like, and a batch in blocks.
+//! The WAL block format and the encoding of batches.
 //!
-//! A batch begins a block of its own. Each block says what it is, so nothing inside a batch can pass for a
-//! block; and a batch of several blocks says what all of them are, so that what is left of an attempt that
-//! failed is never completed by the next one under the same number.
+//! Every batch starts a new block. Each block has its own header, so a batch's contents cannot be mistaken for a block.
+//! A multi-block batch ends with a digest of the whole batch, so blocks of a failed append are never combined with
+//! those of a retry under the same number.
 
 use sha2::{Digest, Sha256};
 use starling_crdt::store::{StoreError, Table, WriteBatch};
 
 use crate::image::BLOCK_BYTES;
 
-/// Head of a block: number of the batch (8 bytes), of the block within it (4), bytes of the whole encoded
-/// batch (4), and half of the SHA-256 of those and the block's piece of the batch.
+/// Block header size: batch number (8 bytes), block index within the batch (4), length of the encoded batch (4), and
+/// half of the SHA-256 of those fields and the payload.
 const HEAD_BYTES: usize = 8 + 4 + 4 + 16;
-/// Bytes of a batch that one block holds.
+/// Payload bytes per block.
 pub(super) const PIECE_BYTES: usize = BLOCK_BYTES - HEAD_BYTES;
-/// Half of the SHA-256 of a whole encoded batch, behind it where it takes several blocks.
+/// Size of a multi-block batch's trailer: half of the SHA-256 of the encoded batch.
 const END_BYTES: usize = 16;
-/// Length that says: removed.
+/// The value length that marks a tombstone.
 const REMOVED: u32 = u32::MAX;
 
-/// One block, checked.
+/// A block with a valid checksum.
 struct Block<'a> {
     batch: u64,
     index: u32,
-    /// Bytes of the whole encoded batch.
+    /// Length of the whole encoded batch.
     bytes: usize,
     piece: &'a [u8],
 }
@@ -49,12 +49,12 @@ fn digest_of(head: &[u8], piece: &[u8]) -> [u8; 16] {
     half
 }
 
-/// Number of the batch that a block belongs to, if the block is whole.
+/// Returns the block's batch number if its checksum is valid.
 pub(super) fn batch_of(block: &[u8]) -> Option<u64> {
     Block::open(block).map(|block| block.batch)
 }
 
-/// The encoded batch with this number at the front of the blocks, if it is whole, and how many it takes.
+/// Returns the encoded batch `number` and its block count, if `blocks` starts with an intact copy of it.
 pub(super) fn batch_at(blocks: &[&[u8]], number: u64) -> Option<(Vec<u8>, usize)> {
     let first = Block::open(blocks.first()?)?;
     let mut bytes = Vec::new();
@@ -76,18 +76,18 @@ pub(super) fn batch_at(blocks: &[&[u8]], number: u64) -> Option<(Vec<u8>, usize)
     Some((bytes, taken))
 }
 
-/// Blocks that a batch takes.
+/// Number of blocks that the batch needs.
 pub(super) fn blocks_of(batch: &WriteBatch) -> usize {
     let bytes = encoded_bytes(batch);
     (bytes + end_bytes(bytes)).div_ceil(PIECE_BYTES)
 }
 
-/// Bytes added to an encoded batch of so many.
+/// Trailer size for an encoded batch of `batch` bytes.
 fn end_bytes(batch: usize) -> usize {
     if batch > PIECE_BYTES { END_BYTES } else { 0 }
 }
 
-/// An encoded batch with the digest of all of it behind, if it takes more than one block.
+/// Appends the trailer if the encoded batch needs more than one block.
 fn ended(mut batch: Vec<u8>) -> Vec<u8> {
     if end_bytes(batch.len()) > 0 {
         let end = digest_of(&[], &batch);
@@ -96,7 +96,7 @@ fn ended(mut batch: Vec<u8>) -> Vec<u8> {
     batch
 }
 
-/// The blocks of a batch with this number.
+/// Encodes the batch as checksummed blocks.
 pub(super) fn sealed(number: u64, batch: &WriteBatch) -> Vec<u8> {
     let batch = ended(encode(batch));
     let mut blocks = Vec::with_capacity(batch.len().div_ceil(PIECE_BYTES) * BLOCK_BYTES);
@@ -120,7 +120,7 @@ pub(super) fn encoded_bytes(batch: &WriteBatch) -> usize {
         .sum()
 }
 
-/// Row after row: the table's name, the key and the value, each after its length.
+/// Encodes each row as table name, key and value, all length-prefixed.
 pub(super) fn encode(batch: &WriteBatch) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(encoded_bytes(batch));
     for (table, key, value) in batch.iter() {
@@ -135,7 +135,7 @@ pub(super) fn encode(batch: &WriteBatch) -> Vec<u8> {
     bytes
 }
 
-/// The batch that was encoded.
+/// Decodes the output of `encode`.
 pub(super) fn decode(mut bytes: &[u8]) -> Result<WriteBatch, StoreError> {
     let mut batch = WriteBatch::default();
     while !bytes.is_empty() {

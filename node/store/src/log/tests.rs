@@ -6,7 +6,7 @@ use super::*;
 use crate::backend::{Loss, LossyBackend};
 use crate::medium::Medium;
 
-/// A log of two parts, each of so many blocks.
+/// Creates a WAL with two segments of `part_blocks` blocks each.
 fn laid_out(disk: &LossyBackend, part_blocks: u32) -> Handle {
     let layout = Layout::create(disk, 2 * part_blocks).unwrap();
     Handle::through(&Medium::new(Box::new(disk.clone()), None), layout)
@@ -45,7 +45,7 @@ fn read(disk: &LossyBackend, kept: u64) -> Result<Vec<WriteBatch>, StoreError> {
     Log::read(&handle(disk), kept, Damage::Refuse).map(|(_, held)| [held.frozen, held.current].concat())
 }
 
-/// How many batches each part holds: the frozen one and the one that is written.
+/// Returns the number of batches in the frozen and the active segment.
 fn held(disk: &LossyBackend, kept: u64) -> (usize, usize) {
     let (log, held) = opened(&handle(disk), kept);
     assert_eq!(log.is_frozen(), !held.frozen.is_empty());
@@ -96,7 +96,7 @@ fn both_parts_are_read_in_order_whichever_comes_first() {
     log.freeze();
     append_all(&mut log, &medium, &small(5..=6));
     assert_eq!((read(&disk, 0).unwrap(), held(&disk, 0)), (small(1..=6), (4, 2)));
-    // redb holds the first part, and nobody was told before the end.
+    // The first segment was checkpointed, but not released before the crash.
     assert_eq!((read(&disk, 4).unwrap(), held(&disk, 4)), (small(5..=6), (0, 2)));
     log.release();
     append_all(&mut log, &medium, &small(7..=8));
@@ -132,8 +132,8 @@ fn after_an_open_the_batches_go_on_where_they_ended() {
     }
 }
 
-/// An attempt fails, and the next one under its number goes into the other part, because it is larger or
-/// smaller. What is left of the first must not come back, even if the disk shows it only later.
+/// An append fails, and the next batch, with the same number but another size, goes to the other segment. The failed
+/// batch must not be replayed, even if it appears on disk only later.
 #[test]
 fn what_is_left_of_a_failed_attempt_is_never_read_instead_of_the_next() {
     for (failed, next) in [(batch(4, 10), batch(44, 6_000)), (batch(4, 6_000), batch(44, 10))] {
@@ -146,7 +146,7 @@ fn what_is_left_of_a_failed_attempt_is_never_read_instead_of_the_next() {
             log.freeze();
         }
         append_all(&mut log, &medium, &[failed]);
-        // The open after the failure does not see it; what is written from then on is written over it.
+        // The open after the failure does not see the failed batch, but its writes go to the disk that holds it.
         let (mut log, held) = opened(&handle(&LossyBackend::holding(&before)), 0);
         log.settle(&medium, &held).unwrap();
         if log.place(&next) == Place::OtherPart {
@@ -157,7 +157,7 @@ fn what_is_left_of_a_failed_attempt_is_never_read_instead_of_the_next() {
     }
 }
 
-/// A commit fails, the next one has the same number and length, and the power goes between its blocks.
+/// A commit fails, the next has the same number and length, and the power is cut between its blocks.
 #[test]
 fn two_attempts_at_one_number_are_never_taken_for_one_batch() {
     let written = |value: u8| {
@@ -188,7 +188,7 @@ fn a_batch_that_was_cut_short_is_not_there_and_its_place_is_taken() {
     log.append(&medium, &batch(1, 6_000)).unwrap();
     let whole = disk.contents();
     for at in [0, 20, 40, 4096, 4096 + 20] {
-        // What a tear leaves of the last batch written: one bit of it is as it was before.
+        // Simulate a torn last batch by flipping one bit.
         let mut bytes = whole.clone();
         bytes[Layout::LOG_START as usize + at] ^= 4;
         let torn = LossyBackend::holding(&bytes);
@@ -222,7 +222,7 @@ fn damage_in_either_part_is_no_end() {
     append_all(&mut log, &medium, &small(1..=4));
     log.freeze();
     append_all(&mut log, &medium, &small(5..=7));
-    // All but the last, which a crash can leave like this.
+    // Skip the last batch: corruption there looks like a torn write.
     for number in 1..7_usize {
         let mut bytes = disk.contents();
         bytes[number * BLOCK_BYTES + 50] ^= 1;
@@ -259,7 +259,7 @@ fn a_value_that_looks_like_a_block_is_none() {
     let disk = LossyBackend::new();
     let medium = laid_out(&disk, 64);
     let (mut log, _) = opened(&medium, 0);
-    // Blocks of the next batch, in every place a value can have.
+    // Embed a forged block of the next batch in a value, at every offset.
     let forged = sealed(2, &batch(66, 10));
     let mut value = vec![0; 3 * BLOCK_BYTES];
     for at in 0..BLOCK_BYTES {
@@ -269,7 +269,7 @@ fn a_value_that_looks_like_a_block_is_none() {
         log.restart(0);
         log.append(&medium, &carrier).unwrap();
         assert_eq!(read(&disk, 0).unwrap(), [carrier], "{at}");
-        // And as what is left of an earlier round, behind a shorter batch.
+        // The same bytes, left over from an earlier round after a shorter batch.
         log.restart(0);
         log.append(&medium, &batch(1, 10)).unwrap();
         assert_eq!(read(&disk, 0).unwrap(), [batch(1, 10)], "{at}");

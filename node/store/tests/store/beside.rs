@@ -1,5 +1,5 @@
-//! A part of the log is taken over on another thread while commits go on in the other part: with the order of
-//! what both do to the disk held fixed, the power goes, and errors come, at every operation.
+//! Background checkpoints with concurrent commits. Each test fixes the interleaving of the two threads' disk
+//! operations, and power cuts and errors are injected at every operation.
 
 use std::io::ErrorKind;
 use std::ops::Range;
@@ -10,10 +10,10 @@ use starling_crdt::store::{KeyRange, MemoryStore, Store, StoreRead, Table, Write
 use starling_store::backend::{Lasting, Loss, LossyBackend, Plan};
 use starling_store::{OpenError, RedbStore, StoreOptions, Takeover};
 
-/// Commits that fill one part of the log.
+/// Commits that fill one WAL segment.
 const FILL: usize = 4;
 const LOG_BYTES: usize = 2 * FILL * 4096;
-/// Commits of a run: two parts, and some more, for which the first part has to be free again.
+/// Commits per run: enough to fill both segments and reuse the first.
 const COMMITS: usize = 2 * FILL + 2;
 /// Attempts at a commit on a disk that failed once.
 const ATTEMPTS: usize = 3;
@@ -26,7 +26,7 @@ fn opened(disk: &LossyBackend) -> Result<RedbStore, OpenError> {
     RedbStore::with_backend(disk.clone(), options(Takeover::InTurn))
 }
 
-/// A commit that inserts, overwrites, removes, and takes one block of the log.
+/// A batch that inserts, overwrites and removes rows, and takes one WAL block.
 fn batch(number: usize) -> WriteBatch {
     let number = u8::try_from(number).unwrap();
     let mut batch = WriteBatch::default();
@@ -39,7 +39,7 @@ fn batch(number: usize) -> WriteBatch {
 
 type Rows = std::collections::BTreeMap<(Table, Vec<u8>), Vec<u8>>;
 
-/// Every row after so many commits.
+/// Returns the expected rows after `commits` commits.
 fn after(commits: usize) -> Rows {
     let mut model = MemoryStore::new(ID);
     (0..commits).for_each(|number| model.commit(&batch(number)).unwrap());
@@ -51,15 +51,15 @@ fn commit_all(store: &mut RedbStore, numbers: Range<usize>) {
     numbers.for_each(|number| store.commit(&batch(number)).unwrap());
 }
 
-/// Where a takeover stands while commits go on: after which of them it does how many operations. What
-/// is left of it is done when a commit needs its part.
+/// An interleaving: the checkpoint performs `operations` disk operations after commit number `after`, and the rest when
+/// a commit needs its segment.
 #[derive(Clone, Copy, Debug)]
 struct Schedule {
     after: usize,
     operations: u64,
 }
 
-/// Commits until one fails, on this schedule; how many did not.
+/// Commits on this schedule until a commit fails. Returns the number that succeeded.
 fn run(disk: &LossyBackend, schedule: Schedule) -> usize {
     let gated = Gated::on(disk);
     let Ok(mut store) = RedbStore::with_backend(gated.clone(), options(Takeover::Beside)) else { return 0 };
@@ -76,12 +76,12 @@ fn run(disk: &LossyBackend, schedule: Schedule) -> usize {
         }
         done += 1;
     }
-    // Closing takes the rest over, after what is under way.
+    // Closing waits for the running checkpoint and then checkpoints the rest.
     gated.open();
     done
 }
 
-/// Operations of a takeover.
+/// Counts the disk operations of one checkpoint.
 fn operations_of_a_takeover() -> u64 {
     let disk = LossyBackend::new();
     let gated = Gated::on(&disk);
@@ -163,7 +163,7 @@ fn every_acknowledged_commit_survives_a_crash_beside_a_takeover() {
                 let next = found == after(acknowledged + 1);
                 assert!(next || found == after(acknowledged), "{story}: not {acknowledged} commits");
                 in_flight_kept += usize::from(next);
-                // On through both parts again, and another crash.
+                // Continue into the other segment, then crash again.
                 let from = acknowledged + usize::from(next);
                 commit_all(&mut store, from..from + FILL + 1);
                 let store = opened(&disk.restart(Loss::All)).unwrap();
@@ -186,7 +186,7 @@ fn an_error_at_any_operation_beside_a_takeover_costs_a_repetition_and_nothing_el
             let story = format!("{schedule:?}, error once after {at} operations");
             let disk = LossyBackend::new();
             disk.plan_after(at, Plan::Fail(ErrorKind::Other, Lasting::Once));
-            // Where the error met a takeover, all commits of the run may have succeeded.
+            // If the error hit a checkpoint, all commits of the run may have succeeded.
             let done = run(&disk, schedule);
             let mut store = opened(&disk).unwrap_or_else(|error| panic!("{story}: {error}"));
             let found = rows(&store);
@@ -222,7 +222,7 @@ fn after_a_takeover_that_failed_the_store_goes_on_and_takes_over_again() {
     }
 }
 
-/// redb reads nothing more from the disk after an error, and nobody writes.
+/// After an error redb no longer reads from the disk, and there is no commit to trigger recovery.
 #[test]
 fn reads_go_on_after_a_takeover_that_failed_although_no_commit_follows() {
     let disk = LossyBackend::new();

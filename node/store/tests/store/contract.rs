@@ -1,4 +1,4 @@
-//! The contract's suite on every kind of backend, and what the contract does not say: cost and
+//! The `Store` contract suite on every kind of backend, plus properties outside the contract: commit cost and store
 //! identity.
 
 use std::ops::Bound;
@@ -13,7 +13,7 @@ use starling_store::{RedbStore, StoreOptions, Takeover};
 
 const ID: StoreId = StoreId([7; 16]);
 
-/// Logs: none, too short for any batch, often full, and never full.
+/// WAL sizes: none, too small for any batch, often full, and never full.
 const LOG_BYTES: [usize; 4] = [0, 4 * 1024, 16 * 1024, 1024 * 1024];
 const TAKEOVERS: [Takeover; 2] = [Takeover::Beside, Takeover::InTurn];
 
@@ -93,7 +93,7 @@ fn a_reader_outlives_the_store_and_then_gets_errors() {
 
 #[test]
 fn readers_see_whole_commits_while_the_writer_writes() {
-    // A part of the log is full after two commits.
+    // A WAL segment is full after two commits.
     let options = StoreOptions { log_bytes: 16 * 1024, ..StoreOptions::create(ID) };
     let mut store = RedbStore::with_backend(LossyBackend::new(), options).unwrap();
     let commits = 200_u64;
@@ -137,7 +137,7 @@ fn bound(kind: u8, key: &[u8]) -> Bound<&[u8]> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
 
-    /// Few keys, so that what redb holds and what the log holds meet in every way.
+    /// Uses few keys, so that rows in redb and in the WAL overlap in every way.
     #[test]
     fn whatever_the_log_holds_reads_are_those_of_one_table(
         commits in vec(vec((0..24_u8, proptest::option::of(any::<u8>())), 1..6), 1..24),

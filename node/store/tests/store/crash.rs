@@ -1,5 +1,5 @@
-//! The power goes at every single write, length change and sync of a fixed workload, and what was not
-//! synced is lost, kept, or lost and torn at random.
+//! Crash tests: the power is cut at every write, length change and sync of a fixed workload. Unsynced data is lost,
+//! kept, or randomly lost and torn.
 
 use std::collections::BTreeMap;
 
@@ -10,15 +10,14 @@ use starling_store::{OpenError, RedbStore, StoreOptions, Takeover};
 
 type Contents = BTreeMap<(Table, Vec<u8>), Vec<u8>>;
 
-/// Outcomes drawn for each place at which the power goes.
+/// Random outcomes per crash point.
 const SEEDS: u64 = 4;
 
-/// Logs of the stores: none, one of which each part is full after two commits, and one that takes all but the
-/// large ones.
+/// WAL sizes: none, two commits per segment, and enough for all but the large commits.
 const LOG_BYTES: [usize; 3] = [0, 16 * 1024, 128 * 1024];
 
 fn options(log_bytes: usize) -> StoreOptions {
-    // One order of operations in every run.
+    // Keeps the order of disk operations deterministic.
     let takeover = Takeover::InTurn;
     StoreOptions { log_bytes, takeover, ..StoreOptions::create(StoreId([3; 16])) }
 }
@@ -70,8 +69,8 @@ fn contents(store: &dyn StoreRead) -> Contents {
     contents
 }
 
-/// Opens a store and commits the workload until something fails; the number of commits that said
-/// `Ok`, or nothing when the store could not even be opened.
+/// Opens a store and commits the workload until a commit fails. Returns the number of successful commits, or `None` if
+/// the store could not be opened.
 fn run(disk: &LossyBackend, log_bytes: usize) -> Option<usize> {
     let mut store = opened(disk, log_bytes).ok()?;
     let done = workload().iter().take_while(|batch| store.commit(batch).is_ok()).count();

@@ -1,5 +1,5 @@
-//! A disk that fills up or breaks, and then heals: commits fail clearly, reads go on, the store
-//! recovers by itself.
+//! A disk that fills up or fails and then recovers: commits return clear errors, reads continue, and the store recovers
+//! automatically.
 
 use std::io::ErrorKind;
 
@@ -11,7 +11,7 @@ use starling_store::{RESERVE_BYTES, RedbStore, StoreOptions, Takeover};
 /// A cache too small for the rows below, so that reads come from the disk.
 const SMALL_CACHE: usize = 64 * 1024;
 const ROWS: u32 = 2_000;
-/// A log whose parts take eight small commits each, so that the large ones go to redb.
+/// A WAL whose segments hold eight small commits each, so that large commits go directly to redb.
 const LOG_BYTES: usize = 2 * 8 * 4096;
 
 fn options() -> StoreOptions {
@@ -110,7 +110,7 @@ fn fill_the_disk(takeover: Takeover) {
     disk.limit_room(disk.occupied());
     let taken =
         (ROWS..ROWS + 100).take_while(|number| store.commit(&rows(*number..number + 1)).is_ok()).count();
-    // Both parts: the takeover of the first fails beside the commits into the second.
+    // Both segments fill: the checkpoint of the first fails while commits go to the second.
     assert!((16..100).contains(&taken), "{takeover:?}: {taken}");
     let assert_all = |store: &dyn StoreRead| {
         assert_reads(store);
@@ -185,7 +185,7 @@ fn a_read_error_heals_although_no_commit_follows() {
     disk.fail(Operation::Read, ErrorKind::Other);
     assert!((0..5).all(|_| fails()));
     disk.heal();
-    // No more reads fail than did before.
+    // At most as many reads fail as had failed before.
     assert!((0..5).any(|_| !fails()));
     assert_reads(&store);
 }
@@ -284,7 +284,7 @@ fn with_what_is_set_aside_a_full_store_is_emptied_and_made_small() {
     );
 }
 
-/// Scattered as the rows of many documents are: each small commit changes a page in every table.
+/// Writes are scattered like the rows of many documents: each small commit changes a page in every table.
 #[test]
 fn what_is_set_aside_takes_a_full_log_of_scattered_writes() {
     const TABLES: [Table; 5] =

@@ -1,8 +1,8 @@
-//! A whole node on a disk that loses power, reports errors or fills up at every single operation of a
-//! fixed life: it opens with every acknowledged write, goes on, and ends as if nothing had happened.
+//! A whole node on a disk that loses power, returns errors or fills up at every operation of a fixed workload. The node
+//! must reopen with every acknowledged write, continue, and reach the same state as without the fault.
 //!
-//! Of the reads, which are many and alike, every run takes some.
-//! `STARLING_TEST_READ_ERRORS=1000000` asks for all of them.
+//! Reads are numerous and similar, so only a sample of them fail. `STARLING_TEST_READ_ERRORS=1000000` covers all of
+//! them.
 
 use std::io::ErrorKind;
 
@@ -10,25 +10,25 @@ use crate::life::{Life, STEPS, Shown, undisturbed};
 use starling_store::RedbStore;
 use starling_store::backend::{Lasting, Loss, LossyBackend, Plan};
 
-/// Attempts at a step on a disk that failed once: the first may fail, the next reads the store again.
+/// Attempts per step after a single disk error: the first may fail, and the next reloads the store.
 const ATTEMPTS: usize = 3;
 
-/// Reads at which the disk fails in every run of the tests, of all there are.
+/// Default number of reads at which an error is injected.
 const READ_ERRORS: u64 = 200;
 
-/// The damage at each place where the power goes: nothing unsynced is left, all of it is, and two draws
-/// of what is kept, lost and torn.
+/// Outcomes for each crash point: all unsynced data lost, none lost, and two random mixes of kept, lost and torn
+/// writes.
 fn damages(at: u64) -> [Loss; 4] {
     [Loss::All, Loss::Nothing, Loss::Some { seed: 2 * at }, Loss::Some { seed: 2 * at + 1 }]
 }
 
-/// Lives until a step is not acknowledged; how many were.
+/// Runs the workload until a step is not acknowledged. Returns the number of acknowledged steps.
 fn live(disk: &LossyBackend) -> usize {
     let Ok(mut life) = Life::on(disk, 1) else { return 0 };
     (0..STEPS).take_while(|step| life.step(*step)).count()
 }
 
-/// Lives on from a step, repeating it, to the end.
+/// Runs the workload from step `from`, inclusive, to the end.
 #[track_caller]
 fn live_on(life: &mut Life<RedbStore>, from: usize, oracle: &[Shown], story: &str) {
     for step in from..STEPS {
@@ -43,7 +43,7 @@ fn reopened(disk: &LossyBackend, starts: u8, story: &str) -> Life<RedbStore> {
     Life::on(disk, starts).unwrap_or_else(|why| panic!("{story}: the node does not start: {why:?}"))
 }
 
-/// Operations of an undisturbed life that nobody closes: changes of the disk, and reads.
+/// Counts the disk modifications and reads of a fault-free run, excluding shutdown.
 fn operations() -> (u64, u64) {
     let disk = LossyBackend::new();
     let mut life = Life::on(&disk, 1).unwrap();
@@ -53,7 +53,7 @@ fn operations() -> (u64, u64) {
     done
 }
 
-/// The reads at which the disk fails, of so many.
+/// Samples the reads at which to inject an error, out of `reads` in total.
 fn failing_reads(reads: u64) -> impl Iterator<Item = u64> {
     let wanted = std::env::var("STARLING_TEST_READ_ERRORS")
         .map_or(READ_ERRORS, |count| count.parse().expect("a number of reads"));
@@ -77,7 +77,8 @@ fn a_power_cut_at_every_operation_loses_no_acknowledged_write() {
             assert!(shown == oracle[acknowledged] || Some(&shown) == next, "{story}: {shown:?}");
             in_flight_kept += usize::from(shown != oracle[acknowledged]);
             life.assert_sound(&story);
-            // The way on is the same after each damage, so each place shows it after another one.
+            // The rest of the workload is the same for every outcome, so run it for only one per crash point, in
+            // rotation.
             if number == at % 4 {
                 live_on(&mut life, acknowledged, &oracle, &story);
                 drop(life);
@@ -121,7 +122,7 @@ fn an_error_at_any_one_operation_costs_a_repetition_and_nothing_else() {
     }
 }
 
-/// Lives on a disk that is put right after the first step it fails.
+/// Runs the workload, healing the disk after the first failed step.
 fn live_through(disk: &LossyBackend, oracle: &[Shown], story: &str) {
     let mut life = Life::on(disk, 1).unwrap_or_else(|_| {
         disk.heal();
@@ -155,7 +156,7 @@ fn a_disk_that_reads_nothing_from_any_read_on_is_lived_through() {
     }
 }
 
-/// What the last commit left shows only when the disk is back, and until then the node goes by what it has in memory.
+/// The last commit's outcome is unknown until the disk returns. Until then the node relies on its in-memory state.
 #[test]
 fn a_disk_that_is_gone_for_a_while_from_any_operation_on_is_lived_through() {
     let oracle = undisturbed();
@@ -166,8 +167,8 @@ fn a_disk_that_is_gone_for_a_while_from_any_operation_on_is_lived_through() {
     }
 }
 
-/// A disk goes wrong for good at every operation; the node refuses writes and shows what it has; the disk
-/// is put right, and the node goes on.
+/// Injects a persistent fault at every operation. The node must refuse writes but serve reads, and continue once the
+/// disk is healed.
 fn gets_through(plan: Plan, oracle: &[Shown]) {
     for at in 0..operations().0 {
         let story = format!("{plan:?} after {at} operations");
@@ -179,7 +180,7 @@ fn gets_through(plan: Plan, oracle: &[Shown]) {
                 step += 1;
             }
             for _ in 0..2 {
-                // The space may be durable although nobody said so, and then there is nothing to do.
+                // The space may be durable without having been acknowledged, in which case step 0 has nothing to do.
                 let refused = step == 0 || step == STEPS || !life.step(step);
                 assert!(refused, "{story}: step {step} goes through after all");
                 let shown = life.shown().unwrap_or_else(|why| panic!("{story}: reads fail: {why}"));
@@ -192,7 +193,7 @@ fn gets_through(plan: Plan, oracle: &[Shown]) {
             let life = reopened(&disk.restart(Loss::All), 2, &story);
             assert_eq!(life.shown().unwrap(), oracle[STEPS], "{story}: after a power cut");
         } else {
-            // The process ends, and is started again on a disk that was put right.
+            // The process exits and is restarted on the healed disk.
             disk.heal();
             live_on(&mut reopened(&disk, 2, &story), 0, oracle, &story);
         }

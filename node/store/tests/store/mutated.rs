@@ -1,7 +1,7 @@
-//! A store file damaged in thousands of ways: it opens with every acknowledged write, or says what is
-//! wrong, and what history still holds is rebuilt. Nothing panics, nothing hangs, nothing is lost in silence.
+//! Random corruption of a store file. The store must open with every acknowledged write, or report the damage and be
+//! rebuilt from the remaining history. There must be no panic, hang or silent data loss.
 //!
-//! `STARLING_TEST_MUTATIONS=10000` asks for more than the suite has time for.
+//! `STARLING_TEST_MUTATIONS=10000` runs more mutations than the default suite has time for.
 
 use crate::life;
 use std::collections::BTreeMap;
@@ -15,42 +15,41 @@ use starling_crdt::verify::{repair, verify};
 use starling_store::backend::{Loss, LossyBackend};
 use starling_store::{RedbStore, Salvage};
 
-/// Mutations in every run of the tests.
+/// Default number of mutations.
 const MUTATIONS: u64 = 300;
 
-/// How long one mutated file may take; a walk in circles takes for ever.
+/// Timeout per mutated file, to catch endless loops.
 const MUTATION_TIME_MAX: Duration = Duration::from_secs(60);
 
 const PAGE: u64 = 4096;
 
-/// What came of one mutation.
+/// The outcome of one mutation.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Outcome {
-    /// It opens, and every row is as it was.
+    /// The store opens with every row intact.
     Whole,
-    /// It opens as if a kill had cut the last commit short.
+    /// The store opens as if a crash had torn the last commit.
     CutShort,
-    /// It is refused, and nothing of it can be read.
+    /// The store is rejected and nothing can be salvaged.
     Refused,
-    /// It is refused, and a new store of what can be read shows everything.
+    /// The store is rejected, and salvage recovers all documents.
     Rebuilt,
-    /// It is refused, and what a new store lacks is named.
+    /// The store is rejected, and salvage reports that data is missing.
     RebuiltInPart,
 }
 
 type Rows = BTreeMap<(Table, Vec<u8>), Vec<u8>>;
 
-/// A disk as a life left it.
+/// The disk after the workload.
 struct Lived {
     disk: LossyBackend,
     shown: Shown,
     rows: Rows,
-    /// What a kill in the middle of the last commit would have left, which damage to that commit alone cannot be
-    /// told from.
+    /// The state if a crash had torn the last commit. Corruption of only that commit is indistinguishable from it.
     cut_short: Option<(Rows, Shown)>,
 }
 
-/// A life's disk: closed in order, or as a kill leaves it.
+/// Runs the workload and then closes the store cleanly or simulates a kill.
 fn lived(closed: bool) -> Lived {
     let disk = LossyBackend::new();
     let mut life = Life::on(&disk, 1).unwrap();
@@ -71,7 +70,7 @@ fn lived(closed: bool) -> Lived {
         let left = opened(damaged.clone()).ok().filter(|left| *left != rows)?;
         Some((left, Life::on(&damaged, 2).unwrap().shown().unwrap()))
     };
-    // The log lies behind the first block.
+    // The WAL follows the header block.
     let log = 1..=(options().log_bytes as u64 / PAGE);
     let cut_short: Vec<(Rows, Shown)> = log.filter_map(without).collect();
     assert!(cut_short.len() == usize::from(!closed), "{} of the log's blocks are the last", cut_short.len());
@@ -90,22 +89,22 @@ impl Draws {
     }
 }
 
-/// Where redb's pages begin: behind the first block and the log.
+/// Offset of redb's pages, after the header block and the WAL.
 fn pages_start() -> u64 {
     PAGE + options().log_bytes as u64
 }
 
-/// The file and how it is damaged.
+/// Applies random corruption to a disk.
 struct Mutation<'a> {
     disk: &'a LossyBackend,
     draws: Draws,
-    /// Pages that hold anything: damage elsewhere shows nothing.
+    /// Non-empty pages. Corrupting others has no effect.
     pages: &'a [u64],
 }
 
 impl Mutation<'_> {
     fn page(&mut self) -> u64 {
-        // The first page says how everything else is read, and redb's first how its pages are.
+        // Favour the store's header and redb's header, on which all other reads depend.
         match self.draws.below(12) {
             0 => 0,
             1 => pages_start(),
@@ -133,7 +132,7 @@ impl Mutation<'_> {
         self.disk.write(at, bytes).unwrap();
     }
 
-    /// Does the damage, and tells it.
+    /// Corrupts the disk and returns a description of the change.
     fn apply(&mut self) -> String {
         let len = self.disk.len().unwrap();
         match self.draws.below(6) {
@@ -144,7 +143,7 @@ impl Mutation<'_> {
             }
             1 => format!("a bit flipped at {}", self.flip()),
             2 => {
-                // An empty file is a new one.
+                // Never truncate to zero: an empty file counts as a new store.
                 let to = [1 + self.draws.below(len - 1), (1 + self.draws.below(len / PAGE - 1)) * PAGE];
                 let to = to[self.draws.below(2) as usize];
                 self.disk.set_len(to).unwrap();
@@ -179,7 +178,7 @@ impl Mutation<'_> {
     }
 }
 
-/// What became of a damaged disk. Panics where something was lost in silence.
+/// Opens a corrupted disk and classifies the outcome. Panics on silent data loss.
 fn outcome(disk: &LossyBackend, lived: &Lived) -> Outcome {
     let before = disk.contents();
     match RedbStore::with_backend(disk.clone(), options()) {
@@ -206,8 +205,7 @@ fn outcome(disk: &LossyBackend, lived: &Lived) -> Outcome {
     }
 }
 
-/// A new store of what can be read, mended as `starling verify --repair` does it, which tells
-/// of the log as well.
+/// Salvages into a new store and repairs it like `starling verify --repair`, which also reports WAL corruption.
 fn rebuilt(salvage: &Salvage, lived: &Lived) -> Outcome {
     let mut store = MemoryStore::new(life::ID);
     let copied = salvage.copy_into(&mut store).unwrap();
@@ -260,7 +258,7 @@ fn a_damaged_file_is_refused_or_mended_and_never_silently_less() {
     assert!(wrong.is_empty(), "{} of {mutations}:\n{}", wrong.len(), wrong.join("\n"));
 }
 
-/// The outcome, or what went wrong: a panic, or no end.
+/// Returns the outcome, or the panic message. Aborts the process on a timeout.
 fn deadlined(disk: &LossyBackend, lived: &Lived) -> Result<Outcome, String> {
     std::thread::scope(|scope| {
         let (say, said) = mpsc::channel();

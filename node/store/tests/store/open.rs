@@ -1,4 +1,4 @@
-//! What can be wrong with a store's file, and what the operator reads then.
+//! Problems with a store's file, and the errors that the operator sees.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -49,7 +49,7 @@ fn a_second_handle_is_refused_until_the_first_is_closed() {
     RedbStore::open(&path, options()).unwrap();
 }
 
-/// The other process of the tests below: does nothing unless it is told where.
+/// The child process of the tests below. Does nothing unless the environment gives it a path.
 #[test]
 fn as_the_second_process() {
     if let Ok(path) = std::env::var("STARLING_STORE_TEST_SECOND") {
@@ -84,7 +84,7 @@ fn a_file_of_another_user_is_named_as_such() {
     drop(RedbStore::open(&path, options()).unwrap());
     fs::set_permissions(directory.path(), fs::Permissions::from_mode(0o755)).unwrap();
     if fs::metadata(&path).unwrap().uid() == 0 {
-        // Root may open everything, so a copy of this program tries as nobody.
+        // Root can open any file, so run a copy of this program as user `nobody`.
         let program = directory.path().join("program");
         fs::copy(std::env::current_exe().unwrap(), &program).unwrap();
         let output = second_process(&program, &path).uid(65_534).gid(65_534).output().unwrap();
@@ -155,7 +155,7 @@ fn a_newer_store_is_refused_with_both_versions() {
     );
 }
 
-/// redb would recover it first, and write.
+/// If redb opened the file, its crash recovery would write to it.
 #[test]
 fn what_is_refused_after_a_kill_is_left_as_it_is() {
     let killed = |rows: &dyn Fn(&redb::WriteTransaction)| {
@@ -186,7 +186,7 @@ fn what_is_refused_after_a_kill_is_left_as_it_is() {
     }
 }
 
-/// redb would make new pages behind the log, and what was there would be a new, empty store.
+/// redb would initialise new pages after the WAL, turning the file into a new, empty store.
 #[test]
 fn a_store_whose_pages_are_gone_is_refused_and_left_as_it_is() {
     let small = StoreOptions { log_bytes: 8 * 4096, ..options() };
@@ -252,7 +252,7 @@ fn a_store_from_before_the_log_opens_and_keeps_its_rows() {
     }
 }
 
-/// The first block of a store of the version before, whose log has one part: its head, as that version wrote it.
+/// Returns the header of layout version 1, which has a single WAL segment.
 fn first_block_of_version_1(log_blocks: u32) -> Vec<u8> {
     let mut first = b"starling\x00\x00\x00\x01".to_vec();
     first.extend_from_slice(&log_blocks.to_be_bytes());
@@ -272,12 +272,12 @@ fn a_store_whose_log_has_one_part_opens_with_what_it_holds_and_goes_on() {
         store.commit(&batch).unwrap();
     };
     let count = |store: &RedbStore| store.rows(Table::Spaces, KeyRange::ALL, 99).unwrap().len();
-    // The first part of two, in part full, is what the one part looks like.
+    // A partly filled first segment looks the same as version 1's single segment.
     (0..5).for_each(|number| put(&mut store, number));
     let mut bytes = disk.contents();
     let first = first_block_of_version_1(16);
     bytes[..first.len()].copy_from_slice(&first);
-    // It is not divided while its log holds batches, which go on across the middle.
+    // The WAL is not split while it holds batches, and they continue past its midpoint.
     let disk = LossyBackend::holding(&bytes);
     let mut store = RedbStore::with_backend(disk.clone(), small).unwrap();
     (5..12).for_each(|number| put(&mut store, number));
@@ -287,7 +287,7 @@ fn a_store_whose_log_has_one_part_opens_with_what_it_holds_and_goes_on() {
     assert_eq!((count(&store), disk.contents()[11]), (12, 1));
     (12..20).for_each(|number| put(&mut store, number));
     drop(store);
-    // Closed, its log is empty: the next open divides it.
+    // A clean close empties the WAL, so the next open splits it.
     let mut store = RedbStore::with_backend(disk.clone(), small).unwrap();
     assert_eq!((count(&store), disk.contents()[11]), (20, 2));
     (20..40).for_each(|number| put(&mut store, number));
@@ -387,7 +387,7 @@ fn damage_ends_in_an_error_or_in_rows_but_never_in_a_panic() {
         let used: Vec<usize> =
             (0..bytes.len()).step_by(4096).filter(|at| bytes[*at..*at + 8] != [0; 8]).collect();
         for _ in 0..=draw(3) {
-            // The first bytes of a page say what it is; the rest are its pointers and rows.
+            // A page starts with its header, followed by its pointers and rows.
             let page = used[draw(used.len())];
             let within = if draw(2) == 0 { draw(64) } else { draw(4096) };
             bytes[page + within] ^= 1 << draw(8);
@@ -400,7 +400,7 @@ fn damage_ends_in_an_error_or_in_rows_but_never_in_a_panic() {
     assert!(refused > 100 && survived > 100, "{refused} refused, {survived} survived");
 }
 
-/// Opens, reads and writes a damaged store; whether nothing reported the damage.
+/// Opens, reads and writes a damaged store. Returns true if no operation failed.
 fn try_everything(bytes: &[u8]) -> bool {
     let Ok(mut store) = RedbStore::with_backend(LossyBackend::holding(bytes), options()) else {
         return false;

@@ -1,5 +1,5 @@
-//! A kill right after a commit, and then a page that this commit wrote is no longer what was written: the
-//! commit is there, or the damage is named. It never looks as if the commit had not been made.
+//! Bit rot in a page of the last commit before a kill. The commit must be intact or the corruption reported; it must
+//! never be silently rolled back.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +11,11 @@ use starling_store::{OpenError, RedbStore, StoreOptions, Takeover};
 
 const PAGE: usize = 4096;
 
-/// Commits that fill one part of the log.
+/// Commits that fill one WAL segment.
 const FILL: u8 = 4;
 const LOG_BYTES: usize = 2 * FILL as usize * PAGE;
 
-/// Bytes of a value of the batches that go past the log.
+/// Value size in the batches that bypass the WAL.
 const LARGE: usize = 600;
 
 type Rows = BTreeMap<(Table, Vec<u8>), Vec<u8>>;
@@ -25,7 +25,7 @@ fn opened(disk: &LossyBackend, log_bytes: usize) -> Result<RedbStore, OpenError>
     RedbStore::with_backend(disk.clone(), sizes)
 }
 
-/// A batch that takes one block of the log.
+/// A batch that takes one WAL block.
 fn small(number: u8) -> WriteBatch {
     let mut batch = WriteBatch::default();
     batch.put(Table::Meta, b"commits".to_vec(), vec![number]);
@@ -33,22 +33,22 @@ fn small(number: u8) -> WriteBatch {
     batch
 }
 
-/// A batch that no log here takes.
+/// A batch too large for any WAL in these tests.
 fn large(number: u8) -> WriteBatch {
     let mut batch = small(number);
     (0..60).for_each(|row| batch.put(Table::Deltas, vec![2, number, row], vec![row; LARGE]));
     batch
 }
 
-/// What became of damage to single pages.
+/// Outcome counts for single-page corruption.
 #[derive(Debug, Default)]
 struct Outcomes {
     whole: usize,
     named: usize,
 }
 
-/// Makes a store, commits `before`, then `last`, is killed, and loses one after the other the pages that
-/// differ from what they were before `last`.
+/// Commits `before` and `last` to a new store, simulates a kill, and corrupts each page that `last` changed, one at a
+/// time.
 fn damage_what_was_written(log_bytes: usize, before: &[WriteBatch], last: &[WriteBatch]) -> Outcomes {
     let disk = LossyBackend::new();
     let mut store = opened(&disk, log_bytes).unwrap();
@@ -57,8 +57,8 @@ fn damage_what_was_written(log_bytes: usize, before: &[WriteBatch], last: &[Writ
     last.iter().for_each(|batch| store.commit(batch).unwrap());
     let (expected, is) = (rows(&store), disk.contents());
     let mut outcomes = Outcomes::default();
-    // redb's pages, behind its first, which is written by every commit: a block of the log that is not whole
-    // cannot be told from one that a kill cut short.
+    // Corrupt only redb's pages, except its header, which every commit writes. A corrupt WAL block is indistinguishable
+    // from one torn by a crash.
     let header = if log_bytes == 0 { 0 } else { PAGE + log_bytes };
     for at in (header + PAGE..is.len()).step_by(PAGE) {
         let end = (at + PAGE).min(is.len());
@@ -70,7 +70,7 @@ fn damage_what_was_written(log_bytes: usize, before: &[WriteBatch], last: &[Writ
 }
 
 fn damage_page(is: &[u8], at: usize, log_bytes: usize, expected: &Rows, outcomes: &mut Outcomes) {
-    // The first bytes say what the page is; the rest are its rows, and what was there before.
+    // A page starts with its header, followed by its rows and stale bytes.
     let flips = (0..16).chain((16..PAGE).step_by(250)).map(|byte| (at + byte, 1_u8 << (byte % 8)));
     for (place, bit) in flips {
         let mut bytes = is.to_vec();
@@ -90,7 +90,7 @@ fn damage_page(is: &[u8], at: usize, log_bytes: usize, expected: &Rows, outcomes
 
 #[track_caller]
 fn assert_judged(outcomes: &Outcomes) {
-    // A flip behind the last row of a page changes nothing.
+    // A flip after a page's last row has no effect.
     assert!(outcomes.named > 20 && outcomes.whole > 0, "{outcomes:?}");
 }
 
@@ -111,7 +111,7 @@ fn a_batch_too_large_for_the_log_is_never_taken_back_in_silence() {
 #[test]
 fn what_a_takeover_wrote_is_there_or_in_the_log_or_its_damage_is_named() {
     let mut whole = 0;
-    // The part that was taken over: whole, in part written over, and written over from its first block to its last.
+    // Cover the checkpointed segment being intact, partly overwritten and fully overwritten.
     for after in 1..=2 * FILL + 1 {
         let before: Vec<_> = (0..FILL).map(small).collect();
         let last: Vec<_> = (FILL..FILL + after).map(small).collect();

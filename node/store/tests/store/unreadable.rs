@@ -1,5 +1,5 @@
-//! A disk that cannot read some of its bytes any more: the store is refused for that, nothing is written, and what
-//! lies elsewhere is saved, every table of it.
+//! A disk with unreadable sectors. The store must be rejected without any write, and salvage must recover the remaining
+//! rows of every table.
 
 use crate::life::{ID, rows};
 use starling_crdt::store::{KeyRange, MemoryStore, Store, StoreRead, Table, WriteBatch};
@@ -9,21 +9,21 @@ use starling_store::{Copied, OpenError, RedbStore, StoreOptions};
 const PAGE: usize = 4096;
 const LOG_BYTES: usize = 8 * PAGE;
 const ROWS: u32 = 400;
-/// What is found again among the pages.
+/// A marker for locating a row in the file.
 const MARK: &[u8] = b"where a row lies";
 
 fn options() -> StoreOptions {
     StoreOptions { log_bytes: LOG_BYTES, ..StoreOptions::create(ID) }
 }
 
-/// How the store was left.
+/// The way the store was shut down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Left {
     Closed,
     Killed,
 }
 
-/// A store in which every table has many pages, and the log a batch.
+/// Creates a store with many pages in every table and one batch in the WAL.
 fn filled(left: Left) -> LossyBackend {
     let disk = LossyBackend::new();
     let mut store = RedbStore::with_backend(disk.clone(), options()).unwrap();

@@ -1,7 +1,7 @@
-//! A simulated disk on which a takeover does what a test lets it do, when it does: the store's thread waits
-//! before every operation of its own, and the thread that made the disk goes on.
+//! A simulated disk that lets a test single-step a checkpoint. The checkpoint thread blocks before each write, length
+//! change and sync; the thread that created the disk does not.
 //!
-//! After the first error everything passes, since then the store waits for what is under way.
+//! The gate opens after the first error, because the store then waits for the running checkpoint.
 
 use std::io::Result as IoResult;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
@@ -10,16 +10,16 @@ use std::thread::{self, ThreadId};
 use redb::StorageBackend;
 use starling_store::backend::LossyBackend;
 
-/// What reached the disk in full.
+/// A completed sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// A sync of the thread that made the disk: once the store is open, a batch in the log.
+    /// A sync by the thread that created the disk. Once the store is open, this is a WAL append.
     Appended,
-    /// A sync of another thread: a takeover.
+    /// A sync by another thread: a checkpoint.
     TakenOver,
 }
 
-/// The disk. Clones are handles on the same one.
+/// A gated disk. Clones share the same disk.
 #[derive(Clone, Debug)]
 pub struct Gated {
     disk: LossyBackend,
@@ -35,12 +35,12 @@ struct Gate {
 
 #[derive(Debug, Default)]
 struct Passing {
-    /// Operations let through, and those of them that began.
+    /// Number of operations allowed. `passed` counts those that have started.
     allowed: u64,
     passed: u64,
-    /// A takeover waits for its next operation.
+    /// Set while a checkpoint is blocked at the gate.
     waits: bool,
-    /// The takeover that was let through is over.
+    /// Set when the current checkpoint has finished.
     over: bool,
     open: bool,
     events: Vec<Event>,
@@ -56,7 +56,7 @@ impl Gated {
         self.gate.passing.lock().unwrap()
     }
 
-    /// Lets so many more operations through, and waits until they are done.
+    /// Allows `operations` more operations and waits until they are done.
     pub fn let_through(&self, operations: u64) {
         let mut passing = self.passing();
         passing.allowed = passing.allowed.saturating_add(operations);
@@ -67,25 +67,25 @@ impl Gated {
         drop(self.gate.changed.wait_while(passing, |passing| !done(passing)).unwrap());
     }
 
-    /// Lets the takeover that was begun end, and waits until it has; the next one meets a closed gate.
+    /// Lets the running checkpoint finish and waits for it. The gate is then closed for the next one.
     pub fn let_all_through(&self) {
         self.let_through(u64::MAX);
         let mut passing = self.passing();
         (passing.allowed, passing.passed, passing.over) = (0, 0, false);
     }
 
-    /// Lets everything through from now on.
+    /// Opens the gate permanently.
     pub fn open(&self) {
         self.passing().open = true;
         self.gate.changed.notify_all();
     }
 
-    /// Operations of the takeover so far.
+    /// Number of checkpoint operations so far.
     pub fn passed(&self) -> u64 {
         self.passing().passed
     }
 
-    /// What was synced so far.
+    /// Returns the syncs completed so far.
     pub fn events(&self) -> Vec<Event> {
         self.passing().events.clone()
     }

@@ -1,8 +1,7 @@
-//! One node's life without a network: a replica, a fixed list of steps, and what it shows.
+//! A fixed workload for one node without a network: a replica, a list of steps, and the visible documents.
 //!
-//! Every write carries a request id, as a client does that wants to repeat what was not answered. So
-//! after any interruption the step that was interrupted is repeated, and everything must be as if nothing
-//! had happened: the same life on a store in memory says how that looks.
+//! Every write carries a request ID, as from a client that retries unanswered requests. After any interruption the
+//! failed step is repeated, and the result must equal that of the same workload on an in-memory store.
 
 #![allow(dead_code, reason = "each test uses the part it needs")]
 
@@ -24,37 +23,37 @@ use starling_crdt::view::{ReadFault, Reader};
 use starling_store::backend::LossyBackend;
 use starling_store::{OpenError, RedbStore, StoreOptions, Takeover};
 
-/// Steps of a life; the first makes the space.
+/// Steps in the workload. The first creates the space.
 pub const STEPS: usize = 9;
 
 /// The id of every store here.
 pub const ID: StoreId = StoreId([3; 16]);
 
-/// Memory of a reader for built documents.
+/// Size of a reader's document cache.
 const READER_BYTES: usize = 16 * 1024 * 1024;
 
 /// Bytes of the one large document.
 const LARGE_BYTES: usize = 40_000;
 
-/// What a node shows: JSON by name. Nothing at all before it has the space.
+/// A node's visible documents, as JSON by name. Empty before the space exists.
 pub type Shown = BTreeMap<String, String>;
 
-/// How a store is opened here. The cache is small, so that reads come from the disk.
+/// Store options for these tests. The cache is small, so that reads come from the disk.
 pub fn options() -> StoreOptions {
-    // A log whose parts are full after a few commits, so that a life meets redb's commits as well as the
-    // log's, and one order of operations in every life.
+    // WAL segments fill after a few commits, so the workload covers checkpoints as well as appends. Inline checkpoints
+    // keep the order of operations deterministic.
     let takeover = Takeover::InTurn;
     StoreOptions { cache_bytes: 64 * 1024, log_bytes: 32 * 1024, takeover, ..StoreOptions::create(ID) }
 }
 
-/// A node that lives.
+/// A running node.
 pub struct Life<S: Store> {
     pub replica: Replica<S>,
     pub reader: Reader,
     space: SpaceId,
 }
 
-/// Why a node does not start.
+/// A startup failure.
 #[derive(Debug)]
 pub enum NoStart {
     Store(OpenError),
@@ -86,7 +85,7 @@ impl<S: Store> Life<S> {
         Ok(Self { replica, reader, space: space() })
     }
 
-    /// Does a step, and says whether all of it was acknowledged.
+    /// Runs a step. Returns true if all its requests were acknowledged.
     pub fn step(&mut self, step: usize) -> bool {
         let requests = if step == 0 { self.beginning() } else { writes(self.space, step) };
         let asked = requests.len();
@@ -109,7 +108,7 @@ impl<S: Store> Life<S> {
         done == asked
     }
 
-    /// Makes the space, unless an earlier attempt did.
+    /// Returns the request that creates the space, unless an earlier attempt succeeded.
     fn beginning(&self) -> Vec<LocalRequest> {
         match self.reader.space(self.space) {
             Ok(_) => Vec::new(),
@@ -117,7 +116,7 @@ impl<S: Store> Life<S> {
         }
     }
 
-    /// What the node shows, or why it cannot.
+    /// Reads all visible documents.
     pub fn shown(&self) -> Result<Shown, ReadFault> {
         let page = match self.reader.list(self.space, "", None, usize::MAX, false) {
             Err(ReadFault::UnknownSpace(_)) => return Ok(Shown::new()),
@@ -134,7 +133,7 @@ impl<S: Store> Life<S> {
         Ok(shown)
     }
 
-    /// Whether the store agrees with its history, and nobody signed two things.
+    /// Asserts that the store is consistent with its history and contains no fork.
     #[track_caller]
     pub fn assert_sound(&self, story: &str) {
         let store = self.replica.store_reader();
@@ -150,7 +149,7 @@ impl<S: Store> Life<S> {
     }
 }
 
-/// What a node shows after each number of steps when nothing goes wrong.
+/// Returns the visible documents after each number of steps in a fault-free run.
 pub fn undisturbed() -> Vec<Shown> {
     let mut life = Life::start(MemoryStore::new(ID), 1).unwrap();
     let mut all = vec![life.shown().unwrap()];
@@ -183,7 +182,7 @@ fn create_space() -> LocalRequest {
     LocalRequest::CreateSpace { name, nonce: [7; 16], epoch_key: EpochKey::from_bytes([9; 32]) }
 }
 
-/// The id of the space, which follows from what is in its genesis.
+/// The space ID, derived from its genesis.
 fn space() -> SpaceId {
     let name = Label::new("torture").unwrap();
     Genesis::new(name, now(0).wall, [7; 16], vec![Identity::from_seed(&[1; 32]).key()]).unwrap().space_id()
@@ -206,7 +205,7 @@ fn writes(space: SpaceId, step: usize) -> Vec<LocalRequest> {
     writes.collect()
 }
 
-/// Documents made, changed in every way, deleted, made again; one at a time and many at once.
+/// Edits that create, modify in every way, delete and recreate documents, singly and in batches.
 fn edits(step: usize) -> Vec<(String, Edit)> {
     let one = |name: &str, edit| vec![(name.to_owned(), edit)];
     let increment = |name: String| (name, Edit::Increment { pointer: pointer("/n"), by: 1 });
