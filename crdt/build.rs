@@ -1,5 +1,5 @@
-//! Lets defects be planted in a build made for it: `STARLING_PLANTED=1`. Never a cargo feature, which a
-//! workspace build would unify into the product.
+//! Enables injected defects when built with `STARLING_PLANTED=1`. This is not a cargo feature, because a workspace
+//! build would unify the feature into the product.
 
 fn main() {
     println!("cargo:rerun-if-env-changed=STARLING_PLANTED");

@@ -1,5 +1,5 @@
-//! An address to dial, as text. The core passes addresses on and compares them; what they mean
-//! (multiaddr, host name with port) only the shell knows.
+//! Dial addresses, as opaque text. The core only forwards and compares them; the shell interprets them (multiaddr, or
+//! host name with port).
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,33 +8,33 @@ use minicbor::{Decode, Decoder, Encode};
 
 use crate::limits::{ADDRESS_BYTES_MAX, ADDRESSES_MAX};
 
-/// The end of an address that leads through a relay.
+/// Suffix of a relayed address.
 const CIRCUIT: &str = "/p2p-circuit";
 
-/// Why a text is no address.
+/// An invalid address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
-    /// Nothing there.
+    /// The text is empty.
     #[error("address is empty")]
     Empty,
     /// Over 256 bytes.
     #[error("address is longer than {ADDRESS_BYTES_MAX} bytes")]
     TooLong,
-    /// White space or a control character inside.
+    /// The text contains white space or a control character.
     #[error("address contains white space or a control character")]
     BadCharacter,
 }
 
-/// A place to dial: 1 to 256 bytes of text without white space and control characters.
+/// A dial address: 1 to 256 bytes of text without white space or control characters.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Encode)]
 #[cbor(transparent)]
 pub struct Address(#[n(0)] String);
 
 impl Address {
-    /// Checks the rules above.
+    /// Validates `text` as an address.
     ///
     /// # Errors
-    /// [`AddressError`] with the rule that is broken.
+    /// [`AddressError`] naming the broken rule.
     pub fn new(text: impl Into<String>) -> Result<Self, AddressError> {
         let text = text.into();
         if text.is_empty() {
@@ -49,12 +49,12 @@ impl Address {
         Ok(Self(text))
     }
 
-    /// Whether the address leads through a relay.
+    /// Returns true if the address goes through a relay.
     pub fn is_relayed(&self) -> bool {
         self.0.ends_with(CIRCUIT)
     }
 
-    /// Turns a relayed address into that of its relay.
+    /// Turns a relayed address into the relay's own address.
     pub fn strip_circuit(&mut self) {
         if let Some(relay) = self.0.strip_suffix(CIRCUIT).filter(|relay| !relay.is_empty()) {
             self.0.truncate(relay.len());

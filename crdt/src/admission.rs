@@ -1,9 +1,8 @@
-//! Admission: every check between bytes from a stranger and history.
+//! Admission: the checks that untrusted bytes pass before they enter history.
 //!
-//! [`screen_delta`] does what needs no state (size, decoding, signatures, structure, canonical form), so it
-//! runs on any thread, many at a time. What depends on history is checked by
-//! [`DocumentHistory::check`](crate::history::DocumentHistory::check), change by change, and
-//! [`Orphans`] holds what still lacks something, within bounds.
+//! [`screen_delta`] does the stateless validation (size, decoding, signatures, structure, canonical form), so it can
+//! run on any thread, in parallel. [`DocumentHistory::check`](crate::history::DocumentHistory::check) checks each
+//! change against history. [`Orphans`] is a bounded buffer for deltas with missing dependencies.
 
 mod orphans;
 mod screen;

@@ -1,13 +1,12 @@
-//! The form of a backup: every row of one commit, portable and checked.
+//! The backup format: every row of one commit, portable and checksummed.
 //!
-//! A file begins with [`MAGIC`]. Frames follow: a byte of kind, the length of the content as 4 bytes
-//! big-endian, the content in CBOR. First a header, then rows table by table in order of key, then an
-//! end with the number of rows and the SHA-256 of every byte before that frame. After it there may be
-//! one more: the node's identity, with a SHA-256 of its own.
+//! A file begins with [`MAGIC`], followed by frames. A frame is a kind byte, a 4-byte big-endian length and CBOR
+//! content. The header comes first, then the rows of each table in key order, then an end frame with the row count and
+//! the SHA-256 of all preceding bytes. An optional last frame holds the node's identity, with its own SHA-256.
 //!
-//! Promises: one commit gives one sequence of frames; a reader takes bytes in pieces of any size, holds
-//! one frame at a time, and tells a file that was cut short or altered from one that is whole. Leaves
-//! out files, and what the rows mean, which verification judges.
+//! The same commit always gives the same frames. The reader accepts input in pieces of any size, buffers one frame at a
+//! time, and detects truncation and alteration. File I/O is the caller's job, and verification checks the rows'
+//! contents.
 
 mod read;
 mod write;
@@ -25,15 +24,16 @@ pub use write::BackupWriter;
 
 /// The first bytes of every backup.
 pub const MAGIC: &[u8; 16] = b"starling-backup\n";
-/// The version this program writes, and the only one it reads: rows are kept as they lie in a store, and those of
-/// version 1 were longer.
+/// The only format version that this program reads and writes. Rows are copied in the store's encoding, and version 1
+/// used a longer one.
 pub const VERSION: u32 = 2;
 
 /// Bytes of rows after which a frame is closed.
 const FRAME_BYTES: usize = 256 * 1024;
 /// Rows read from the store at a time. A row holds up to about 1 MiB.
 const PAGE_ROWS: usize = 64;
-/// Longest frame that is read. One holds at most a page's rows, and of those past [`FRAME_BYTES`] one.
+/// Largest frame that the reader accepts. A frame holds at most one page of rows, and only its last row goes past
+/// [`FRAME_BYTES`].
 const FRAME_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 const HEADER: u8 = 1;
@@ -41,20 +41,20 @@ const ROWS: u8 = 2;
 const END: u8 = 3;
 const IDENTITY: u8 = 4;
 
-/// What a backup says of itself.
+/// A backup's metadata.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[cbor(map)]
 pub struct Header {
-    /// Version of the form.
+    /// Format version.
     #[n(0)]
     pub version: u32,
-    /// The store it was made of. A restore makes a store with another id.
+    /// ID of the source store. A restored store gets a new ID.
     #[n(1)]
     pub store: StoreId,
     /// The node's public key.
     #[n(2)]
     pub key: AuthorKey,
-    /// When it was made, by the node's clock.
+    /// Creation time, by the node's clock.
     #[n(3)]
     pub created: WallTime,
 }
@@ -98,13 +98,13 @@ fn frame(kind: u8, content: &[u8]) -> Vec<u8> {
     [&[kind], length.to_be_bytes().as_slice(), content].concat()
 }
 
-/// Why bytes are no backup to restore.
+/// A backup that cannot be restored.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BackupError {
-    /// They begin otherwise.
+    /// The magic bytes are missing.
     #[error("not a Starling backup")]
     NotABackup,
-    /// A later release made it.
+    /// The backup was made by a later release.
     #[error(
         "the backup has version {found}, and this program reads version {VERSION} only; use a later release"
     )]
@@ -112,7 +112,7 @@ pub enum BackupError {
         /// Its version.
         found: u32,
     },
-    /// An earlier release made it, of a store that this one does not read.
+    /// The backup was made by an earlier release, whose store format is not supported.
     #[error(
         "the backup has version {found}, and this program reads version {VERSION} only; use the release that made it"
     )]
@@ -120,10 +120,10 @@ pub enum BackupError {
         /// Its version.
         found: u32,
     },
-    /// It ends too early.
+    /// The backup is truncated.
     #[error("the backup is truncated")]
     Truncated,
-    /// It is not what was written.
+    /// The backup was altered or damaged.
     #[error("the backup was altered or damaged: {0}")]
     Altered(&'static str),
 }

@@ -1,4 +1,4 @@
-//! Decoding of lists that others send: their length is checked before anything is kept.
+//! Length-limited decoding of untrusted lists. The declared length never causes an allocation.
 
 use minicbor::decode::{Decode, Decoder, Error};
 
@@ -19,7 +19,7 @@ pub(crate) fn decode_list<'b, C, T: Decode<'b, C>>(
     Ok(list)
 }
 
-/// Decodes a list of at most `max` elements that rise strictly.
+/// Decodes a strictly increasing list of at most `max` elements.
 pub(crate) fn decode_sorted<'b, C, T: Decode<'b, C> + Ord>(
     d: &mut Decoder<'b>,
     ctx: &mut C,

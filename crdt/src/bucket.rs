@@ -1,4 +1,4 @@
-//! Token buckets: so much at once, so much per second.
+//! Token buckets.
 
 use std::time::Duration;
 
@@ -6,16 +6,16 @@ use crate::time::Moment;
 
 const MICROS: u128 = 1_000_000;
 
-/// What may be used.
+/// A token bucket's rate limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Rate {
-    /// Tokens that come back each second.
+    /// Tokens added per second.
     pub per_second: u64,
-    /// Most tokens saved up.
+    /// Bucket capacity.
     pub burst: u64,
 }
 
-/// Tokens left at a moment, in millionths.
+/// A token bucket. `level` is in millionths of a token, as of `at`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Bucket {
     level: u128,
@@ -27,8 +27,8 @@ impl Bucket {
         Self { level: u128::from(rate.burst) * MICROS, at: now }
     }
 
-    /// Takes `amount` tokens, or says how long until there are enough. More than the burst can
-    /// never be there at once: such an amount takes a full bucket.
+    /// Takes `amount` tokens, or returns the wait until there are enough. An amount above the burst size costs a full
+    /// bucket.
     pub(crate) fn take(&mut self, now: Moment, rate: Rate, amount: u64) -> Result<(), Duration> {
         let elapsed = now.since(self.at).as_micros();
         let cap = u128::from(rate.burst) * MICROS;

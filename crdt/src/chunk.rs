@@ -1,14 +1,12 @@
-//! Reads an automerge change chunk from a stranger before automerge sees it.
+//! A bounded decoder that checks untrusted Automerge change chunks before Automerge sees them.
 //!
-//! Promises: no input makes it panic, and its cost grows with the number of bytes alone. A run of
-//! a billion operations costs what its few bytes cost, because runs are counted and never iterated.
-//! What passes is an uncompressed change within every limit of the protocol, so that automerge's own
-//! parser, which does iterate, meets a bounded number of operations.
+//! It never panics, and its cost depends only on the input length: runs are counted, never iterated, so a run of a
+//! billion operations costs only its few bytes. An accepted chunk is an uncompressed change within all protocol limits.
+//! Automerge's own parser, which does iterate, therefore sees a bounded number of operations.
 //!
-//! Leaves out: whether the operations make sense (the validator of `document`), whether the bytes
-//! are exactly what automerge would write ([`crate::document::canonical`]), signatures, and whether
-//! dependencies are known. Format: <https://automerge.org/automerge-binary-format-spec/>, change
-//! chunks, as automerge 0.12 reads them.
+//! Checked elsewhere: the validity of the operations (the validator in `document`), canonical encoding
+//! ([`crate::document::canonical`]), signatures and missing dependencies. Format:
+//! <https://automerge.org/automerge-binary-format-spec/>, change chunks, as Automerge 0.12 reads them.
 
 mod columns;
 mod error;
@@ -31,7 +29,7 @@ use reader::Reader;
 
 /// First bytes of every automerge chunk.
 const MAGIC: [u8; 4] = [0x85, 0x6f, 0x4a, 0x83];
-/// Of the hash of what follows it.
+/// Length of the checksum, a prefix of the hash of the following bytes.
 const CHECKSUM_BYTES: usize = 4;
 /// Chunk type of an uncompressed change.
 const TYPE_CHANGE: u8 = 1;
@@ -41,13 +39,13 @@ const TYPE_COMPRESSED: u8 = 2;
 /// Message of a change that deletes its document.
 pub const DELETION_MESSAGE: &str = "delete";
 
-/// Whether a change with this message deletes its document. A document is deleted exactly when
-/// every head of its view is such a change.
+/// Returns true if a change with this message deletes its document. A document is deleted exactly when every head of
+/// its view is such a change.
 pub fn is_deletion(message: Option<&str>) -> bool {
     message == Some(DELETION_MESSAGE)
 }
 
-/// What a change chunk says of itself, with its operations counted but not read.
+/// The header of a change chunk. Its operations are counted but not decoded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChangeChunk {
     /// The change's hash, as automerge computes it.
@@ -56,7 +54,7 @@ pub struct ChangeChunk {
     pub dependencies: Vec<ChangeHash>,
     /// The actor that made it.
     pub actor: Actor,
-    /// Its place among the actor's changes of this document, from 1.
+    /// Sequence number among the actor's changes to this document, from 1.
     pub seq: u64,
     /// Counter of its first operation.
     pub start_op: u64,
@@ -68,25 +66,25 @@ pub struct ChangeChunk {
     pub message: Option<String>,
     /// Actors, other than its own, whose operations it refers to: sorted and distinct.
     pub other_actors: Vec<Actor>,
-    /// Bytes of the names its operations act at, each as often as it is named: a few bytes can name one that is long
-    /// a hundred thousand times.
+    /// Total bytes of the names that its operations use, counting every use. A run of a few bytes can repeat a long
+    /// name 100,000 times.
     pub name_bytes: u64,
     /// Its length, in bytes.
     pub bytes: u32,
 }
 
 impl ChangeChunk {
-    /// Reads exactly one uncompressed change chunk.
+    /// Parses exactly one uncompressed change chunk.
     ///
     /// # Errors
-    /// [`ChunkError`] with the one reason for which the bytes are refused.
+    /// [`ChunkError`] with the reason for the rejection.
     pub fn parse(bytes: &[u8]) -> Result<Self, ChunkError> {
         let chunk = Self::parse_stored(bytes)?;
         chunk.check_bounds()?;
         Ok(chunk)
     }
 
-    /// Checks what [`ChangeChunk::parse_stored`] leaves out.
+    /// Checks the limits that [`ChangeChunk::parse_stored`] skips.
     pub(crate) fn check_bounds(&self) -> Result<(), ChunkError> {
         if self.time.unsigned_abs() > CHANGE_TIME_SECONDS_MAX.unsigned_abs() {
             return Err(ChunkError::Time { seconds: self.time });
@@ -97,12 +95,11 @@ impl ChangeChunk {
         Ok(())
     }
 
-    /// Reads one that is in history already, perhaps since before times and names were bounded: whatever time it claims
-    /// and however long its names are. Such a change is kept out of its document, and takes nothing else with it but
-    /// what rests on it.
+    /// Parses a stored change without the limits on time and name bytes, which it may predate. A change over those
+    /// limits is quarantined with its descendants, and nothing else is affected.
     ///
     /// # Errors
-    /// As of [`ChangeChunk::parse`], but for [`ChunkError::Time`] and [`ChunkError::Names`].
+    /// As for [`ChangeChunk::parse`], except [`ChunkError::Time`] and [`ChunkError::Names`].
     pub fn parse_stored(bytes: &[u8]) -> Result<Self, ChunkError> {
         if bytes.len() > CHANGE_BYTES_MAX {
             return Err(ChunkError::TooLong { bytes: bytes.len() });
@@ -147,7 +144,7 @@ impl ChangeChunk {
         })
     }
 
-    /// Goes past what this says of itself, to the list of columns.
+    /// Advances the reader past the header, to the column list.
     fn skip_header(&self, reader: &mut Reader<'_>) -> Result<(), ChunkError> {
         reader.take(MAGIC.len() + CHECKSUM_BYTES)?;
         reader.byte()?;
@@ -164,12 +161,12 @@ impl ChangeChunk {
         (0..others).try_for_each(|_| actor(reader).map(drop))
     }
 
-    /// Whether it deletes its document.
+    /// Returns true if the change deletes its document.
     pub fn deletes(&self) -> bool {
         is_deletion(self.message.as_deref())
     }
 
-    /// Operations it counts as where documents are bounded: one at least, since a change without any takes memory, too.
+    /// Operations counted against document limits. At least 1, because an empty change also uses memory.
     pub fn charged_ops(&self) -> u64 {
         self.ops.max(1)
     }
@@ -180,10 +177,10 @@ impl ChangeChunk {
     }
 }
 
-/// Parts chunks that lie one behind the other, by the length each gives. Nothing else of them is looked at.
+/// Splits concatenated chunks by their length fields, without validating their content.
 ///
 /// # Errors
-/// [`ChunkError`] when one does not begin as a chunk, or the last one is cut short.
+/// [`ChunkError`] if a chunk has an invalid prefix or the last one is truncated.
 pub fn split(bytes: &[u8]) -> Result<Vec<&[u8]>, ChunkError> {
     let mut reader = Reader::new(bytes);
     let mut chunks = Vec::new();
@@ -201,7 +198,7 @@ pub fn split(bytes: &[u8]) -> Result<Vec<&[u8]>, ChunkError> {
     Ok(chunks)
 }
 
-/// Checks the chunk's frame and gives its hash and content.
+/// Checks the chunk's framing and returns its hash and content.
 fn open(bytes: &[u8]) -> Result<(ChangeHash, &[u8]), ChunkError> {
     let mut reader = Reader::new(bytes);
     if reader.take(MAGIC.len())? != MAGIC {

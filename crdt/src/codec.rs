@@ -1,35 +1,35 @@
-//! CBOR in and out, and the byte strings that get signed.
+//! CBOR encoding and decoding, and the byte strings that get signed.
 //!
-//! Messages and records are CBOR maps with integer keys (RFC 8949, through `minicbor`): a reader
-//! skips fields it does not know. Signed bytes are never a serialisation of structs, but a domain
-//! string and length-prefixed fields, so that no two meanings share their bytes.
+//! Messages and records are CBOR maps with integer keys (RFC 8949, through `minicbor`), and readers skip unknown
+//! fields. Signed bytes are never serialised structs. They are a domain string followed by length-prefixed fields, so
+//! the encoding is unambiguous.
 
 use minicbor::{Decode, Encode};
 use sha2::{Digest, Sha256};
 
-/// Why bytes are not the message they should be.
+/// A decoding error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
-    /// The bytes are no well-formed message of this kind.
+    /// The bytes are not a well-formed message of this type.
     #[error("malformed {what}: {why}")]
     Malformed {
-        /// What was being decoded.
+        /// The type being decoded.
         what: &'static str,
         /// The decoder's reason.
         why: String,
     },
-    /// A part of the message is of a kind this version does not know: a newer node may be honest.
+    /// The message contains a variant unknown to this version. The sender may be an honest, newer node.
     #[error("{what} of an unknown kind: {why}")]
     UnknownKind {
-        /// What was being decoded.
+        /// The type being decoded.
         what: &'static str,
         /// The decoder's reason.
         why: String,
     },
-    /// The bytes go on after the message ended.
+    /// There are bytes after the end of the message.
     #[error("{extra} bytes after the end of the {what}")]
     Trailing {
-        /// What was being decoded.
+        /// The type being decoded.
         what: &'static str,
         /// Number of bytes left over.
         extra: usize,
@@ -39,7 +39,7 @@ pub enum CodecError {
 /// Encodes `value` as CBOR.
 ///
 /// # Panics
-/// Never: a `Vec` takes every byte, and our own `Encode` implementations report no error.
+/// Never: writing to a `Vec` cannot fail, and our `Encode` implementations return no errors.
 pub fn encode<T: Encode<()>>(value: &T) -> Vec<u8> {
     minicbor::to_vec(value).expect("a Vec takes every byte and our types encode without error")
 }
@@ -47,7 +47,7 @@ pub fn encode<T: Encode<()>>(value: &T) -> Vec<u8> {
 /// Decodes exactly one `T` from `bytes`; `what` names it in the error.
 ///
 /// # Errors
-/// [`CodecError`] when the bytes are malformed or go on after the value.
+/// [`CodecError`] if the bytes are malformed or continue after the value.
 pub fn decode<'b, T: Decode<'b, ()>>(bytes: &'b [u8], what: &'static str) -> Result<T, CodecError> {
     let mut decoder = minicbor::Decoder::new(bytes);
     let value = decoder.decode().map_err(|error| match error.is_unknown_variant() {
@@ -60,7 +60,7 @@ pub fn decode<'b, T: Decode<'b, ()>>(bytes: &'b [u8], what: &'static str) -> Res
     }
 }
 
-/// Builds the bytes to sign or hash: a domain, then fields, each behind its length.
+/// Builds the bytes to sign or hash: a domain followed by length-prefixed fields.
 #[derive(Debug, Clone)]
 pub struct Signable(Vec<u8>);
 

@@ -1,8 +1,8 @@
-//! Deltas: runs of consecutive changes by one actor in one document under one signature.
+//! Deltas: consecutive changes by one actor to one document, under one signature.
 //!
-//! Promises: a [`VerifiedDelta`] can only be made by checking the author's signature over its last
-//! change, and every earlier change is covered by it, because each change depends on the one before.
-//! Leaves out whether the changes fit into history: admission decides that change by change.
+//! A [`VerifiedDelta`] always has a valid author's signature over its last change. That signature covers the earlier
+//! changes too, because each depends on the one before. Admission checks separately whether each change fits into
+//! history.
 
 mod at_rest;
 
@@ -19,7 +19,7 @@ use crate::incarnation::VerifiedIncarnation;
 use crate::limits::{DELTA_BYTES_MAX, DELTA_CHANGES_MAX, SEQUENCE_MAX};
 use crate::planted::is_planted;
 
-/// A delta as it travels.
+/// A delta in wire format.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[cbor(map)]
 pub struct Delta {
@@ -29,7 +29,7 @@ pub struct Delta {
     /// The document.
     #[n(1)]
     pub document: DocumentName,
-    /// Who wrote, by incarnation.
+    /// The author's incarnation.
     #[n(2)]
     pub actor: Actor,
     /// Sequence number of the first change.
@@ -43,24 +43,24 @@ pub struct Delta {
     pub signature: Signature,
 }
 
-/// Decodes no more changes than several in one delta may have bytes, before how many there are is judged.
+/// Decodes the list with a loose length bound, the byte limit of a delta. Verification applies the exact limit.
 fn decode_changes<'b, C>(d: &mut Decoder<'b>, ctx: &mut C) -> Result<Vec<ByteVec>, minicbor::decode::Error> {
     decode_list(d, ctx, DELTA_BYTES_MAX, "changes")
 }
 
-/// Why a delta is not what its author signed.
+/// A delta that fails verification.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DeltaFault {
-    /// It holds no change, too many, or too many bytes for more than one.
+    /// It has no changes, too many, or several that together exceed the byte limit.
     #[error(
         "a delta must have 1 to {DELTA_CHANGES_MAX} changes, and at most {DELTA_BYTES_MAX} bytes if it \
          has several"
     )]
     Size,
-    /// The incarnation it was checked against is another one.
+    /// Its actor or space does not match the incarnation.
     #[error("the delta's actor or space does not match its incarnation")]
     ForeignActor,
-    /// The signature does not fit.
+    /// The signature is invalid.
     #[error("the delta is not signed by its author")]
     Signature(#[from] BadSignature),
     /// One of its changes is malformed.
@@ -105,15 +105,14 @@ impl Delta {
     }
 }
 
-/// What the signature of a delta says, without its changes: enough to know, before fetching it, that
-/// its author made it.
+/// A delta's signed fields, without its changes. Lets a node verify authorship before fetching the delta.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[cbor(map)]
 pub struct Announcement {
     /// The document.
     #[n(0)]
     pub document: DocumentName,
-    /// Who wrote, by incarnation.
+    /// The author's incarnation.
     #[n(1)]
     pub actor: Actor,
     /// Sequence number of the last change.
@@ -135,7 +134,7 @@ impl VerifiedAnnouncement {
     /// Checks actor and signature.
     ///
     /// # Errors
-    /// [`DeltaFault::ForeignActor`], [`DeltaFault::Chain`] for a number no change has, and
+    /// [`DeltaFault::ForeignActor`], [`DeltaFault::Chain`] for a sequence number out of range, and
     /// [`DeltaFault::Signature`].
     pub fn verify(
         announced: Announcement,
@@ -163,7 +162,7 @@ impl VerifiedAnnouncement {
 /// Bytes of a chunk before its hashed part: magic and checksum.
 const CHUNK_UNHASHED_BYTES: usize = 8;
 
-/// The hash automerge gives a change chunk, without looking at anything else in it.
+/// Computes a change chunk's Automerge hash without parsing it.
 fn hash_of(chunk: &[u8]) -> ChangeHash {
     ChangeHash(Sha256::digest(chunk.get(CHUNK_UNHASHED_BYTES..).unwrap_or_default()).into())
 }
@@ -177,15 +176,15 @@ pub struct VerifiedDelta {
 }
 
 impl VerifiedDelta {
-    /// Checks size, actor, signature, structure of each change, and the chain between them, in this order.
+    /// Checks, in this order: size, actor, signature, the structure of each change, and the hash chain.
     ///
     /// # Errors
-    /// [`DeltaFault`], of which none is the fault of whoever relayed the bytes honestly.
+    /// [`DeltaFault`]. Honest relaying never causes one.
     pub fn verify(delta: Delta, incarnation: &VerifiedIncarnation) -> Result<Self, DeltaFault> {
         Self::verify_by(delta, incarnation, ChangeChunk::parse)
     }
 
-    /// The same of one that is in history already, by the rules of then: see [`ChangeChunk::parse_stored`].
+    /// Verifies a stored delta, which may predate some limits: see [`ChangeChunk::parse_stored`].
     ///
     /// # Errors
     /// [`DeltaFault`]: the store is damaged.
@@ -231,7 +230,7 @@ impl VerifiedDelta {
         Self::sign_parsed(identity, space, document, actor, parsed?)
     }
 
-    /// Signs changes as [`Self::sign`] does, with what parsing each has found.
+    /// Like [`Self::sign`], for changes that are already parsed.
     pub(crate) fn sign_parsed(
         identity: &Identity,
         space: SpaceId,
@@ -259,7 +258,7 @@ impl VerifiedDelta {
         &self.delta
     }
 
-    /// What its signature says, to tell others of it where it is too large to be sent unasked.
+    /// The announcement that is gossiped instead of a delta too large to push.
     pub fn announcement(&self) -> Announcement {
         Announcement {
             document: self.delta.document.clone(),
@@ -290,18 +289,18 @@ impl VerifiedDelta {
         self.delta.first_seq + self.chunks.len() as u64 - 1
     }
 
-    /// Hash of the last change: with document and actor it names what the signature says.
+    /// Hash of the last change. With the document and actor it identifies the signed content.
     pub fn last_hash(&self) -> ChangeHash {
         self.chunks.last().map_or(ChangeHash([0; 32]), |chunk| chunk.hash)
     }
 
-    /// Bytes of its changes: what it is charged as.
+    /// Total bytes of its changes: the size charged against limits.
     pub fn bytes(&self) -> usize {
         self.delta.change_bytes()
     }
 }
 
-/// How a change is read.
+/// A change parser.
 type Parse = fn(&[u8]) -> Result<ChangeChunk, ChunkError>;
 
 fn parse_chain(delta: &Delta, parse: Parse) -> Result<Vec<ChangeChunk>, DeltaFault> {

@@ -1,9 +1,8 @@
-//! History: every authentic, structurally sound change, as a DAG by hash.
+//! History: every authentic, structurally valid change, as a DAG keyed by hash.
 //!
-//! [`DocumentHistory`] indexes one document's changes, decides whether the next one fits, and sums up what they hold;
-//! [`Items`] sums up a whole space for repair. Promises: both are functions of the changes admitted,
-//! whatever their order. Leaves out signatures and authority, which were checked before, and the
-//! content of changes, which the view judges.
+//! [`DocumentHistory`] indexes one document's changes, checks whether a new one fits, and keeps totals. [`Items`]
+//! summarises a whole space for anti-entropy. Both depend only on the set of admitted changes, not on their order.
+//! Signatures and rights are checked earlier, and the view validates the content of changes.
 
 mod document_history;
 mod growth;

@@ -1,7 +1,6 @@
-//! The identifiers of the system: one newtype per idea, ordered, printable, never interchangeable.
+//! Identifier newtypes: ordered, printable and not interchangeable.
 //!
-//! Promises: an identifier's text form round-trips; a [`DocumentName`] that exists is a valid one.
-//! Leaves out: what the identifiers mean for each other, which the modules above decide.
+//! Text forms round-trip, and a [`DocumentName`] is always valid. Higher layers define how identifiers relate.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -11,7 +10,7 @@ use minicbor::{Decode, Encode};
 
 use crate::limits::DOCUMENT_NAME_BYTES_MAX;
 
-/// Why a text is no identifier.
+/// An invalid identifier.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum IdError {
     /// The text is not the expected number of hexadecimal digits.
@@ -32,8 +31,8 @@ pub enum IdError {
 pub struct Hex<'a>(pub &'a [u8]);
 
 impl fmt::Display for Hex<'_> {
-    /// Writes many digits at once: identifiers are in every answer, and a call of the formatter for each byte costs more
-    /// than the rest of them.
+    /// Writes many digits per call. Identifiers appear in every response, and a formatter call per byte would dominate
+    /// its cost.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const DIGITS: &[u8; 16] = b"0123456789abcdef";
         self.0.chunks(32).try_for_each(|bytes| {
@@ -62,7 +61,7 @@ fn parse_hex<const N: usize>(text: &str) -> Result<[u8; N], IdError> {
     Ok(bytes)
 }
 
-/// The order of the bytes, eight at a time: the first eight nearly always decide, without a call.
+/// Compares lexicographically, eight bytes at a time. The first eight nearly always decide, without a function call.
 #[inline]
 fn order<const N: usize>(one: &[u8; N], other: &[u8; N]) -> Ordering {
     let (ours, our_rest) = one.as_chunks::<8>();
@@ -104,7 +103,7 @@ macro_rules! byte_id {
                 &self.0
             }
 
-            /// The identifier of exactly these bytes, or none when their number is wrong.
+            /// Converts a slice; `None` if its length is wrong.
             pub fn from_slice(bytes: &[u8]) -> Option<Self> {
                 bytes.try_into().ok().map(Self)
             }
@@ -137,8 +136,8 @@ byte_id! {
     SpaceId, 32
 }
 byte_id! {
-    /// An author's ed25519 public key. It also names the node that holds the secret half: a peer's
-    /// libp2p PeerId follows from it.
+    /// An author's ed25519 public key. It also identifies the node that holds the secret key: the libp2p PeerId is
+    /// derived from it.
     AuthorKey, 32
 }
 byte_id! {
@@ -151,7 +150,7 @@ byte_id! {
 }
 
 impl ChangeHash {
-    /// Whether its first byte is zero, as that of one in 256 is. Automerge keeps more of such changes than of others.
+    /// Returns true if the first byte is zero, as for 1 in 256 hashes. Automerge keeps extra data for such changes.
     pub fn begins_with_zero(&self) -> bool {
         self.0[0] == 0
     }
@@ -162,12 +161,12 @@ byte_id! {
     StatementId, 32
 }
 byte_id! {
-    /// Drawn once when a store is created, and again when one is restored: what makes a position of
-    /// one store meaningless to another.
+    /// A store's random ID, generated on creation and again on restore. It makes one store's positions invalid in
+    /// another.
     StoreId, 16
 }
 byte_id! {
-    /// Name of a gossip topic: a keyed hash of the space, so that an onlooker learns nothing from it.
+    /// Name of a gossip topic: a keyed hash of the space, so that it reveals nothing to an observer.
     Topic, 32
 }
 
@@ -179,10 +178,10 @@ byte_id! {
 pub struct DocumentName(#[n(0)] String);
 
 impl DocumentName {
-    /// Checks the rules above.
+    /// Validates `name`.
     ///
     /// # Errors
-    /// [`IdError::BadName`] with the rule that is broken.
+    /// [`IdError::BadName`] naming the broken rule.
     pub fn new(name: impl Into<String>) -> Result<Self, IdError> {
         let name = name.into();
         if name.is_empty() {
@@ -200,7 +199,7 @@ impl DocumentName {
         Ok(Self(name))
     }
 
-    /// Whether a segment is `.` or `..`. Such a name is valid, but unsafe in a URL.
+    /// Returns true if a segment is `.` or `..`. Such a name is valid, but unsafe in a URL.
     pub fn has_dot_segment(&self) -> bool {
         self.0.split('/').any(|segment| matches!(segment, "." | ".."))
     }
@@ -237,13 +236,13 @@ impl FromStr for DocumentName {
     }
 }
 
-/// A place in one node's sequence of commits: what `watch` resumes from.
+/// A position in one node's sequence of commits, from which `watch` resumes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Encode, Decode)]
 pub struct Position {
     /// The store the commit happened in.
     #[n(0)]
     pub store: StoreId,
-    /// How many commits that store had made, this one included.
+    /// The commit's number in that store, from 1.
     #[n(1)]
     pub commit: u64,
 }

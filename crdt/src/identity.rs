@@ -1,10 +1,10 @@
-//! Who signs: an ed25519 key pair, its signatures, and its form on disk.
+//! Identities: ed25519 key pairs, their signatures and their file format.
 //!
-//! Promises: a signature that [`verify`] accepts was made over exactly these bytes by the holder of
-//! this key, under the strict rules of `verify_strict` (no small-order keys, no malleable form), so
-//! every node reaches the same verdict. Secret halves are wiped from memory and never printed.
+//! [`verify`] accepts only a signature made over exactly these bytes with this key. It uses `verify_strict` (no
+//! small-order keys, no malleable encodings), so every node reaches the same verdict. Secret keys are wiped from memory
+//! and never printed.
 //!
-//! Leaves out: where the key file lies and who may read it, which the shell decides.
+//! The shell chooses the key file's location and permissions.
 
 mod memo;
 
@@ -42,7 +42,7 @@ impl fmt::Debug for Signature {
     }
 }
 
-/// The signature is not one by this key over these bytes, or the key is no usable public key.
+/// The signature does not match the key and bytes, or the public key is unusable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the signature does not match its author and content")]
 pub struct BadSignature;
@@ -59,34 +59,34 @@ pub fn verify(key: AuthorKey, signable: &Signable, signature: &Signature) -> Res
     })
 }
 
-/// Why a text holds no identity.
+/// An invalid identity file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PemError {
     /// No PEM block of the expected kind.
     #[error("expected a PEM block that starts with `-----BEGIN PRIVATE KEY-----`")]
     NotPem,
-    /// A private key, but none we can use.
+    /// The block is not a supported private key.
     #[error("the PEM block is not an ed25519 private key in PKCS#8 form: {0}")]
     NotEd25519(String),
-    /// The public half in the file belongs to another secret.
+    /// The block's public key does not match its secret key.
     #[error("the public key in the PEM block does not belong to its secret key")]
     Mismatched,
-    /// Above the block stands something else than its own public key.
+    /// The text above the block is not the matching public key line.
     #[error("the `public key` line above the PEM block is malformed or does not match the private key")]
     OtherAbove,
 }
 
-/// How a PEM block with a private key begins.
+/// First line of a private key's PEM block.
 const BLOCK_START: &str = "-----BEGIN PRIVATE KEY-----";
 
-/// How the line above it begins; what follows is the public key in hex.
+/// Prefix of the line above the block. The public key follows in hex.
 const PUBLIC_LINE: &str = "public key ";
 
-/// A key pair: who this node is, or the secret that a ticket carries.
+/// A key pair: a node's identity, or the secret in a ticket.
 pub struct Identity(SigningKey);
 
 impl Identity {
-    /// The key pair that follows from 32 secret bytes (the seed of RFC 8032).
+    /// Derives the key pair from 32 secret bytes (the seed of RFC 8032).
     pub fn from_seed(seed: &[u8; 32]) -> Self {
         Self(SigningKey::from_bytes(seed))
     }
@@ -96,7 +96,7 @@ impl Identity {
         Zeroizing::new(self.0.to_bytes())
     }
 
-    /// The public half.
+    /// The public key.
     pub fn key(&self) -> AuthorKey {
         AuthorKey(self.0.verifying_key().to_bytes())
     }
@@ -108,28 +108,27 @@ impl Identity {
         signature
     }
 
-    /// The PKCS#8 form as PEM text, in version 1 without the public half, which every tool reads
-    /// (`openssl pkey -in identity.pem -pubout` works on it).
+    /// Encodes the key as PKCS#8 PEM. Uses version 1, without the public key, which every tool reads (`openssl pkey -in
+    /// identity.pem -pubout` works on it).
     ///
     /// # Panics
-    /// Never: a 32-byte seed always has this form.
+    /// Never: a 32-byte seed can always be encoded.
     pub fn to_pem(&self) -> Zeroizing<String> {
         let pair = KeypairBytes { secret_key: self.0.to_bytes(), public_key: None };
         pair.to_pkcs8_pem(LineEnding::LF).expect("a 32-byte seed always has a PKCS#8 form")
     }
 
-    /// [`Self::to_pem`] below a line with the public key, which tools that read PEM skip. With any bit
-    /// changed a seed is still some seed, so without that line a damaged file would be another key.
+    /// [`Self::to_pem`] preceded by a line with the public key, which PEM readers skip. The line detects corruption:
+    /// any 32 bytes are a valid seed, so a damaged file would otherwise load as a different key.
     pub fn to_file(&self) -> Zeroizing<String> {
         Zeroizing::new(format!("{PUBLIC_LINE}{}\n{}", self.key(), *self.to_pem()))
     }
 
-    /// Reads the PEM text of a PKCS#8 private key, with or without its public half, and with or without
-    /// the line of [`Self::to_file`] above it. White space around them is ignored.
+    /// Parses a PKCS#8 private key in PEM form. The embedded public key and the line that [`Self::to_file`] adds are
+    /// both optional. Surrounding white space is ignored.
     ///
     /// # Errors
-    /// [`PemError`] when there is no such block, it holds something else, or the line above it does not
-    /// belong to it.
+    /// [`PemError`] if the block is missing or holds something else, or the line above it does not match.
     pub fn from_pem(text: &str) -> Result<Self, PemError> {
         let (above, block) = text.split_at(text.find(BLOCK_START).ok_or(PemError::NotPem)?);
         let identity = Self::from_block(block.trim())?;
@@ -175,7 +174,7 @@ mod tests {
         bytes
     }
 
-    /// RFC 8410 section 10.3: the first example is version 1, the second carries the public half.
+    /// RFC 8410 section 10.3: the first example is version 1, the second includes the public key.
     const RFC8410_V1: &str = "-----BEGIN PRIVATE KEY-----
 MC4CAQAwBQYDK2VwBCIEINTuctv5E1hK1bbY8fdp+K06/nwoy/HU++CXqI9EdVhC
 -----END PRIVATE KEY-----

@@ -1,8 +1,8 @@
-//! Incarnations: certificates that tie an automerge actor to an author.
+//! Incarnations: certificates that bind an Automerge actor to an author.
 //!
-//! Promises: an [`Actor`] is the hash of one incarnation, so nobody can write as another's actor; a
-//! [`VerifiedIncarnation`] carries a valid signature. Leaves out whether its author may write: that
-//! follows from the charter and the tips the incarnation cites.
+//! An [`Actor`] is the hash of one incarnation, so an author cannot write as another author's actor. A
+//! [`VerifiedIncarnation`] has a valid signature. Write permission is checked separately, from the charter and the tips
+//! that the incarnation cites.
 
 use minicbor::{Decode, Encode};
 
@@ -11,14 +11,14 @@ use crate::id::{Actor, AuthorKey, SpaceId, StatementId};
 use crate::identity::{BadSignature, Identity, Signature, verify};
 use crate::limits::TIPS_MAX;
 
-/// A certificate signed by an author: the root of one actor.
+/// A certificate, signed by an author, that defines one actor.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[cbor(map)]
 pub struct Incarnation {
     /// The space it writes in.
     #[n(0)]
     pub space: SpaceId,
-    /// Whose it is.
+    /// The author's key.
     #[n(1)]
     pub author: AuthorKey,
     /// Drawn from the operating system, so that no restart, restore or clone repeats an actor.
@@ -32,10 +32,10 @@ pub struct Incarnation {
     pub signature: Signature,
 }
 
-/// Why an incarnation is none.
+/// An invalid incarnation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum IncarnationFault {
-    /// The signature does not fit.
+    /// The signature is invalid.
     #[error("the incarnation is not signed by its author")]
     Signature(#[from] BadSignature),
     /// Tips are too many, unsorted or repeated.
@@ -44,7 +44,7 @@ pub enum IncarnationFault {
 }
 
 impl Incarnation {
-    /// The actor it would stand for, if it is signed.
+    /// Computes its actor without checking the signature.
     pub(crate) fn claimed_actor(&self) -> Actor {
         actor_of(&Self::signable(self.space, self.author, &self.nonce, &self.tips))
     }
@@ -69,7 +69,7 @@ fn actor_of(signable: &Signable) -> Actor {
 }
 
 impl VerifiedIncarnation {
-    /// Signs a new one. `tips` are sorted here.
+    /// Signs a new incarnation. Sorts and deduplicates `tips`.
     pub fn sign(identity: &Identity, space: SpaceId, nonce: [u8; 16], mut tips: Vec<StatementId>) -> Self {
         tips.sort_unstable();
         tips.dedup();
@@ -97,7 +97,7 @@ impl VerifiedIncarnation {
         Ok(Self { incarnation, actor })
     }
 
-    /// Its actor: the first 16 bytes of SHA-256 of what is signed.
+    /// Its actor: the first 16 bytes of the SHA-256 of the signed bytes.
     pub fn actor(&self) -> Actor {
         self.actor
     }

@@ -1,23 +1,22 @@
-//! Delays and choices drawn from the seeded generator, so that nodes do not act in step.
+//! Random delays and choices from the seeded generator, so that nodes do not act in lockstep.
 
 use std::time::Duration;
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::Rng;
 
-/// A delay from `low` to `high`, both possible; `low` when they are in the wrong order.
+/// A delay from `low` to `high` inclusive; `low` if `high` is smaller.
 pub(crate) fn between(rng: &mut ChaCha8Rng, low: Duration, high: Duration) -> Duration {
     let width = u64::try_from(high.saturating_sub(low).as_micros()).unwrap_or(u64::MAX);
     low + Duration::from_micros(below(rng, width.saturating_add(1)))
 }
 
-/// A number below `bound`, or 0 when `bound` is 0. The bias of the remainder is below 2^-32 for
-/// every bound used here.
+/// A number below `bound`, or 0 if `bound` is 0. The modulo bias is below 2^-32 for every bound used here.
 pub(crate) fn below(rng: &mut ChaCha8Rng, bound: u64) -> u64 {
     rng.next_u64().checked_rem(bound).unwrap_or(0)
 }
 
-/// Brings `list` into random order (Fisher and Yates).
+/// Shuffles `list` (Fisher-Yates).
 pub(crate) fn shuffle<T>(rng: &mut ChaCha8Rng, list: &mut [T]) {
     for last in (1..list.len()).rev() {
         let chosen = below(rng, last as u64 + 1) as usize;

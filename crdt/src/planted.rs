@@ -1,14 +1,14 @@
-//! Defects that can be planted, so that the simulator shows that it would find them.
+//! Defect injection, used to show that the simulator detects known bugs.
 //!
-//! Only a build made with `STARLING_PLANTED` set knows any, and plants the one that [`plant`] names; in
-//! every other build the question is answered `false` before anything is compiled. Never a cargo
-//! feature, which a workspace build would unify into the product.
+//! Only a build made with `STARLING_PLANTED` set contains the defects, and [`plant`] enables one. In any other build
+//! the check is a compile-time `false`. This is not a cargo feature, because a workspace build would unify the feature
+//! into the product.
 
 #[cfg(starling_planted)]
 static CHOSEN: std::sync::OnceLock<String> = std::sync::OnceLock::new();
 
-/// Plants a defect in this process, for good. Says whether it is the one that is planted now: a build
-/// that knows none plants none.
+/// Injects a defect for the rest of the process's life. Returns true if `name` is the active defect, and always false
+/// in a build without defects.
 pub fn plant(name: &str) -> bool {
     #[cfg(starling_planted)]
     return CHOSEN.get_or_init(|| name.to_owned()) == name;
@@ -19,7 +19,7 @@ pub fn plant(name: &str) -> bool {
     }
 }
 
-/// The defect that is planted, if any.
+/// The injected defect, if any.
 pub fn chosen() -> Option<&'static str> {
     #[cfg(starling_planted)]
     return CHOSEN.get().map(String::as_str);
@@ -27,7 +27,7 @@ pub fn chosen() -> Option<&'static str> {
     None
 }
 
-/// Whether this defect is planted.
+/// Returns true if this defect is injected.
 #[inline(always)]
 pub(crate) fn is_planted(name: &str) -> bool {
     chosen().is_some_and(|chosen| chosen == name)

@@ -1,9 +1,8 @@
-//! Proofs of forks that anybody can check who never saw the network.
+//! Fork proofs that can be verified offline.
 //!
-//! An author who signs two changes of one actor in one document with one sequence number contradicts itself.
-//! The two signed deltas and the certificate by which the author speaks as that actor say so by themselves:
-//! a [`ProvenFork`] can only be made by checking all three signatures. Which of the two is older, or right,
-//! no proof can say.
+//! An author equivocates by signing two changes with the same actor, document and sequence number. The two signed
+//! deltas and the actor's incarnation prove that on their own. Verification checks all three signatures before it
+//! returns a [`ProvenFork`]. A proof cannot show which change is older or correct.
 
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
@@ -15,24 +14,24 @@ use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, SpaceId};
 use crate::incarnation::{Incarnation, IncarnationFault, VerifiedIncarnation};
 use crate::limits::CHANGE_BYTES_MAX;
 
-/// What the file of a proof begins with, in its first field.
+/// File type marker: the first field of a proof.
 const KIND: &str = "starling fork proof";
-/// Version of the form this program writes and reads.
+/// Format version that this program writes and reads.
 const VERSION: u32 = 0;
 /// Longest encoded proof, in bytes: two deltas of one largest change, a certificate, and their framing.
 pub const FORK_PROOF_BYTES_MAX: usize = 2 * CHANGE_BYTES_MAX + 64 * 1024;
 
-/// A proof as it travels. Nothing about it has been checked but its form.
+/// A fork proof in wire format. Its signatures are unverified.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[cbor(map)]
 pub struct ForkProof {
-    /// [`KIND`], so that a file says what it is.
+    /// Always [`KIND`]; identifies the file type.
     #[n(0)]
     kind: String,
-    /// Of this form.
+    /// Format version.
     #[n(1)]
     version: u32,
-    /// By which the author speaks as the actor.
+    /// Binds the actor to the author.
     #[n(2)]
     incarnation: Incarnation,
     /// One encoded delta.
@@ -43,13 +42,13 @@ pub struct ForkProof {
     second: ByteVec,
 }
 
-/// Why a proof proves nothing.
+/// An invalid fork proof.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProofFault {
-    /// It is longer than any proof.
+    /// It exceeds the maximum size of a proof.
     #[error("it is too large to be a fork proof")]
     TooLong,
-    /// It is not of this form.
+    /// It does not decode as a proof.
     #[error("it is not a fork proof")]
     Codec(#[from] CodecError),
     /// It is of another kind, or of a later version.
@@ -58,18 +57,18 @@ pub enum ProofFault {
     /// The certificate is not signed by its author.
     #[error("its incarnation has an invalid signature")]
     Incarnation(#[from] IncarnationFault),
-    /// A delta is not signed by that author as that actor.
+    /// A delta fails verification against the incarnation.
     #[error("one of its deltas has an invalid signature")]
     Delta(#[from] DeltaFault),
-    /// The two deltas are of two documents.
+    /// The two deltas belong to different documents.
     #[error("its two deltas belong to different documents")]
     TwoDocuments,
-    /// Nothing in the two deltas contradicts.
+    /// The two deltas do not conflict.
     #[error("its two deltas do not contradict each other")]
     NoContradiction,
 }
 
-/// One of two changes with one number.
+/// One of two conflicting changes with the same sequence number.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Contradiction {
     /// Its hash.
@@ -81,21 +80,21 @@ pub struct Contradiction {
 /// A fork whose proof was checked.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ProvenFork {
-    /// In which space.
+    /// The space.
     pub space: SpaceId,
-    /// In which document.
+    /// The document.
     pub document: DocumentName,
-    /// Who signed both.
+    /// The author that signed both changes.
     pub author: AuthorKey,
-    /// As which actor.
+    /// The actor of both changes.
     pub actor: Actor,
-    /// The first sequence number that two changes have.
+    /// The first sequence number at which they differ.
     pub seq: u64,
-    /// The two, that of the first delta first.
+    /// The conflicting changes, from the first and the second delta.
     pub changes: [Contradiction; 2],
 }
 
-/// A checked proof, in the parts that a store keeps.
+/// A verified proof, split into the parts that a store keeps.
 #[derive(Clone, Debug)]
 pub struct VerifiedFork {
     pub(crate) fork: ProvenFork,
@@ -113,20 +112,20 @@ impl ForkProof {
         })
     }
 
-    /// Of a certificate and two encoded deltas. Whether they prove anything, [`ForkProof::verify`] says.
+    /// Assembles a proof from a certificate and two encoded deltas. [`ForkProof::verify`] checks it.
     pub fn new(incarnation: Incarnation, first: Vec<u8>, second: Vec<u8>) -> Self {
         Self { kind: KIND.into(), version: VERSION, incarnation, first: first.into(), second: second.into() }
     }
 
-    /// The form in files.
+    /// Encodes the proof in its file format.
     pub fn to_bytes(&self) -> Vec<u8> {
         codec::encode(self)
     }
 
-    /// Reads that form.
+    /// Decodes a proof without checking signatures.
     ///
     /// # Errors
-    /// [`ProofFault`], of what can be told without looking at signatures.
+    /// [`ProofFault`] for a wrong size, encoding, kind or version.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, ProofFault> {
         if bytes.len() > FORK_PROOF_BYTES_MAX {
             return Err(ProofFault::TooLong);
@@ -135,15 +134,15 @@ impl ForkProof {
         if proof.kind == KIND && proof.version == VERSION { Ok(proof) } else { Err(ProofFault::Unknown) }
     }
 
-    /// Checks it.
+    /// Verifies the proof.
     ///
     /// # Errors
-    /// [`ProofFault`] when it proves nothing.
+    /// [`ProofFault`] if it does not prove a fork.
     pub fn verify(&self) -> Result<ProvenFork, ProofFault> {
         let incarnation = VerifiedIncarnation::verify(self.incarnation.clone())?;
         let read = |bytes: &[u8]| -> Result<VerifiedDelta, ProofFault> {
             let delta: Delta = codec::decode(bytes, "delta")?;
-            // One of them may have been signed before a rule of today.
+            // A delta may predate one of the current limits.
             Ok(VerifiedDelta::verify_stored(delta, &incarnation)?)
         };
         let (first, second) = (read(&self.first)?, read(&self.second)?);

@@ -1,19 +1,17 @@
-//! What hides a space from onlookers of its gossip: topic names and sealed payloads.
+//! Gossip encryption: secret topic names and encrypted payloads.
 //!
-//! gossipsub delivers to whoever subscribes, so the topic's name is a keyed hash of the space and
-//! every payload is encrypted under the space's epoch key.
+//! gossipsub delivers to any subscriber, so the topic name is a keyed hash of the space, and every payload is encrypted
+//! under the space's epoch key.
 //!
-//! Promises: the same plaintext under the same key gives the same bytes, so that gossip recognises
-//! a repeated delta by its hash; and it is the only sealed form that [`open`] accepts, so nobody who
-//! holds the key can flood with variants of one payload. Equal payloads are thereby visible as
-//! equal, which is intended.
+//! Encryption is deterministic, so that gossip recognises a repeated delta by its hash. [`open`] accepts no other
+//! ciphertext for a plaintext, so a key holder cannot flood the network with variants of one payload. Observers can see
+//! that two payloads are equal, which is intended.
 //!
-//! The keyed hashes are SHA-256 over a domain, the key and the data, each behind its length. As no
-//! such input is a prefix of another, this is a pseudo-random function (Coron, Dodis, Malinaud,
-//! Puniya: "Merkle-Damgard revisited", CRYPTO 2005): extending a hash, against which HMAC exists,
-//! yields only hashes of byte strings that are never asked for.
+//! The keyed hashes are SHA-256 over a domain, the key and the data, each length-prefixed. This encoding is
+//! prefix-free, so the result is a pseudo-random function (Coron, Dodis, Malinaud, Puniya: "Merkle-Damgard revisited",
+//! CRYPTO 2005). Length extension, which HMAC exists to prevent, yields only hashes of inputs that are never used.
 //!
-//! Leaves out: who may hold the key, which the charter decides.
+//! The charter determines which nodes may hold the key.
 
 use std::fmt;
 
@@ -33,14 +31,14 @@ const VERSION_ROTATED: u8 = 1;
 const NONCE_BYTES: usize = 24;
 const TAG_BYTES: usize = 16;
 
-/// Bytes that sealing adds: version, nonce, tag.
+/// Bytes that encryption adds: version, nonce, tag.
 pub const SEAL_OVERHEAD: usize = 1 + NONCE_BYTES + TAG_BYTES;
 
-/// The key under which a space's gossip is sealed during one epoch.
+/// The key that encrypts a space's gossip during one epoch.
 #[derive(Clone, PartialEq, Eq)]
 pub struct EpochKey {
     secret: Zeroizing<[u8; 32]>,
-    /// The first byte of what it seals. Not encoded.
+    /// The first byte of its ciphertexts. Not encoded with the key.
     version: u8,
 }
 
@@ -66,7 +64,7 @@ impl EpochKey {
         Self { version: VERSION_ROTATED, ..self }
     }
 
-    /// The key of these bytes.
+    /// Creates a key from its secret bytes.
     pub fn from_bytes(bytes: [u8; 32]) -> Self {
         Self { secret: Zeroizing::new(bytes), version: VERSION }
     }
@@ -84,7 +82,7 @@ impl EpochKey {
     }
 
     fn hash(&self, domain: &str, data: &[u8]) -> [u8; 32] {
-        // The layout of `codec::Signable`, hashed piece by piece so that no copy of the key is left.
+        // The layout of `codec::Signable`, hashed incrementally so that no copy of the key remains.
         let fields = [domain.as_bytes(), self.secret.as_slice(), data];
         let hash = fields.iter().fold(Sha256::new(), |hash, field| {
             let length = u32::try_from(field.len()).unwrap_or(u32::MAX);
@@ -105,7 +103,7 @@ impl EpochKey {
     }
 }
 
-/// Secret bytes in CBOR, wiped where they are kept.
+/// CBOR encoding of secret bytes that are wiped on drop.
 pub(crate) mod secret_bytes {
     use minicbor::decode::{Decoder, Error};
     use minicbor::encode::{self, Encoder};
@@ -137,31 +135,31 @@ pub fn topic(space: SpaceId, key: &EpochKey) -> Topic {
     Topic(key.hash("starling/topic", space.as_bytes()))
 }
 
-/// Why sealed bytes do not open.
+/// A decryption error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
-    /// Too few bytes to be sealed at all.
+    /// The input is too short to be a ciphertext.
     #[error("{0} bytes are too few for a sealed payload")]
     TooShort(usize),
-    /// Made by a newer version: nobody's offence.
+    /// Made by a newer version. Not a protocol violation.
     #[error("sealed payload of unknown version {0}")]
     UnknownVersion(u8),
-    /// Another key, or changed on the way.
+    /// Encrypted under another key, or altered in transit.
     #[error("the payload was sealed with another key, or changed")]
     Refused,
-    /// Sealed by a holder of the key, but not in the one form that a payload has.
+    /// Encrypted under this key, but not with the nonce derived from the plaintext.
     #[error("the payload was sealed with a nonce that does not belong to it")]
     WrongNonce,
 }
 
 impl OpenError {
-    /// Whether it may be readable to who runs a newer version.
+    /// Returns true if a newer version may be able to read the payload.
     pub fn is_of_newer_version(&self) -> bool {
         matches!(self, Self::UnknownVersion(_))
     }
 }
 
-/// Seals `plaintext`: one version byte, the nonce, the ciphertext with its tag.
+/// Encrypts `plaintext`. The output is a version byte, the nonce, and the ciphertext with its tag.
 ///
 /// # Panics
 /// Never: XChaCha20-Poly1305 takes up to 256 GiB, and payloads are bounded far below.
@@ -176,10 +174,10 @@ pub fn seal(key: &EpochKey, plaintext: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Opens what [`seal`] made.
+/// Decrypts the output of [`seal`].
 ///
 /// # Errors
-/// [`OpenError`] when it is not that, or was sealed with another key.
+/// [`OpenError`] if the input is invalid or was encrypted under another key.
 pub fn open(key: &EpochKey, sealed: &[u8]) -> Result<Vec<u8>, OpenError> {
     let (&version, rest) = sealed.split_first().ok_or(OpenError::TooShort(0))?;
     if version != key.version {
@@ -254,7 +252,7 @@ mod tests {
         let (one, two) = (SpaceId([1; 32]), SpaceId([2; 32]));
         assert_ne!(topic(one, &key(7)), topic(two, &key(7)));
         assert_ne!(topic(one, &key(7)), topic(one, &key(8)));
-        // The layout is that of all hashed bytes.
+        // The layout is the same as for all other hashed bytes.
         let signable = Signable::new("starling/topic").bytes(&[7; 32]).bytes(&[1; 32]);
         assert_eq!(topic(one, &key(7)), Topic(signable.hash()));
     }

@@ -1,11 +1,10 @@
 //! The Store contract: ordered byte tables, synchronous reads, one write transaction per step.
 //!
-//! Promises, checked for every implementation by [`contract`]: a committed batch is there as a whole
-//! or not at all, also after a crash; once [`Store::commit`] has returned `Ok` it survives every
-//! crash; reads see the last commit and never wait for the writer. After `Err` from a commit the
-//! batch may or may not be durable, and the caller must behave as if either were true.
+//! Guarantees, with [`contract`] as the shared test suite: a batch is atomic, even across a crash; once
+//! [`Store::commit`] returns `Ok` it survives every crash; reads see the last commit and never wait for the writer.
+//! After a commit returns `Err` the batch may or may not be durable, and the caller must handle both cases.
 //!
-//! Leaves out: what the bytes mean, which `tables` says.
+//! `tables` defines the keys and records.
 
 mod memory;
 
@@ -26,7 +25,7 @@ use crate::id::StoreId;
 /// A table: an ordered map from byte keys to byte values.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Table {
-    /// One row of facts about the store itself: the commit counter.
+    /// Store metadata such as the commit counter, and cache rows.
     Meta,
     /// Spaces this node holds.
     Spaces,
@@ -36,13 +35,13 @@ pub enum Table {
     Incarnations,
     /// Signed deltas: history itself.
     Deltas,
-    /// Per (document, actor): highest clean sequence number and its hash.
+    /// Per (document, actor): highest admitted sequence number and its hash.
     Frontiers,
-    /// Per document: heads of its view and what a listing shows.
+    /// Per document: the heads of its view and its listing data.
     Documents,
-    /// Documents by the commit that last changed them: what a watcher resumes from.
+    /// The change feed, from which watchers resume: documents by the commit that last changed them.
     Changed,
-    /// Changes kept out of a view, with the reason.
+    /// Changes excluded from a view, with the reason.
     Quarantine,
     /// Fork proofs.
     Forks,
@@ -50,7 +49,7 @@ pub enum Table {
     Requests,
     /// Known peers: addresses, last contact, blocks.
     Peers,
-    /// Members as they were seen last.
+    /// The last known state of each member.
     Sightings,
 }
 
@@ -106,16 +105,16 @@ impl Table {
     }
 }
 
-/// Why the store could not do what it was asked.
+/// A failed store operation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
-    /// The disk has no room. Reads go on; a later commit may succeed.
+    /// The disk is full. Reads still work, and a later commit may succeed.
     #[error("no space left on the store's disk")]
     Full,
-    /// The disk reported an error. What was being written may or may not be durable.
+    /// The disk reported an error. The write in progress may or may not be durable.
     #[error("disk I/O error in the store: {0}")]
     Io(String),
-    /// The store holds bytes that cannot be what was written.
+    /// The stored data is corrupt.
     #[error("the store is damaged: {0}")]
     Corrupt(String),
 }
@@ -123,10 +122,9 @@ pub enum StoreError {
 /// A key and its value.
 pub type Row = (Vec<u8>, Vec<u8>);
 
-/// The read half of a store: shared freely, and never waiting for the writer. Each call sees the
-/// last commit at its time.
+/// The read half of a store. It can be shared freely and never waits for the writer. Each call sees the latest commit.
 pub trait StoreRead: Send + Sync {
-    /// Drawn when the store was created.
+    /// The random ID generated when the store was created.
     fn store_id(&self) -> StoreId;
 
     /// The value of `key`.
@@ -135,7 +133,7 @@ pub trait StoreRead: Send + Sync {
     /// [`StoreError`] when the disk fails or holds damaged bytes.
     fn value(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
 
-    /// Up to `limit` rows of `range`, in key order, all of one commit.
+    /// Up to `limit` rows of `range`, in key order, all from one commit.
     ///
     /// # Errors
     /// [`StoreError`] when the disk fails or holds damaged bytes.
@@ -147,8 +145,8 @@ pub trait StoreRead: Send + Sync {
     /// [`StoreError`] when the disk fails or holds damaged bytes.
     fn last_row(&self, table: Table, range: KeyRange<'_>) -> Result<Option<Row>, StoreError>;
 
-    /// The last commit, kept: what is read through it stays the same whatever is committed later. While
-    /// it is held a store on disk cannot use the room of what was overwritten since.
+    /// A snapshot of the last commit, unaffected by later ones. While it is held, a disk store cannot reuse the space
+    /// of overwritten data.
     ///
     /// # Errors
     /// [`StoreError`] when the disk fails or holds damaged bytes.
@@ -160,11 +158,11 @@ pub trait Store: StoreRead {
     /// A read half that other threads may keep.
     fn reader(&self) -> Arc<dyn StoreRead>;
 
-    /// Applies `batch` as a whole, durably, with one sync.
+    /// Applies `batch` atomically and durably, with one sync.
     ///
     /// # Errors
-    /// [`StoreError`]; the batch is then durable as a whole or not at all, and which is unknown until a later commit
-    /// succeeds, if only of nothing.
+    /// [`StoreError`]. The batch is then either fully durable or absent. The outcome is unknown until a later commit
+    /// succeeds; an empty one is enough.
     fn commit(&mut self, batch: &WriteBatch) -> Result<(), StoreError>;
 }
 
@@ -186,7 +184,7 @@ impl<'a> KeyRange<'a> {
         Self { start: Bound::Included(start), end: Bound::Excluded(end) }
     }
 
-    /// Whether no key can lie in the range: `BTreeMap` and redb panic or misbehave on such ranges.
+    /// Returns true if no key can lie in the range. `BTreeMap` and redb panic or misbehave on such ranges.
     pub fn is_empty(&self) -> bool {
         match (self.start, self.end) {
             (Bound::Included(start), Bound::Included(end)) => start > end,
@@ -205,7 +203,7 @@ pub fn after_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
     Some(end)
 }
 
-/// The writes of one step, the later of two to one key winning. `None` removes the key.
+/// The writes of one step. The last write to a key wins, and `None` removes the key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WriteBatch {
     writes: BTreeMap<Table, BTreeMap<Vec<u8>, Option<Vec<u8>>>>,
@@ -223,7 +221,7 @@ impl WriteBatch {
         self.writes.entry(table).or_default().insert(key, None);
     }
 
-    /// Adds what a later batch writes.
+    /// Merges a later batch into this one.
     pub fn absorb(&mut self, later: &WriteBatch) {
         for (table, rows) in &later.writes {
             let rows = rows.iter().map(|(key, value)| (key.clone(), value.clone()));
@@ -231,12 +229,12 @@ impl WriteBatch {
         }
     }
 
-    /// What the batch says of `key`: nothing, removed, or a value.
+    /// The batch's write to `key`: `None` if untouched, `Some(None)` if removed, or the value.
     pub fn written(&self, table: Table, key: &[u8]) -> Option<Option<&[u8]>> {
         self.writes.get(&table)?.get(key).map(|value| value.as_deref())
     }
 
-    /// What the batch says of the keys in `range`, in key order.
+    /// The batch's writes to the keys in `range`, in key order.
     pub fn written_in(
         &self,
         table: Table,
@@ -255,17 +253,17 @@ impl WriteBatch {
         })
     }
 
-    /// Whether nothing is written.
+    /// Returns true if the batch has no writes.
     pub fn is_empty(&self) -> bool {
         self.writes.is_empty()
     }
 
-    /// Says that there will be more room after it than before: a full store may take it from what it set aside.
+    /// Marks the batch as freeing space, so that a full store may use its reserve to commit it.
     pub fn make_room(&mut self) {
         self.makes_room = true;
     }
 
-    /// Whether there will be more room after it.
+    /// Returns true if the batch is marked as freeing space.
     pub fn makes_room(&self) -> bool {
         self.makes_room
     }

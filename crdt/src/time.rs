@@ -1,8 +1,7 @@
-//! Time as the core sees it: an argument, never a call.
+//! Time types. The core receives the time as an argument and never reads a clock.
 //!
-//! [`Now`] carries both clocks of one moment. Only the monotonic one drives decisions (timers,
-//! expiry, back-off); the wall clock is a claim that is written down and shown, and decides one
-//! thing only: whether this node witnesses a join of an invite that says it has expired.
+//! [`Now`] holds both clocks at one instant. The monotonic clock drives timers, timeouts and backoff. Wall-clock time
+//! is an untrusted claim, used for timestamps and for expiry times that are stored or shared, such as an invite's.
 
 use std::ops::Add;
 use std::time::Duration;
@@ -14,7 +13,7 @@ use minicbor::{Decode, Encode};
 pub struct Moment(pub u64);
 
 impl Moment {
-    /// Time since `earlier`, zero if it lies ahead.
+    /// Time since `earlier`; zero if `earlier` is later.
     pub fn since(self, earlier: Moment) -> Duration {
         Duration::from_micros(self.0.saturating_sub(earlier.0))
     }
@@ -29,7 +28,7 @@ impl Add<Duration> for Moment {
     }
 }
 
-/// A wall-clock time somebody claims, in milliseconds since 1970-01-01 UTC.
+/// A claimed wall-clock time, in milliseconds since 1970-01-01 UTC.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Encode, Decode)]
 #[cbor(transparent)]
 pub struct WallTime(#[n(0)] pub i64);
@@ -37,8 +36,8 @@ pub struct WallTime(#[n(0)] pub i64);
 /// Both clocks at one moment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Now {
-    /// Drives every decision.
+    /// Drives timers, timeouts and backoff.
     pub monotonic: Moment,
-    /// Written down and shown.
+    /// Used for timestamps and stored expiry times.
     pub wall: WallTime,
 }

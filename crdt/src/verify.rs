@@ -1,15 +1,14 @@
-//! Whether a store is what its history says, and how to make it so again.
+//! Store verification and repair.
 //!
-//! Promises: every delta's signature, form and chain is checked, then everything else against the
-//! history they make: frontiers, documents' records, quarantine, the order of changes, statements,
-//! incarnations, fork proofs. With a [`Mend`] for each place found wrong the store agrees with its
-//! history afterwards; what cannot be right is moved aside and never rewritten, and a frontier is
-//! lowered to what is left, so that repair asks other nodes for the rest. Bounded memory: one document
-//! at a time, and lists of findings that end where somebody still reads them. Beside a running replica
-//! [`repair_running`] finds the places, and the replica itself mends them.
+//! Verification checks every delta's signature, encoding and chain, then checks all other rows against the resulting
+//! history: frontiers, document records, quarantine, the change feed, statements, incarnations and fork proofs.
+//! Applying a [`Mend`] for each fault makes the store consistent with its history. Invalid rows are set aside, never
+//! rewritten, and frontiers are lowered to the remaining changes, so that anti-entropy fetches the rest.
 //!
-//! Leaves out the pages of the disk, which are the store's, and whether a quarantined change deserved
-//! it: that is found by building, not by reading.
+//! Memory is bounded: one document is checked at a time, and the lists of findings are capped. On a running node
+//! [`repair_running`] finds the damage and the replica repairs it.
+//!
+//! The store checks its own disk pages. Only a build can check whether a quarantined change is really invalid.
 
 mod authors;
 mod document;
@@ -31,29 +30,29 @@ use crate::store::{StoreError, StoreRead, Table, WriteBatch};
 use rows::NextDocument;
 use space::SpaceCheck;
 
-/// Findings, and losses, that a report names. Past it they are only counted.
+/// Most findings, and most losses, that a report lists. Further ones are only counted.
 pub const NAMED_MAX: usize = 1_000;
 
-/// Times a store is gone through: what one place is mended by can show that another was wrong.
+/// Most passes over a store. One repair can reveal further damage.
 const REPAIR_PASSES: usize = 3;
 
-/// One thing that is wrong.
+/// One fault found by verification.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Finding {
     /// A stable short code.
     pub code: &'static str,
-    /// In which space, where that is known.
+    /// The space, if known.
     pub space: Option<SpaceId>,
-    /// In which document, if in one.
+    /// The document, if the fault is in one.
     pub document: Option<DocumentName>,
-    /// What is wrong, in words.
+    /// Human-readable description.
     pub what: String,
-    /// Whether a [`Mend`] puts it right.
+    /// True if the fault is repairable by a [`Mend`].
     pub mendable: bool,
 }
 
 impl Finding {
-    /// A document of which some row cannot be read from the disk.
+    /// A finding for a document with a row that cannot be read from the disk.
     fn unreadable(space: SpaceId, document: DocumentName, error: &StoreError) -> Self {
         let what = error.to_string();
         Self { code: "unreadable", space: Some(space), document: Some(document), what, mendable: false }
@@ -67,41 +66,41 @@ pub struct Loss {
     pub space: SpaceId,
     /// The document.
     pub document: DocumentName,
-    /// Whose run.
+    /// The actor of the lost changes.
     pub actor: Actor,
-    /// Whose key, where its incarnation can still be read.
+    /// The author, if its incarnation is still readable.
     pub author: Option<AuthorKey>,
     /// The first sequence number lost.
     pub first: u64,
-    /// The last one.
+    /// The last sequence number lost.
     pub last: u64,
 }
 
-/// What a verification found.
+/// The result of a verification.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Report {
-    /// Spaces looked at.
+    /// Spaces checked.
     pub spaces: u64,
-    /// Documents looked at.
+    /// Documents checked.
     pub documents: u64,
-    /// Deltas looked at.
+    /// Deltas checked.
     pub deltas: u64,
     /// Changes in history.
     pub changes: u64,
-    /// Things found wrong, all of them.
+    /// Total number of findings.
     pub wrong: u64,
-    /// The first of them.
+    /// The first findings, up to `NAMED_MAX`.
     pub findings: Vec<Finding>,
-    /// Runs of changes that were in history and cannot be read, all of them.
+    /// Total number of lost runs of changes.
     pub lost: u64,
-    /// The first of them.
+    /// The first losses, up to `NAMED_MAX`.
     pub losses: Vec<Loss>,
-    /// Rows moved aside by mending.
+    /// Rows set aside by repair.
     pub aside: u64,
 }
 
 impl Report {
-    /// Whether nothing is wrong.
+    /// Returns true if there are no findings.
     pub fn is_sound(&self) -> bool {
         self.wrong == 0
     }
@@ -121,7 +120,7 @@ impl Report {
     }
 }
 
-/// A row that cannot be what was written.
+/// A corrupt row that repair sets aside.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Aside {
     /// Its table.
@@ -132,13 +131,12 @@ pub struct Aside {
     pub value: Vec<u8>,
 }
 
-/// What puts one place right: to be committed as a whole, after the rows moved aside are kept
-/// elsewhere.
+/// A repair of one damaged part of the store. Save the `aside` rows elsewhere, then commit the batch atomically.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Mend {
-    /// What to write.
+    /// The writes that make the repair.
     pub batch: WriteBatch,
-    /// What is removed by it and may be wanted for an inquiry.
+    /// Rows that the batch removes, kept for investigation.
     pub aside: Vec<Aside>,
 }
 
@@ -153,40 +151,41 @@ impl Mend {
     }
 }
 
-/// One place that is wrong, and what puts it right.
+/// One damaged part of the store, with its repair.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Wrong {
-    /// The document, if it is one: it is mended as a whole. Otherwise each row stands for itself.
+    /// The damaged document, which is repaired as a unit. If `None`, the rows are independent of each other.
     pub document: Option<(SpaceId, DocumentName)>,
-    /// What is wrong.
+    /// The faults found.
     pub findings: Vec<Finding>,
-    /// What was lost by it.
+    /// The changes lost.
     pub losses: Vec<Loss>,
-    /// What puts it right, as far as that can be.
+    /// The repair, as far as one is possible.
     pub mend: Mend,
 }
 
 impl Wrong {
-    /// Notes something that belongs to no space, and that its mend puts right.
+    /// Records a repairable finding that belongs to no space.
     fn find(&mut self, code: &'static str, what: impl Into<String>) {
         let what = what.into();
         self.findings.push(Finding { code, space: None, document: None, what, mendable: true });
     }
 }
 
-/// What becomes of a place that can be put right; what it leaves there is reported.
+/// Repair callback, called for each repairable part. The findings and losses that it leaves in its argument are
+/// reported.
 pub type Mending<'m> = &'m mut dyn FnMut(&mut Wrong) -> Result<(), StoreError>;
 
-/// Puts a store right that nobody else writes to: `mend` commits, and `store` shows what is committed.
-/// Reports what was found at first.
+/// Repairs a store that has no other writer. `mend` must commit, and `store` must show those commits. Returns the first
+/// pass's report.
 ///
 /// # Errors
-/// As [`verify`]. What was mended before stays mended.
+/// As [`verify`]. Repairs already committed remain.
 pub fn repair(store: &dyn StoreRead, mend: Mending<'_>) -> Result<Report, StoreError> {
     repeated(|| verify(store, Some(mend)))
 }
 
-/// Goes through a store until nothing is left to mend.
+/// Repeats `pass` until nothing repairable is left, at most `REPAIR_PASSES` times. Returns the first report.
 fn repeated(mut pass: impl FnMut() -> Result<Report, StoreError>) -> Result<Report, StoreError> {
     let first = pass()?;
     for _ in 1..REPAIR_PASSES {
@@ -197,10 +196,10 @@ fn repeated(mut pass: impl FnMut() -> Result<Report, StoreError>) -> Result<Repo
     Ok(first)
 }
 
-/// Checks a store. With `mend` each place that can be put right is handed over.
+/// Verifies a store. If `mend` is given, it is called for each repairable part.
 ///
 /// # Errors
-/// [`StoreError`] when the disk fails, or of `mend`. Damaged bytes are findings, no errors.
+/// [`StoreError`] if the disk or `mend` fails. Damaged bytes are findings, not errors.
 pub fn verify(store: &dyn StoreRead, mend: Option<Mending<'_>>) -> Result<Report, StoreError> {
     let mut verifier = Verifier { store, mend, report: Report::default(), meta: MetaRecord::default() };
     verifier.meta()?;
@@ -223,12 +222,12 @@ struct Verifier<'s, 'm> {
 }
 
 impl Verifier<'_, '_> {
-    /// Notes what nobody can mend.
+    /// Records an unrepairable finding.
     fn lament(&mut self, code: &'static str, what: impl Into<String>) {
         self.report.find(Finding { code, space: None, document: None, what: what.into(), mendable: false });
     }
 
-    /// Hands a place over, if anybody mends, and reports it.
+    /// Passes the damage to the repair callback, if there is one, and adds it to the report.
     fn tell(&mut self, mut wrong: Wrong) -> Result<(), StoreError> {
         if let Some(hand) = &mut self.mend
             && !wrong.mend.batch.is_empty()
@@ -251,10 +250,10 @@ impl Verifier<'_, '_> {
             Some(Err(error)) => error.to_string(),
             None => "they are missing".to_owned(),
         };
-        // Counters above every one in use: found from the rows, since both only ever rise.
+        // Both counters only increase, so recover them from the highest values in the rows.
         self.meta = rows::highest_counters(self.store)?;
         if value.is_none() && self.meta == MetaRecord::default() {
-            // Nothing was ever counted.
+            // A new store has no counters yet.
             return Ok(());
         }
         let mut wrong = Wrong::default();
@@ -275,7 +274,7 @@ impl Verifier<'_, '_> {
             Ok(())
         })?;
         for what in damaged {
-            // Its genesis and key are in this row alone: a ticket or a backup brings them back.
+            // Only this row holds the space's genesis and key. A ticket or a backup can restore them.
             self.lament("space", what);
         }
         Ok(spaces)
@@ -284,7 +283,7 @@ impl Verifier<'_, '_> {
     fn space(&mut self, id: SpaceId, stored: &SpaceRecord) -> Result<(), StoreError> {
         self.report.spaces += 1;
         let mut check = SpaceCheck::open(self.store, id, stored)?;
-        // Documents are judged by who wrote them, so authors come first.
+        // Checking a document needs its authors, so repair statements and incarnations first.
         self.tell(check.take_wrong())?;
         let mut names = NextDocument::new(stored.index);
         while let Some(name) = names.next(self.store, &mut check)? {
@@ -303,7 +302,7 @@ impl Verifier<'_, '_> {
         self.tell(check.take_wrong())
     }
 
-    /// Rows that belong to no space, except those of one that is being left.
+    /// Reports rows that belong to no space, except those of a space that is being left.
     fn strays(&mut self, spaces: &BTreeSet<SpaceIndex>) -> Result<(), StoreError> {
         let mut known = spaces.clone();
         walk_prefix(self.store, Table::Meta, LEAVING_PREFIX, |key, _| {

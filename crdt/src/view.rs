@@ -1,11 +1,10 @@
-//! The view: the part of a document's history that is shown, and the document built from it.
+//! Views: the visible part of a document's history, and the document built from it.
 //!
-//! Promises: a document is a function of its view, whatever the order in which the view grew; it is
-//! built in batches when somebody looks, at most once at a time. A change that cannot be applied is
-//! kept out together with what rests on it, and reported, so that the replica quarantines it.
+//! A document depends only on its view, not on the order in which changes arrived. It is built on demand, in batches,
+//! with at most one build at a time. A change that cannot be applied is excluded with its descendants and reported, so
+//! that the replica quarantines it.
 //!
-//! Leaves out cuts and the validator of hostile changes: a change is kept out here because building
-//! failed on it.
+//! This module excludes a change only if building fails on it. Cuts and the validator of hostile changes are elsewhere.
 
 mod built;
 mod cache;

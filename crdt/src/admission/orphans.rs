@@ -1,8 +1,8 @@
-//! Deltas that wait for something: a change they rest on, a statement their author's right rests on.
+//! The orphan buffer: deltas waiting for a change they depend on, or for a statement that authorises their author.
 //!
-//! Bounded in bytes, in all and per peer; the oldest make room, and repair fetches them again. A
-//! delta of which some changes were admitted is stored already, so what waits here is a copy and
-//! dropping it loses nothing either: loading the document finds its rest.
+//! The buffer has a total and a per-peer byte limit. The oldest orphans are evicted first, and anti-entropy fetches
+//! them again. A partly admitted delta is already stored, so evicting its copy loses nothing: loading the document
+//! finds the remaining changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use crate::delta::{Delta, VerifiedDelta};
 use crate::id::{AuthorKey, ChangeHash, DocumentName, SpaceId, StatementId};
 use crate::limits::{ORPHAN_BYTES_MAX, ORPHAN_BYTES_PER_PEER_MAX};
 
-/// What a delta waits for.
+/// The missing dependency of an orphan.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Waiting {
     /// A change in its document.
@@ -19,18 +19,18 @@ pub enum Waiting {
     Statement(SpaceId, StatementId),
 }
 
-/// A delta that waits.
+/// A delta waiting for a dependency.
 #[derive(Clone, Debug)]
 pub struct Orphan {
     /// The delta.
     pub delta: VerifiedDelta,
-    /// Who handed it on: charged for the room it takes.
+    /// The peer that sent it, which is charged for its memory.
     pub from: AuthorKey,
 }
 
-/// What an orphan takes beside its delta, estimated.
+/// Estimated overhead per orphan.
 const ORPHAN_BYTES: usize = 512;
-/// What a change in it takes beside its bytes, estimated: a parsed header and its allocations.
+/// Estimated overhead per change: a parsed header and its allocations.
 const ORPHAN_CHANGE_BYTES: usize = 256;
 
 impl Orphan {
@@ -40,19 +40,19 @@ impl Orphan {
         ORPHAN_BYTES + 2 * name + self.delta.bytes() + ORPHAN_CHANGE_BYTES * self.delta.chunks().len()
     }
 
-    /// What tells it from every other one.
+    /// The deduplication key.
     fn key(&self, waiting: Waiting) -> (ChangeHash, Waiting, SpaceId, DocumentName) {
         let delta = self.delta.delta();
         (self.delta.last_hash(), waiting, delta.space, delta.document.clone())
     }
 }
 
-/// Everything that waits, by arrival.
+/// All orphans, in arrival order.
 #[derive(Clone, Debug, Default)]
 pub struct Orphans {
     held: BTreeMap<u64, (Waiting, Orphan)>,
     waiting: BTreeSet<(Waiting, u64)>,
-    /// By document as well: an actor that makes one change in two documents which began alike gives both one hash.
+    /// The key includes the document: the same change in two documents with identical histories has the same hash.
     known: BTreeSet<(ChangeHash, Waiting, SpaceId, DocumentName)>,
     bytes: usize,
     per_peer: BTreeMap<AuthorKey, usize>,
@@ -60,7 +60,7 @@ pub struct Orphans {
 }
 
 impl Orphans {
-    /// Holds a delta until `waiting` comes. Returns how many older ones made room for it.
+    /// Holds a delta until `waiting` arrives. Returns the number of older orphans evicted.
     pub fn hold(&mut self, waiting: Waiting, orphan: Orphan) -> usize {
         let size = orphan.bytes();
         if size > ORPHAN_BYTES_PER_PEER_MAX || !self.known.insert(orphan.key(waiting)) {
@@ -86,13 +86,13 @@ impl Orphans {
         dropped
     }
 
-    /// Takes out what waited for `come`, oldest first.
+    /// Removes and returns the orphans waiting for `come`, oldest first.
     pub fn wake(&mut self, come: Waiting) -> Vec<Orphan> {
         self.take(come, |_| true)
     }
 
-    /// Takes out what waited in one document for a change of it, oldest first. The same change may be in others as well,
-    /// and to look at what waits there may take reading the history of each.
+    /// Removes and returns one document's orphans that wait for `change`, oldest first. Other documents may wait for
+    /// the same hash, but checking their orphans could require loading each history.
     pub fn wake_in(&mut self, space: SpaceId, document: &DocumentName, change: ChangeHash) -> Vec<Orphan> {
         self.take(Waiting::Change(change), |delta| delta.space == space && delta.document == *document)
     }
@@ -120,22 +120,22 @@ impl Orphans {
         Some(orphan)
     }
 
-    /// Who handed on what waits.
+    /// The peers that sent the current orphans.
     pub fn peers(&self) -> impl Iterator<Item = AuthorKey> {
         self.per_peer.keys().copied()
     }
 
-    /// How many deltas wait.
+    /// Number of orphans.
     pub fn len(&self) -> usize {
         self.held.len()
     }
 
-    /// Whether none waits.
+    /// Returns true if there are no orphans.
     pub fn is_empty(&self) -> bool {
         self.held.is_empty()
     }
 
-    /// Bytes they take.
+    /// Estimated memory of all orphans, in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }

@@ -1,20 +1,20 @@
-//! The checks that need no state.
+//! Stateless validation of deltas.
 
 use crate::codec::{self, CodecError};
 use crate::delta::{Delta, DeltaFault, VerifiedDelta};
 use crate::document::{self, CanonicalError};
 use crate::incarnation::VerifiedIncarnation;
 
-/// Why a delta is refused whoever looks at it.
+/// A delta that fails stateless validation. Every node rejects it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DeltaRefused {
-    /// The bytes are no delta.
+    /// The bytes do not decode as a delta.
     #[error(transparent)]
     Codec(#[from] CodecError),
-    /// Signature, chain or structure.
+    /// Invalid signature, chain or structure.
     #[error(transparent)]
     Fault(#[from] DeltaFault),
-    /// A change is not in the one form automerge writes.
+    /// A change is not in Automerge's canonical encoding.
     #[error(transparent)]
     Canonical(#[from] CanonicalError),
 }
@@ -30,7 +30,7 @@ impl DeltaRefused {
     }
 }
 
-/// Verifies a delta against its incarnation, then each of its changes for canonical form.
+/// Stateless validation: verifies a delta against its incarnation, then checks that each change is in canonical form.
 ///
 /// # Errors
 /// [`DeltaRefused`].
@@ -42,8 +42,8 @@ pub fn screen_delta(delta: Delta, incarnation: &VerifiedIncarnation) -> Result<V
     Ok(verified)
 }
 
-/// The same of one that is in history already, by the rules of then: see [`VerifiedDelta::verify_stored`]. Automerge is asked
-/// nothing about a change that today's rules keep from it.
+/// Validates a stored delta, which may predate some limits: see [`VerifiedDelta::verify_stored`]. A change that exceeds
+/// the current limits is never passed to Automerge.
 ///
 /// # Errors
 /// [`DeltaRefused`]: the store is damaged.
@@ -58,7 +58,7 @@ pub(crate) fn screen_stored_delta(
     Ok(verified)
 }
 
-/// Decodes a delta without trusting it yet.
+/// Decodes a delta without verifying it.
 ///
 /// # Errors
 /// [`DeltaRefused::Codec`].

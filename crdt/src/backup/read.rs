@@ -1,4 +1,4 @@
-//! Reading a backup that comes in pieces of any size.
+//! The streaming backup reader.
 
 use std::cmp::Ordering;
 
@@ -10,23 +10,23 @@ use super::{
 use crate::codec;
 use crate::store::{Row, Table};
 
-/// A part of a backup, read.
+/// A decoded part of a backup.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Part {
-    /// What it says of itself; comes first.
+    /// The header. It comes first.
     Header(Header),
     /// Rows of a table.
     Rows(Table, Vec<Row>),
-    /// The end of the rows: all of them came, as they were written.
+    /// The end of the rows. Their count and checksum match.
     End {
-        /// How many there were.
+        /// Number of rows.
         rows: u64,
     },
     /// The node's identity, as the text of its file.
     Identity(Vec<u8>),
 }
 
-/// Reads a backup that comes in pieces. Rows are not trusted before [`Part::End`] came.
+/// Reads a backup in pieces of any size. Rows are unverified until [`Part::End`] is returned.
 #[derive(Default)]
 pub struct BackupReader {
     held: Vec<u8>,
@@ -35,7 +35,7 @@ pub struct BackupReader {
     hash: Sha256,
 }
 
-/// What came so far, and so what may come next.
+/// The parts seen so far, which determine the parts allowed next.
 #[derive(Default)]
 struct Order {
     header: bool,
@@ -45,7 +45,7 @@ struct Order {
 }
 
 impl Order {
-    /// Takes the next part, if it fits; `hash` is of every byte before it.
+    /// Accepts the next part if it is in order. `hash` covers every byte before it.
     fn take(&mut self, part: Read, hash: &Sha256) -> Result<Part, BackupError> {
         match part {
             Read::Header(header) if !self.header => {
@@ -81,15 +81,15 @@ impl Order {
 }
 
 impl BackupReader {
-    /// Nothing read yet.
+    /// Creates a reader at the start of a backup.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Takes the next bytes and gives the parts they complete.
+    /// Consumes the next bytes and returns the parts that they complete.
     ///
     /// # Errors
-    /// [`BackupError`]; nothing more can be read then.
+    /// [`BackupError`]. The reader cannot continue afterwards.
     pub fn take(&mut self, bytes: &[u8]) -> Result<Vec<Part>, BackupError> {
         self.held.extend_from_slice(bytes);
         let mut at = 0;
@@ -117,10 +117,10 @@ impl BackupReader {
         Ok(parts)
     }
 
-    /// Says that no more bytes follow.
+    /// Signals the end of input.
     ///
     /// # Errors
-    /// [`BackupError`] when something is missing.
+    /// [`BackupError`] if the backup is incomplete.
     pub fn end(self) -> Result<(), BackupError> {
         match (self.begun, self.order.ended, self.held.is_empty()) {
             (false, ..) if self.held.is_empty() => Err(BackupError::NotABackup),
@@ -130,7 +130,7 @@ impl BackupReader {
     }
 }
 
-/// A part as its frame holds it.
+/// A decoded frame, not yet checked.
 enum Read {
     Header(Header),
     Rows(Table, Vec<Row>),
@@ -138,7 +138,7 @@ enum Read {
     Identity(Identity),
 }
 
-/// The frame at the start of `bytes`, if all of it is there.
+/// Returns the frame at the start of `bytes`, if it is complete.
 fn frame_at(bytes: &[u8]) -> Result<Option<(u8, &[u8])>, BackupError> {
     let Some((head, rest)) = bytes.split_first_chunk::<5>() else { return Ok(None) };
     let length = u32::from_be_bytes([head[1], head[2], head[3], head[4]]) as usize;

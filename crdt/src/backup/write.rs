@@ -1,4 +1,4 @@
-//! Making a backup, frame by frame.
+//! The streaming backup writer.
 
 use std::ops::Bound;
 
@@ -12,7 +12,7 @@ use crate::store::tables::{LEAVING_PREFIX, walk_prefix};
 use crate::store::{KeyRange, StoreError, StoreRead, Table};
 use crate::time::WallTime;
 
-/// Makes a backup of what a store shows, piece by piece: a snapshot, so that all is of one commit.
+/// Writes a backup frame by frame. The store must be a snapshot, so that all rows come from one commit.
 pub struct BackupWriter<'s> {
     store: &'s dyn StoreRead,
     header: Option<Header>,
@@ -27,7 +27,7 @@ pub struct BackupWriter<'s> {
 }
 
 impl<'s> BackupWriter<'s> {
-    /// Of `store`, by the node with this key, at this time.
+    /// Starts a backup of `store`. The node's key and the creation time go into the header.
     pub fn new(store: &'s dyn StoreRead, key: AuthorKey, created: WallTime) -> Self {
         let header = Header { version: VERSION, store: store.store_id(), key, created };
         let mut tables = Table::ALL.into_iter();
@@ -46,10 +46,10 @@ impl<'s> BackupWriter<'s> {
         }
     }
 
-    /// The next bytes; none after the last.
+    /// Returns the next bytes, or `None` at the end.
     ///
     /// # Errors
-    /// [`StoreError`] of the store: the backup is then worth nothing.
+    /// [`StoreError`] if a read fails. The partial backup is then unusable.
     pub fn next_bytes(&mut self) -> Result<Option<Vec<u8>>, StoreError> {
         let bytes = if let Some(header) = self.header.take() {
             walk_prefix(self.store, Table::Meta, LEAVING_PREFIX, |key, _| {

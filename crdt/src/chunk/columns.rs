@@ -4,27 +4,27 @@ use super::ChunkError;
 use super::reader::Reader;
 use crate::limits::{CHANGE_COLUMNS_MAX, CHANGE_OPS_MAX, CHANGE_PREDECESSORS_MAX};
 
-/// The bit of a column's specification that says it is deflated.
+/// Bit of a column specification that marks a deflated column.
 const DEFLATED: u64 = 0b1000;
 
-/// How a column's bytes are laid out.
+/// A column's encoding.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Layout {
     /// Runs of unsigned numbers.
     Unsigned,
-    /// Runs of places in the list of actors, the author's own first.
+    /// Runs of indexes into the actor list, where 0 is the author.
     Actor,
     /// Runs of signed differences.
     Delta,
-    /// Runs of texts, each behind its length.
+    /// Runs of length-prefixed strings.
     Text,
     /// Lengths of alternating runs of false and true.
     Boolean,
-    /// Bytes whose extent other columns announce.
+    /// Raw bytes, whose lengths are in another column.
     Raw,
 }
 
-/// What one row of the column stands for.
+/// The unit of a column's rows.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Rows {
     /// One per operation.
@@ -35,20 +35,19 @@ enum Rows {
     ValueBytes,
 }
 
-// Specification numbers of the columns, in their order: where an operation acts, whether it inserts, what it does, its
-// value, and what it replaces.
+// Column specification numbers, in order: an operation's target, insert flag, action, value and predecessors.
 pub(super) const OBJECT_ACTOR: u64 = 1;
 pub(super) const OBJECT_COUNTER: u64 = 2;
 pub(super) const KEY_ACTOR: u64 = 17;
 pub(super) const KEY_COUNTER: u64 = 19;
 pub(super) const KEY_TEXT: u64 = 21;
 pub(super) const INSERT: u64 = 52;
-/// Its rows are the operations.
+/// Has one row per operation, and so defines their number.
 pub(super) const ACTION: u64 = 66;
 /// Type and length of each value.
 pub(super) const VALUE_META: u64 = 86;
 pub(super) const VALUE: u64 = 87;
-/// How many predecessors each operation has.
+/// Number of predecessors of each operation.
 pub(super) const PREDECESSOR_COUNT: u64 = 112;
 pub(super) const PREDECESSOR_ACTOR: u64 = 113;
 pub(super) const PREDECESSOR_COUNTER: u64 = 115;
@@ -73,7 +72,7 @@ const COLUMNS: [(u64, Layout, Rows); 14] = [
     (MARK_NAME, Layout::Text, Rows::Op),
 ];
 
-/// What the runs of one column add up to. Sums saturate: every bound lies far below.
+/// Totals over one column's runs. Sums saturate, which is safe because all limits are far lower.
 #[derive(Default)]
 struct Tally {
     rows: u64,
@@ -91,10 +90,10 @@ impl Tally {
     }
 }
 
-/// What the columns of a change hold.
+/// Totals over a change's columns.
 pub(super) struct Counted {
     pub(super) ops: u64,
-    /// Bytes of names, each as often as it stands in a row.
+    /// Bytes of names, counting every row in which they occur.
     pub(super) name_bytes: u64,
 }
 
@@ -126,7 +125,7 @@ pub(super) fn count(reader: &mut Reader<'_>, actors: u64) -> Result<Counted, Chu
             return Err(ChunkError::ColumnRows { spec: *spec });
         }
     }
-    // Announced bytes and predecessors need their columns.
+    // Declared value bytes and predecessors require their columns.
     for (announced, column) in [(value_bytes, VALUE), (predecessors, PREDECESSOR_ACTOR)] {
         if announced > 0 && of(column).is_none() {
             return Err(ChunkError::ColumnRows { spec: column });
@@ -136,7 +135,7 @@ pub(super) fn count(reader: &mut Reader<'_>, actors: u64) -> Result<Counted, Chu
     Ok(Counted { ops, name_bytes: names[0].saturating_add(names[1]) })
 }
 
-/// The bytes of each column, in order, by its specification number.
+/// Returns each column's specification number and bytes, in order.
 pub(super) fn split<'a>(reader: &mut Reader<'a>) -> Result<Vec<(u64, &'a [u8])>, ChunkError> {
     let list = column_list(reader)?;
     list.into_iter().map(|((spec, _, _), length)| Ok((spec, reader.take(length)?))).collect()
@@ -194,7 +193,7 @@ fn runs(layout: Layout, bytes: &[u8], actors: u64, tally: &mut Tally) -> Result<
                 let number = value(layout, &mut reader, actors)?;
                 tally.add(count.unsigned_abs(), number);
             }
-            // Each literal takes at least a byte, so a lying count ends with the bytes.
+            // Each literal takes at least a byte, so the input length bounds this loop whatever the count.
             count => {
                 for _ in 0..count.unsigned_abs() {
                     let number = value(layout, &mut reader, actors)?;
@@ -209,7 +208,7 @@ fn runs(layout: Layout, bytes: &[u8], actors: u64, tally: &mut Tally) -> Result<
 fn value(layout: Layout, reader: &mut Reader<'_>, actors: u64) -> Result<u64, ChunkError> {
     match layout {
         Layout::Unsigned => reader.unsigned(),
-        // Automerge panics on a place that the list does not have.
+        // Automerge panics on an actor index that is out of range.
         Layout::Actor => reader.unsigned().and_then(|place| {
             if place < actors { Ok(place) } else { Err(ChunkError::UnknownActor { place }) }
         }),

@@ -1,4 +1,4 @@
-//! Why a change chunk is refused.
+//! Errors of the change chunk decoder.
 
 use crate::limits::{
     CHANGE_ACTORS_MAX, CHANGE_BYTES_MAX, CHANGE_COLUMNS_MAX, CHANGE_DEPENDENCIES_MAX,
@@ -6,11 +6,10 @@ use crate::limits::{
     CHANGE_TIME_SECONDS_MAX, OP_COUNTER_MAX,
 };
 
-/// Why bytes are no change this protocol admits. All of them are the sender's fault, and none
-/// leaves a trace in any state.
+/// A change that the protocol rejects. It is always the sender's fault, and no state changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ChunkError {
-    /// More bytes than a change may have.
+    /// The change exceeds the size limit.
     #[error("a change of {bytes} bytes (maximum {CHANGE_BYTES_MAX})")]
     TooLong {
         /// Bytes given.
@@ -22,7 +21,7 @@ pub enum ChunkError {
     /// The first four bytes are not automerge's.
     #[error("not an automerge chunk: wrong magic bytes")]
     Magic,
-    /// A deflated change: how much it inflates to has no bound.
+    /// A deflated change. Its inflated size would be unbounded.
     #[error("compressed changes are not supported")]
     Compressed,
     /// A document, a bundle or an unknown type.
@@ -55,7 +54,7 @@ pub enum ChunkError {
     /// More dependencies than allowed.
     #[error("{dependencies} dependencies (maximum {CHANGE_DEPENDENCIES_MAX})")]
     TooManyDependencies {
-        /// Dependencies announced.
+        /// Declared number of dependencies.
         dependencies: usize,
     },
     /// Dependencies are not sorted and distinct.
@@ -70,7 +69,7 @@ pub enum ChunkError {
     /// More other actors than allowed.
     #[error("{actors} other actors (maximum {CHANGE_ACTORS_MAX})")]
     TooManyActors {
-        /// Actors announced.
+        /// Declared number of actors.
         actors: usize,
     },
     /// Other actors are not sorted and distinct, or contain the change's own.
@@ -79,7 +78,7 @@ pub enum ChunkError {
     /// An operation refers to an actor that the change does not list.
     #[error("actor index {place} is out of range")]
     UnknownActor {
-        /// The place in the list of actors.
+        /// The index into the actor list.
         place: u64,
     },
     /// Sequence numbers start at 1.
@@ -91,7 +90,7 @@ pub enum ChunkError {
         /// Counter of the first operation.
         start_op: u64,
     },
-    /// The time it claims lies too far from 1970.
+    /// The claimed time is too far from 1970.
     #[error("a time of {seconds} s from 1970 (maximum {CHANGE_TIME_SECONDS_MAX} either way)")]
     Time {
         /// Seconds since 1970.
@@ -100,19 +99,19 @@ pub enum ChunkError {
     /// The message is too long.
     #[error("a message of {bytes} bytes (maximum {CHANGE_MESSAGE_BYTES_MAX})")]
     MessageTooLong {
-        /// Bytes announced.
+        /// Declared length in bytes.
         bytes: usize,
     },
     /// More columns than allowed.
     #[error("{columns} columns (maximum {CHANGE_COLUMNS_MAX})")]
     TooManyColumns {
-        /// Columns announced.
+        /// Declared number of columns.
         columns: usize,
     },
     /// A column is deflated.
     #[error("a compressed column")]
     CompressedColumn,
-    /// A column of no meaning in this protocol version.
+    /// A column that this protocol version does not define.
     #[error("column {spec} is unknown")]
     UnknownColumn {
         /// The column's specification number.
@@ -121,7 +120,7 @@ pub enum ChunkError {
     /// Columns are not sorted and distinct, or one is empty.
     #[error("columns that are not sorted, distinct and non-empty")]
     ColumnOrder,
-    /// A column does not hold one row per operation, or not the bytes its rows announce.
+    /// A column does not have one row per operation, or does not have the declared bytes.
     #[error("column {spec} does not match the number of operations")]
     ColumnRows {
         /// The column's specification number.
@@ -130,10 +129,10 @@ pub enum ChunkError {
     /// More operations than allowed.
     #[error("more than {CHANGE_OPS_MAX} operations")]
     TooManyOps,
-    /// Long names, acted at very often.
+    /// The names used by the operations exceed their total size limit.
     #[error("field names totalling {bytes} bytes (maximum {CHANGE_NAME_BYTES_MAX})")]
     Names {
-        /// Bytes of the names, each as often as it is named.
+        /// Total bytes of the names, counting every use.
         bytes: u64,
     },
     /// More predecessors than allowed.
@@ -142,7 +141,7 @@ pub enum ChunkError {
 }
 
 impl ChunkError {
-    /// A short, stable name for metrics, logs and the answer to the sender.
+    /// A short, stable name for metrics, logs and the response to the sender.
     pub fn code(&self) -> &'static str {
         match self {
             Self::TooLong { .. } => "change-too-long",

@@ -1,8 +1,8 @@
-//! Reads the operations of a change whose rows were counted.
+//! Decodes the operations of a change whose rows have been counted.
 //!
-//! Promises: what automerge writes is read as automerge reads it; most of what it would write otherwise is refused, and
-//! [`ChangeChunk::is_certainly_canonical`] is true of none. Leaves out whether the operations make sense: the validator of
-//! `document`.
+//! Canonical input decodes as it does in Automerge. Most non-canonical input is rejected, and
+//! [`ChangeChunk::is_certainly_canonical`] is false for all of it. The validator in `document` checks whether the
+//! operations are valid.
 
 use super::ChangeChunk;
 use super::columns::{
@@ -14,27 +14,27 @@ use super::rows::{Booleans, Differences, OtherForm, Runs};
 use crate::id::Actor;
 use crate::limits::OP_COUNTER_MAX;
 
-/// An operation's name within one change.
+/// An operation ID, relative to one change's actor list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct OpId {
     /// Its counter.
     pub(crate) counter: u64,
-    /// Who made it: a place among the change's actors, 0 for its own.
+    /// Index into the change's actors; 0 is its author.
     pub(crate) actor: usize,
 }
 
-/// Where in its object an operation acts.
+/// An operation's target within its object.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Key<'a> {
-    /// At a member of a map.
+    /// A member of a map.
     Member(&'a str),
     /// Before the first element of a list or text.
     Head,
-    /// At an element, or behind it.
+    /// An element, or the position after it.
     Element(OpId),
 }
 
-/// What an operation does.
+/// An operation's action.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Action<'a> {
     MakeMap,
@@ -47,7 +47,7 @@ pub(crate) enum Action<'a> {
     Unsupported,
 }
 
-/// A value without parts.
+/// A scalar value.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Scalar<'a> {
     Null,
@@ -65,12 +65,12 @@ pub(crate) enum Scalar<'a> {
 /// One operation.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Operation<'a, 'b> {
-    /// The operation that made the object it acts in; none for the root.
+    /// The operation that created the target object; `None` for the root.
     pub(crate) object: Option<OpId>,
     pub(crate) key: Key<'a>,
     pub(crate) insert: bool,
     pub(crate) action: Action<'a>,
-    /// The values it replaces, removes or increments, each after the one before.
+    /// The operations that it replaces, removes or increments, in ascending order.
     pub(crate) predecessors: &'b [OpId],
 }
 
@@ -79,7 +79,7 @@ pub(crate) struct Operations<'a> {
     left: u64,
     /// The change's own actor, then the others it lists.
     actors: Vec<Actor>,
-    /// Of each actor, whether an operation has named it.
+    /// Per actor: true once an operation has referenced it.
     named: Vec<bool>,
     certain: bool,
     object: (Runs<'a, u64>, Runs<'a, u64>),
@@ -88,7 +88,7 @@ pub(crate) struct Operations<'a> {
     action: Runs<'a, u64>,
     value: (Runs<'a, u64>, Reader<'a>),
     predecessor: (Runs<'a, u64>, Runs<'a, u64>, Differences<'a>),
-    /// Of the last operation.
+    /// Predecessors of the last operation read.
     predecessors: Vec<OpId>,
 }
 
@@ -107,7 +107,7 @@ impl ChangeChunk {
             left: self.ops,
             named: vec![false; actors.len()],
             actors,
-            // Marks have columns of their own, which come last; without operations there are none at all.
+            // Mark columns come last. A change without operations has no columns.
             certain: columns.last().is_none_or(|(last, _)| self.ops > 0 && *last <= PREDECESSOR_COUNTER),
             object: (Runs::new(of(OBJECT_ACTOR)), Runs::new(of(OBJECT_COUNTER))),
             key: (Runs::new(of(KEY_ACTOR)), Differences::new(of(KEY_COUNTER)), Runs::new(of(KEY_TEXT))),
@@ -123,8 +123,8 @@ impl ChangeChunk {
         })
     }
 
-    /// Whether the change, given its bytes, is surely written as automerge writes it. Of one with marks, tables, numbers
-    /// that are none or unknown values it is not known.
+    /// Returns true if `bytes` are certainly Automerge's canonical encoding of this change. Returns false if undecided:
+    /// for marks, tables, NaNs and unknown value types.
     pub(crate) fn is_certainly_canonical(&self, bytes: &[u8]) -> bool {
         let Ok(mut operations) = self.operations(bytes) else { return false };
         loop {
@@ -160,7 +160,7 @@ impl<'a> Operations<'a> {
         Ok(Some(Operation { object, key, insert, action, predecessors: &self.predecessors }))
     }
 
-    /// Whether everything was read, and could only have been written like this.
+    /// Returns true if all input was consumed and has no other possible encoding.
     fn is_certain(&self) -> bool {
         let Self { object, key, insert, action, value, predecessor, .. } = self;
         let is_read = object.0.is_read()
@@ -175,14 +175,14 @@ impl<'a> Operations<'a> {
             && predecessor.0.is_read()
             && predecessor.1.is_read()
             && predecessor.2.is_read();
-        // An encoder lists exactly the actors that are named.
+        // A canonical change lists exactly the actors that it references.
         self.left == 0 && self.certain && is_read && self.named.iter().skip(1).all(|named| *named)
     }
 
     fn id(&mut self, actor: u64, counter: u64) -> Result<OpId, OtherForm> {
         let actor = usize::try_from(actor).map_err(|_| OtherForm)?;
         *self.named.get_mut(actor).ok_or(OtherForm)? = true;
-        // No operation has such a counter, and automerge may write another one.
+        // No valid operation has a counter outside this range, and Automerge may re-encode one differently.
         self.certain &= (1..OP_COUNTER_MAX).contains(&counter);
         Ok(OpId { counter, actor })
     }
@@ -210,14 +210,14 @@ impl<'a> Operations<'a> {
         };
         self.certain &= match action {
             Action::Unsupported => false,
-            // Whether every bit of it comes back is up to the processor.
+            // Preserving a NaN's bits depends on the processor.
             Action::Put(Scalar::Float(number)) => !number.is_nan(),
             _ => true,
         };
         Ok(action)
     }
 
-    /// The operation's value; none of an unknown type.
+    /// Reads the operation's value; `None` for an unknown type.
     fn scalar(&mut self) -> Result<Option<Scalar<'a>>, OtherForm> {
         let meta = self.value.0.next()?.ok_or(OtherForm)?;
         let bytes = self.value.1.take(usize::try_from(meta >> 4).map_err(|_| OtherForm)?)?;
@@ -264,7 +264,7 @@ mod tests {
     use super::*;
     use crate::document::{Commit, Document, Edit, Json};
 
-    /// The changes of two authors who write everything a document can hold, one after the other and at once.
+    /// Sequential and concurrent changes by two authors, covering every value type.
     fn changes() -> Vec<Vec<u8>> {
         let (mut one, mut other) = (Document::new(), Document::new());
         let mut all: Vec<Vec<u8>> = Vec::new();

@@ -1,4 +1,4 @@
-//! A cursor over bytes that may end or lie anywhere.
+//! A bounds-checked cursor over untrusted bytes.
 
 use super::ChunkError;
 
@@ -38,7 +38,7 @@ impl<'a> Reader<'a> {
     pub(super) fn unsigned(&mut self) -> Result<u64, ChunkError> {
         let (bits, _, length) = self.leb128()?;
         let last = self.bytes[self.position - 1];
-        // The tenth byte has room for one bit; a last byte of zero could have been left out.
+        // The tenth byte holds only one bit, and a trailing zero byte is redundant.
         if (length == 10 && last > 1) || (length > 1 && last == 0) {
             return Err(ChunkError::Number);
         }
@@ -52,7 +52,7 @@ impl<'a> Reader<'a> {
         if length == 10 && last != 0 && last != 0x7f {
             return Err(ChunkError::Number);
         }
-        // A last byte that only repeats the sign of the byte before could have been left out.
+        // A last byte that only repeats the previous byte's sign is redundant.
         if length > 1 && ((last == 0 && previous & 0x40 == 0) || (last == 0x7f && previous & 0x40 != 0)) {
             return Err(ChunkError::Number);
         }
@@ -61,7 +61,7 @@ impl<'a> Reader<'a> {
         Ok((bits | sign).cast_signed())
     }
 
-    /// A number of bytes or items that are to follow.
+    /// Reads a length or count prefix.
     pub(super) fn length(&mut self) -> Result<usize, ChunkError> {
         usize::try_from(self.unsigned()?).map_err(|_| ChunkError::Truncated)
     }

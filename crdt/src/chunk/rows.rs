@@ -1,12 +1,11 @@
-//! The rows of one column, read run by run.
+//! Run-length decoders for a single column.
 //!
-//! Promises: rows come out only as long as their runs are the ones that automerge makes of these rows, so whoever has
-//! read a column to its end knows that it is written in the one form. Each row costs the same, so the number of rows
-//! must be bounded before.
+//! They reject any run that Automerge would encode differently, so a column that reads to its end is canonical. Cost is
+//! linear in the number of rows, which the caller must bound first.
 
 use super::reader::Reader;
 
-/// What is read is not what automerge would write, or not known to be.
+/// The input is not canonical, or not known to be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct OtherForm;
 
@@ -16,7 +15,7 @@ impl From<super::ChunkError> for OtherForm {
     }
 }
 
-/// What one row of a column of runs holds.
+/// The value type of a run-length encoded column.
 pub(super) trait Cell<'a>: Copy + PartialEq {
     fn read(reader: &mut Reader<'a>) -> Result<Self, OtherForm>;
 }
@@ -42,7 +41,7 @@ impl<'a> Cell<'a> for &'a str {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Run {
-    /// There was none yet.
+    /// Before the first run.
     Start,
     Absent,
     /// One value in every row.
@@ -51,13 +50,13 @@ enum Run {
     Literal,
 }
 
-/// A column of runs.
+/// A run-length encoded column.
 pub(super) struct Runs<'a, T> {
     reader: Reader<'a>,
     run: Run,
-    /// Rows left of the run.
+    /// Rows left in the current run.
     left: u64,
-    /// Of the last row.
+    /// Value of the last row read.
     value: Option<T>,
 }
 
@@ -66,7 +65,7 @@ impl<'a, T: Cell<'a>> Runs<'a, T> {
         Self { reader: Reader::new(bytes), run: Run::Start, left: 0, value: None }
     }
 
-    /// The next row. A column that is left out has nothing in any.
+    /// Reads the next row. An omitted column yields `None` for every row.
     pub(super) fn next(&mut self) -> Result<Option<T>, OtherForm> {
         if self.left > 0 {
             if self.run == Run::Literal {
@@ -81,7 +80,7 @@ impl<'a, T: Cell<'a>> Runs<'a, T> {
         Ok(self.value)
     }
 
-    /// Whether nothing is left.
+    /// Returns true if the column is fully consumed.
     pub(super) fn is_read(&self) -> bool {
         self.left == 0 && self.reader.remaining() == 0
     }
@@ -113,14 +112,14 @@ impl<'a, T: Cell<'a>> Runs<'a, T> {
         Ok(())
     }
 
-    /// A value that is not the last row's: equal ones would be one run.
+    /// Reads a value that must differ from the previous row's, because equal values belong in one run.
     fn other(&mut self) -> Result<T, OtherForm> {
         let value = T::read(&mut self.reader)?;
         if self.value == Some(value) { Err(OtherForm) } else { Ok(value) }
     }
 }
 
-/// A column of runs of differences, each from the last row that holds a number.
+/// A delta-encoded column. Each difference is relative to the last non-null row.
 pub(super) struct Differences<'a> {
     runs: Runs<'a, i64>,
     last: i64,
@@ -152,7 +151,7 @@ pub(super) struct Booleans<'a> {
 impl<'a> Booleans<'a> {
     pub(super) fn new(bytes: &'a [u8]) -> Result<Self, OtherForm> {
         let mut reader = Reader::new(bytes);
-        // Only the first run may be empty, where the first row is true.
+        // Only the first run may be empty, when the first row is true.
         let left = if bytes.is_empty() { 0 } else { reader.unsigned()? };
         Ok(Self { reader, value: false, left })
     }

@@ -1,7 +1,7 @@
-//! The form of a delta in a store: as few bytes beside its changes as can be.
+//! The stored encoding of a delta, with minimal overhead.
 //!
-//! A record is an array of arrival, number of changes in history, and one byte string: the signature, then the
-//! changes, one behind the other. Each change says where it ends, so nothing lies between them.
+//! A record is an array of the arrival number, the number of admitted changes, and one byte string: the signature
+//! followed by the concatenated changes. Each change contains its own length, so there are no separators.
 
 use minicbor::bytes::ByteVec;
 use minicbor::encode::Write;

@@ -18,7 +18,7 @@ fn name() -> DocumentName {
     DocumentName::new("doc").unwrap()
 }
 
-/// As many consecutive changes as texts, each of which puts one.
+/// Consecutive changes, one put per text.
 fn changes(actor: Actor, texts: &[String]) -> Vec<Vec<u8>> {
     let mut document = Document::new();
     let put = |text: &String| {
@@ -40,7 +40,7 @@ fn signed(count: usize) -> Delta {
     VerifiedDelta::sign(&author(), SPACE, name(), actor, changes).unwrap().delta().clone()
 }
 
-/// Signs anew whatever the delta holds, as a dishonest author would.
+/// Re-signs the delta whatever it contains, as a dishonest author would.
 fn resigned(mut delta: Delta) -> Delta {
     let last = hash_of(delta.changes.last().unwrap());
     let last_seq = delta.first_seq.wrapping_add(delta.changes.len() as u64 - 1);

@@ -12,7 +12,7 @@ use crate::planted::is_planted;
 use archive::Archive;
 pub(crate) use archive::Summary;
 
-/// What is kept of an admitted change.
+/// The index entry of an admitted change.
 #[derive(Clone, Debug, minicbor::Encode, minicbor::Decode)]
 struct Node {
     #[n(0)]
@@ -39,38 +39,38 @@ impl Node {
             max_op: chunk.max_op(),
             dependencies: chunk.dependencies.clone(),
             deletes: chunk.deletes(),
-            // Bounded where a chunk is read.
+            // Parsing the chunk bounds this.
             ops: chunk.ops as u32,
             bytes: chunk.bytes,
         }
     }
 }
 
-/// Why a change does not fit into a document's history.
+/// The reason a change does not fit into a document's history.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Misfit {
-    /// It is there already.
+    /// The change is already in history.
     #[error("the change is known")]
     Known,
-    /// It rests on changes that are not there yet: wait for them.
+    /// These dependencies are missing. The change must wait for them.
     #[error("{} dependencies are missing", .0.len())]
     Missing(Vec<ChangeHash>),
-    /// Another change by the same actor has its number: proof of equivocation.
+    /// Another change by the same actor has the same sequence number: proof of equivocation.
     #[error("the actor signed another change {known} with the same sequence number")]
     Fork {
         /// The change admitted first.
         known: ChangeHash,
     },
-    /// It rests on what is not there, and not on its actor's previous change: it belongs to the other
-    /// side of a fork, of which this is not the proof.
+    /// The change has missing dependencies and does not depend on its actor's previous change. It belongs to the other
+    /// branch of a fork, but does not prove the fork.
     #[error("the change does not depend on {known}, its actor's change {seq} on this node")]
     OtherRun {
         /// The sequence number before its own.
         seq: u64,
-        /// The change that has it here.
+        /// The change with that sequence number on this node.
         known: ChangeHash,
     },
-    /// It does not rest on exactly its actor's previous change.
+    /// Its dependencies by its own actor are not exactly that actor's previous change.
     #[error("the change does not depend on exactly its actor's previous change")]
     Sequence,
     /// Its first operation is not numbered one above the highest of its dependencies.
@@ -78,13 +78,13 @@ pub enum Misfit {
     StartOp {
         /// One above the highest operation of its dependencies.
         expected: u64,
-        /// What the change says.
+        /// The change's actual first counter.
         found: u64,
     },
 }
 
 impl Misfit {
-    /// Whether the change belongs to another branch of its actor.
+    /// Returns true if the change belongs to another branch of its actor.
     pub(crate) fn is_fork(&self) -> bool {
         matches!(self, Self::Fork { .. } | Self::OtherRun { .. })
     }
@@ -107,30 +107,32 @@ impl Misfit {
 pub struct DocumentHistory {
     nodes: BTreeMap<ChangeHash, Node>,
     by_actor: BTreeMap<(Actor, u64), ChangeHash>,
-    /// Kept out of the view, with everything that rests on it.
+    /// Changes excluded from the view, including their descendants.
     excluded: BTreeSet<ChangeHash>,
     view_heads: BTreeSet<ChangeHash>,
-    /// Each re-issue with the changes that it gives up.
+    /// Each re-issue, with the original changes that it supersedes.
     reissues: BTreeMap<ChangeHash, Vec<ChangeHash>>,
     bytes: usize,
     change_bytes: u64,
-    /// Bytes that each stored delta holds beyond history, by its actor and first number.
+    /// Stored but unadmitted bytes of each delta, by actor and first sequence number.
     pending: BTreeMap<(Actor, u64), u64>,
     ops: u64,
-    /// Of the view.
+    /// Totals of the view.
     shown: Held,
-    /// Including those that are only in the archive.
+    /// Number of changes, including those that are only in the archive.
     changes: u64,
     /// The highest operation counter.
     max_op: u64,
     archive: Archive,
-    /// Of a partial history: every change above it is in memory.
+    /// For a partial history: every change above this floor is in memory.
     floor: Option<Box<Floor>>,
     growth: Growth,
 }
 
 impl DocumentHistory {
-    /// Whether the change fits, by the rules of DESIGN section 5, in their order.
+    /// Checks, in this order, that the change is new, that its sequence number is unused, that its dependencies are
+    /// present, that it follows its actor's previous change, and that its first operation counter is one above its
+    /// dependencies' highest.
     ///
     /// # Errors
     /// [`Misfit`].
@@ -176,7 +178,7 @@ impl DocumentHistory {
         Ok(())
     }
 
-    /// Takes a change in that [`DocumentHistory::check`] found to fit. Returns whether it is in the view.
+    /// Inserts a change that passed [`DocumentHistory::check`]. Returns true if it is in the view.
     pub fn insert(&mut self, chunk: &ChangeChunk) -> bool {
         self.remember(chunk.hash, Node::of(chunk));
         self.growth.note(chunk.time, self.change_bytes);
@@ -209,7 +211,7 @@ impl DocumentHistory {
         self.nodes.insert(hash, node);
     }
 
-    /// Keeps changes out of the view, and everything that rests on them. Returns what left the view.
+    /// Excludes changes and their descendants from the view. Returns the newly excluded changes.
     pub fn exclude(&mut self, hashes: impl IntoIterator<Item = ChangeHash>) -> Vec<ChangeHash> {
         debug_assert!(self.is_whole() || self.floor.is_some(), "descendants may be in the archive");
         let hashes = hashes.into_iter().filter(|hash| self.nodes.contains_key(hash));
@@ -228,7 +230,7 @@ impl DocumentHistory {
         left
     }
 
-    /// Finds the heads of the view and what it holds.
+    /// Recomputes the view's heads and totals.
     fn look_over_view(&mut self) {
         let floor = self.floor().cloned().unwrap_or_default();
         let shown = || {
@@ -260,18 +262,18 @@ impl DocumentHistory {
         self.view_heads.iter().copied().collect()
     }
 
-    /// Whether every head of the view is a delete change: the document is deleted.
+    /// Returns true if the document is deleted: every head of the view is a delete change.
     pub fn deleted(&self) -> bool {
         !self.view_heads.is_empty()
             && self.view_heads.iter().all(|hash| self.nodes.get(hash).is_some_and(|node| node.deletes))
     }
 
-    /// Whether the change is in history.
+    /// Returns true if the change is in history.
     pub fn contains(&self, hash: &ChangeHash) -> bool {
         self.nodes.contains_key(hash)
     }
 
-    /// Whether the change is in history and in the view.
+    /// Returns true if the change is in history and in the view.
     pub fn shows(&self, hash: &ChangeHash) -> bool {
         self.contains(hash) && !self.excluded.contains(hash)
     }
@@ -296,7 +298,7 @@ impl DocumentHistory {
         self.change_bytes
     }
 
-    /// Notes how many bytes a stored delta, named by its actor and first number, holds beyond what is in history.
+    /// Records the unadmitted bytes of a stored delta, identified by its actor and first sequence number.
     pub fn set_pending(&mut self, delta: (Actor, u64), bytes: u64) {
         if bytes > 0 {
             self.pending.insert(delta, bytes);
@@ -305,23 +307,23 @@ impl DocumentHistory {
         }
     }
 
-    /// Whether a stored delta of the actor holds more than is in history.
+    /// Returns true if a stored delta of the actor has unadmitted changes.
     pub fn waits(&self, actor: Actor) -> bool {
         self.pending.range((actor, 0)..=(actor, u64::MAX)).next().is_some()
     }
 
-    /// Bytes that are stored with the changes and not in history, if there are any.
+    /// Bytes of stored but unadmitted changes, if there are any.
     pub fn pending_bytes(&self) -> Option<u64> {
         let bytes: u64 = self.pending.values().sum();
         (bytes > 0).then_some(bytes)
     }
 
-    /// Operations of the changes; one without any counts as one.
+    /// Number of operations. An empty change counts as one.
     pub fn ops(&self) -> u64 {
         self.ops
     }
 
-    /// What the view holds of what a node bounds.
+    /// The view's totals, to which document limits apply.
     pub(crate) fn shown(&self) -> &Held {
         &self.shown
     }
@@ -366,7 +368,7 @@ mod tests {
         history
     }
 
-    /// 1 by actor 1; on it 2 by actor 1 and 3 by actor 2, three operations each.
+    /// Change 1 by actor 1, with children 2 (actor 1) and 3 (actor 2). Each has three operations.
     fn small() -> DocumentHistory {
         history(&[chunk(1, 1, 1, 1, 3, &[]), chunk(2, 1, 2, 4, 3, &[1]), chunk(3, 2, 1, 4, 3, &[1])])
     }
@@ -379,11 +381,11 @@ mod tests {
         let cases = [
             (chunk(2, 1, 2, 4, 3, &[1]), Misfit::Known, "known"),
             (chunk(9, 1, 2, 4, 3, &[1]), Misfit::Fork { known: hash(2) }, "fork"),
-            // A fork is one whatever else is wrong or missing.
+            // A fork takes precedence over other faults and missing dependencies.
             (chunk(9, 1, 1, 99, 3, &[8]), Misfit::Fork { known: hash(1) }, "fork"),
             (chunk(7, 1, 3, 7, 1, &[2, 8, 9]), missing, "missing_dependency"),
             (chunk(7, 1, 3, 7, 1, &[3, 9]), Misfit::OtherRun { seq: 2, known: hash(2) }, "other_run"),
-            // Without its predecessor, behind it, beside it, with one too many.
+            // Sequence faults: predecessor omitted, number skipped, wrong predecessor, an extra own dependency.
             (chunk(7, 1, 3, 7, 1, &[3]), Misfit::Sequence, "sequence"),
             (chunk(7, 1, 4, 7, 1, &[2]), Misfit::Sequence, "sequence"),
             (chunk(7, 1, 3, 4, 1, &[1]), Misfit::Sequence, "sequence"),
@@ -433,7 +435,7 @@ mod tests {
         assert_eq!((history.shown().ops, history.ops()), (0, 9));
         assert_eq!(history.exclude([hash(1), hash(2)]), vec![]);
         assert!(history.contains(&hash(2)) && !history.shows(&hash(2)));
-        // What comes later and rests on it stays out, too.
+        // Later descendants are excluded too.
         assert!(!history.insert(&chunk(4, 1, 3, 7, 1, &[2])));
         assert!(history.insert(&chunk(5, 3, 1, 1, 1, &[])));
         assert_eq!((history.view_heads(), history.shown().ops), (vec![hash(5)], 1));

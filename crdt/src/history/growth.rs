@@ -1,4 +1,4 @@
-//! How fast a history grows, by the times that its changes claim.
+//! The growth rate of a history, from the timestamps in its changes.
 
 const DAY_SECONDS: u64 = 86_400;
 /// A shorter burst is not extrapolated.
@@ -9,7 +9,7 @@ const SPAN_SECONDS_MIN: u64 = 3_600;
 pub(crate) struct Growth(#[n(0)] Option<[(i64, u64); 2]>);
 
 impl Growth {
-    /// Notes the size before a change of this time.
+    /// Records the history's size before a change with this timestamp.
     pub(super) fn note(&mut self, time: i64, bytes: u64) {
         let marks = self.0.get_or_insert([(time, bytes); 2]);
         if time.abs_diff(marks[1].0) >= DAY_SECONDS {
@@ -17,7 +17,7 @@ impl Growth {
         }
     }
 
-    /// The average over the last day or two of writing, and the time since.
+    /// Average growth over the last day or two of writing and the idle time since.
     pub(crate) fn bytes_per_day(self, now: i64, bytes: u64) -> u64 {
         self.0.map_or(0, |[(since, before), _]| {
             bytes.saturating_sub(before).saturating_mul(DAY_SECONDS)

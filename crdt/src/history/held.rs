@@ -1,22 +1,23 @@
-//! What the changes of one document add up to, as far as a node bounds what it builds of one.
+//! Totals over one document's changes, used for the limits on building it.
 //!
-//! Promises: the same sums in whatever order the changes came, so a document that has room on one node has room on all.
-//! Leaves out the bounds (`document`).
+//! The totals do not depend on arrival order, so a document within the limits on one node is within them on all. The
+//! limits themselves are in `document`.
 
 use crate::chunk::ChangeChunk;
 use crate::id::ChangeHash;
 use crate::limits::CHANGE_DEPENDENCIES_MAX;
 
-/// Changes that automerge visits for one clock, before it goes on from another one, of which it keeps a clock, too.
+/// Changes that Automerge visits to compute one clock, before it continues from another change and caches that clock
+/// too.
 const VISITED: u64 = 33;
-/// What merging a clock costs beside its numbers, as if it had so many more.
+/// Fixed cost of merging a clock, expressed as extra clock entries.
 const CLOCK_NUMBERS: u64 = 100;
 
-/// A change, as far as it counts.
+/// The fields of a change that contribute to the totals.
 pub(crate) struct Counted<'a> {
     pub(crate) hash: &'a ChangeHash,
     pub(crate) seq: u64,
-    /// How many changes it depends on.
+    /// Number of dependencies.
     pub(crate) dependencies: usize,
     pub(crate) deletes: bool,
     pub(crate) ops: u64,
@@ -36,7 +37,7 @@ impl<'a> From<&'a ChangeChunk> for Counted<'a> {
     }
 }
 
-/// See the module.
+/// Totals over a set of changes.
 #[derive(Debug, Clone, Copy, Default, minicbor::Encode, minicbor::Decode)]
 pub(crate) struct Held {
     /// Operations, as they are charged ([`ChangeChunk::charged_ops`]).
@@ -47,7 +48,7 @@ pub(crate) struct Held {
     pub(crate) zero_hashes: u64,
     #[n(2)]
     pub(crate) changes: u64,
-    /// Actors that made them.
+    /// Number of distinct actors.
     #[n(3)]
     pub(crate) actors: u64,
     /// Dependencies beyond the first of each change.
@@ -56,7 +57,7 @@ pub(crate) struct Held {
     /// Bytes of the changes.
     #[n(5)]
     pub(crate) bytes: u64,
-    /// Operations of changes that delete the document, and how many of their hashes begin so.
+    /// `ops` and `zero_hashes` for only the changes that delete the document.
     #[n(6)]
     pub(crate) deleting_ops: u64,
     #[n(7)]
@@ -79,7 +80,7 @@ impl Held {
         }
     }
 
-    /// What was added since the earlier totals.
+    /// The increase since the `earlier` totals.
     pub(crate) fn without(&self, earlier: &Self) -> Self {
         Self {
             ops: self.ops.saturating_sub(earlier.ops),
@@ -92,22 +93,23 @@ impl Held {
         }
     }
 
-    /// Estimated clocks that automerge keeps: of every 16th change, of those from which it went on while it filled
-    /// these, and of each whose hash begins with a zero byte (`cache_clock` and `cache_fragment` in `change_graph.rs` of
-    /// automerge 0.12). Which ones it goes on from depends on the order of the changes, and this does not. It is four times
-    /// what a chain has, about all where many write at once, and never less than a quarter of the truth.
+    /// Estimated number of clocks that Automerge caches: for every 16th change, for the changes it continued from while
+    /// computing those, and for each change whose hash begins with a zero byte (`cache_clock` and `cache_fragment` in
+    /// `change_graph.rs` of Automerge 0.12). The true number depends on the order of the changes; the estimate does
+    /// not. It is four times too high for a chain, about right for many concurrent writers, and never below a quarter
+    /// of the true number.
     fn clocks(&self) -> u64 {
         (self.changes / 4 + self.merges).min(self.changes) + self.zero_hashes
     }
 
-    /// Estimated bytes that automerge keeps of a document's graph beside its changes: clocks, of one number for each
-    /// actor, and for each change whose hash begins with a zero byte a list of those in its past.
+    /// Estimated bytes of Automerge's change graph, excluding the changes. It holds clocks, with one number per actor,
+    /// and for each change whose hash begins with a zero byte, a list of such changes in its past.
     pub(crate) fn graph_bytes(&self) -> u64 {
         4 * (self.clocks() * self.actors + self.zero_hashes * self.zero_hashes / 2)
     }
 
-    /// Numbers that automerge compares at most while it fills the clocks: for each it merges those of everything that the
-    /// changes it visits depend on.
+    /// Upper bound on the numbers that Automerge compares while computing the clocks. For each clock it merges the
+    /// clocks of all dependencies of the changes it visits.
     pub(crate) fn graph_work(&self) -> u64 {
         let merged = (VISITED + self.merges).min(VISITED * CHANGE_DEPENDENCIES_MAX as u64);
         let clocks = self.clocks().saturating_mul(merged) + self.zero_hashes * self.zero_hashes / 2;
@@ -121,7 +123,7 @@ mod tests {
 
     use super::*;
 
-    /// Changes of which automerge keeps a clock, given the places of what each depends on: its `cache_clock`.
+    /// Model of Automerge's `cache_clock`: the number of cached clocks, given each change's dependencies as indexes.
     fn kept(history: &[Vec<usize>]) -> u64 {
         let mut kept = BTreeSet::new();
         for place in (15..history.len()).step_by(16) {
@@ -147,7 +149,7 @@ mod tests {
     #[test]
     fn clocks_are_charged_for_where_many_write_at_once() {
         for writers in [1, 2, 5, 20] {
-            // Each on top of what all wrote the round before.
+            // Each change depends on all changes of the previous round.
             let below = |place: usize| {
                 let round = place / writers * writers;
                 (round.saturating_sub(writers)..round).collect::<Vec<_>>()

@@ -1,7 +1,7 @@
-//! What a space holds, as one item per (document, actor): what repair compares.
+//! Sync items: a space's contents as one item per (document, actor), which anti-entropy compares.
 //!
-//! Items are ordered by a hash of document and actor, so that ranges fill evenly whatever the names,
-//! and retired incarnations cost nothing, because they never differ.
+//! Items are ordered by a hash of document and actor, so ranges fill evenly whatever the names. Retired incarnations
+//! cost nothing, because their items never differ.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -14,14 +14,14 @@ use crate::codec::Signable;
 use crate::id::{Actor, DocumentName, SpaceId};
 use crate::store::tables::FrontierRecord;
 
-/// Where an item lies in the order of items: 8 bytes of a hash of the document, then 8 of a hash of
-/// document and actor, so that what belongs to one document is fetched together.
+/// An item's sort key: 8 bytes of a hash of the document, then 8 of a hash of document and actor. A document's items
+/// are adjacent, so they are fetched together.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Encode, Decode)]
 #[cbor(transparent)]
 pub struct ItemKey(#[cbor(n(0), with = "minicbor::bytes")] pub [u8; 16]);
 
 impl ItemKey {
-    /// Below every other one.
+    /// The smallest key.
     pub const LOWEST: Self = Self([0; 16]);
 
     /// The key of one actor's run in one document.
@@ -35,19 +35,19 @@ impl ItemKey {
 }
 
 impl ItemKey {
-    /// What the keys of one document have in common, and of two hardly ever.
+    /// The prefix shared by one document's keys. Collisions between documents are rare.
     pub fn document(self) -> [u8; 8] {
         let (document, _) = self.0.split_first_chunk().unwrap_or((&[0; 8], &[]));
         *document
     }
 
-    /// Below every other key of its document.
+    /// The smallest key with the same document prefix.
     pub(crate) fn first_of_document(mut self) -> Self {
         self.0[8..].fill(0);
         self
     }
 
-    /// Where the items of one document begin, and what follows them.
+    /// The key range of a document's items: inclusive start and exclusive end (`None` if unbounded).
     pub fn range_of(document: &DocumentName) -> (Self, Option<Self>) {
         let start = Self::of(document, Actor([0; 16])).first_of_document();
         let (prefix, _) = start.0.split_first_chunk::<8>().unwrap_or((&[0; 8], &[]));
@@ -60,14 +60,14 @@ impl ItemKey {
     }
 }
 
-/// One actor's run in one document, up to its highest clean change.
+/// One actor's run in one document, up to its highest admitted change.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Item {
     /// The document.
     pub document: Arc<DocumentName>,
     /// The actor.
     pub actor: Actor,
-    /// Highest clean sequence number and its hash.
+    /// Highest admitted sequence number and its hash.
     pub tip: FrontierRecord,
 }
 
@@ -108,7 +108,7 @@ impl Items {
         self.fingerprint = self.fingerprint.wrapping_add(item_fingerprint(self.salt, key, &tip));
     }
 
-    /// Makes the items of a document these and no others, whatever they were.
+    /// Replaces all items of a document with `tips`.
     pub fn replace(&mut self, document: &Arc<DocumentName>, tips: &BTreeMap<Actor, FrontierRecord>) {
         let (first, past) = ItemKey::range_of(document);
         let of_document = self.range(first, past).filter(|(_, item)| item.document == *document);
@@ -121,7 +121,7 @@ impl Items {
         tips.iter().for_each(|(actor, tip)| self.raise(document, *actor, *tip));
     }
 
-    /// Equal for equal items: an order-independent sum over all of them.
+    /// An order-independent sum over all items. Equal sets have equal fingerprints.
     pub fn fingerprint(&self) -> u64 {
         self.fingerprint
     }
@@ -131,7 +131,7 @@ impl Items {
         self.items.get(&key)
     }
 
-    /// Items from `start` on and before `end` (none: to the end).
+    /// Items from `start` (inclusive) to `end` (exclusive; `None` if unbounded).
     pub fn range(
         &self,
         start: ItemKey,
@@ -151,7 +151,7 @@ impl Items {
         self.items.len()
     }
 
-    /// Whether there are none.
+    /// Returns true if there are no items.
     pub fn is_empty(&self) -> bool {
         self.items.is_empty()
     }

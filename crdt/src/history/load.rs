@@ -1,4 +1,4 @@
-//! History from the store: deltas, their changes in causal order, and a document's index.
+//! Loads history from the store: deltas, their changes in causal order, and a document's index.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use crate::limits::DELTA_CHANGES_MAX;
 use crate::store::tables::{DeltaRecord, FrontierRecord, SpaceIndex, delta_key, record, walk_prefix};
 use crate::store::{KeyRange, StoreError, StoreRead, Table, after_prefix};
 
-/// An admitted change as it lies in the store.
+/// An admitted change, read from the store.
 #[derive(Clone, Debug)]
 pub struct StoredChange {
     /// Its header.
@@ -38,7 +38,7 @@ pub fn frontier(
     let mut frontier = BTreeMap::new();
     let prefix = space.document_rows(document);
     let end = after_prefix(&prefix).unwrap_or_default();
-    // One read, so that all rows are of one commit.
+    // A single read, so that all rows come from one commit.
     for (key, value) in store.rows(Table::Frontiers, KeyRange::between(&prefix, &end), usize::MAX)? {
         let actor = key.get(prefix.len()..).and_then(Actor::from_slice);
         let actor = actor.ok_or_else(|| corrupt(document, "a frontier key is malformed"))?;
@@ -47,13 +47,14 @@ pub fn frontier(
     Ok(frontier)
 }
 
-/// A document's admitted changes up to `frontier` and past `known` (per actor, the last sequence number already held), in
-/// an order in which every change follows its dependencies; `held` tells which of those outside the
-/// result are there already. A reader beside the writer may see a change before what it rests on:
-/// such a change is left out, and is there the next time.
+/// Returns a document's admitted changes after `known` (each actor's last sequence number already held) and up to
+/// `frontier`, in causal order. `held` reports whether the caller has a dependency that is outside the result.
+///
+/// A reader concurrent with the writer may see a change before its dependencies. That change is omitted, and the next
+/// call returns it.
 ///
 /// # Errors
-/// [`StoreError`], also when a stored delta is damaged or one the frontier promises is missing.
+/// [`StoreError`], also if a stored delta is damaged or one that the frontier covers is missing.
 pub fn changes_up_to(
     store: &dyn StoreRead,
     space: SpaceIndex,
@@ -65,8 +66,7 @@ pub fn changes_up_to(
     gathered(store, space, document, frontier, known, held, &|change| change)
 }
 
-/// As [`changes_up_to`], but only what each change says of itself: all bytes of a document at once may be more than there
-/// is memory.
+/// Like [`changes_up_to`], but returns only the headers, because all of a document's bytes may not fit in memory.
 ///
 /// # Errors
 /// As [`changes_up_to`].
@@ -83,7 +83,7 @@ pub fn chunks_up_to(
     Ok(changes.into_iter().map(|change| change.chunk).collect())
 }
 
-/// As [`changes_up_to`], with as much of each change as `kept` leaves.
+/// Like [`changes_up_to`], mapping each change through `kept` as it is read.
 fn gathered(
     store: &dyn StoreRead,
     space: SpaceIndex,
@@ -105,9 +105,9 @@ fn gathered(
     Ok(causal_order(changes, held))
 }
 
-/// Orders changes so that each follows what it rests on, keeping the given order otherwise, and
-/// leaves out those that rest on what is neither among them nor `held`. The given order is nearly
-/// causal: only the late part of a delta may have been admitted after deltas that arrived later.
+/// Sorts changes causally, otherwise preserving their order. Omits changes with a dependency that is neither among them
+/// nor `held`. The input is nearly causal already: only the tail of a delta can have been admitted after deltas that
+/// arrived later.
 pub(super) fn causal_order(
     changes: Vec<StoredChange>,
     held: &dyn Fn(&ChangeHash) -> bool,
@@ -133,7 +133,8 @@ pub(super) fn causal_order(
     ordered
 }
 
-/// Reads an actor's changes from number `next` to the end of that one's delta. Returns the number after them.
+/// Reads an actor's changes from sequence number `next` to the end of the delta that contains it. Returns the following
+/// sequence number.
 pub(super) fn delta_changes(
     Source { store, space, name: document }: Source<'_>,
     actor: Actor,
@@ -158,10 +159,10 @@ pub(super) fn delta_changes(
     Ok(last + 1)
 }
 
-/// The stored delta by which change `seq` of `actor` is in history, with its first sequence number.
+/// The stored delta that admitted change `seq` of `actor`, with its first sequence number.
 ///
 /// # Errors
-/// [`StoreError`], also when the delta found is damaged.
+/// [`StoreError`], also if the delta is damaged.
 pub fn stored_delta(
     store: &dyn StoreRead,
     space: SpaceIndex,
@@ -169,8 +170,8 @@ pub fn stored_delta(
     actor: Actor,
     seq: u64,
 ) -> Result<Option<(u64, DeltaRecord)>, StoreError> {
-    // Deltas overlap only when their author signed a number more than once, so the first row looked
-    // at is nearly always the one.
+    // Deltas overlap only if their author signed a sequence number more than once, so the first row read nearly always
+    // matches.
     let earliest = seq.saturating_sub(DELTA_CHANGES_MAX as u64);
     let start = space.delta(document, actor, earliest);
     let mut past = space.delta(document, actor, seq.saturating_add(1));
@@ -188,16 +189,16 @@ pub fn stored_delta(
     }
 }
 
-/// A delta that was stored whole although its end is not in history yet.
+/// A stored delta whose last changes are not admitted yet.
 pub struct Pending {
     /// The delta.
     pub delta: VerifiedDelta,
-    /// What its first change outside history rests on and is missing; none when all of it came.
+    /// A missing dependency of its first unadmitted change; `None` if all have arrived.
     pub missing: Option<ChangeHash>,
 }
 
 impl DeltaRecord {
-    /// The delta as it travels.
+    /// Converts the record to a delta in wire format.
     pub fn into_delta(self, space: SpaceId, document: DocumentName, actor: Actor, first_seq: u64) -> Delta {
         Delta {
             space,
@@ -210,25 +211,24 @@ impl DeltaRecord {
     }
 }
 
-/// Notes a delta whose end is not in history, and returns it if that end may still fit.
+/// Records a partly admitted delta, and returns it if the rest may still be admitted.
 pub(super) fn waiting(history: &mut DocumentHistory, delta: VerifiedDelta, bytes: u64) -> Option<Pending> {
     history.set_pending((delta.delta().actor, delta.delta().first_seq), bytes);
-    // The first change that is not in history decides; one that does not fit never will.
+    // The first unadmitted change decides. If it does not fit, it never will.
     let mut checked = delta.chunks().iter().map(|chunk| history.check(chunk));
     match checked.find(|checked| *checked != Err(Misfit::Known))? {
-        // What turned out to contradict history is looked at once more, for the proof.
+        // A change that contradicts history is processed again, to produce the fork proof.
         Ok(()) | Err(Misfit::Fork { .. }) => Some(Pending { delta, missing: None }),
         Err(Misfit::Missing(missing)) => Some(Pending { delta, missing: missing.first().copied() }),
         Err(_) => None,
     }
 }
 
-/// A document's index, with what is quarantined excluded. Every stored delta is verified again, so
-/// that a damaged page cannot forge history; `incarnation` finds the certificate of an actor. Beside
-/// it the deltas whose end still waits for something.
+/// Loads a document's index, with quarantined changes excluded, and its partly admitted deltas. Every stored delta is
+/// verified again, so that a damaged page cannot forge history. `incarnation` looks up an actor's certificate.
 ///
 /// # Errors
-/// [`StoreError`], also when what is stored is no history or is not signed.
+/// [`StoreError`], also if the stored changes are not a valid history or a signature is invalid.
 pub fn load_verified(
     store: &dyn StoreRead,
     space: SpaceIndex,

@@ -6,24 +6,24 @@ use crate::id::{Actor, SpaceId};
 use crate::incarnation::VerifiedIncarnation;
 use crate::store::{StoreError, Table, cache};
 
-/// A history, and its stored deltas whose end still waits for something.
+/// A history and its partly admitted deltas.
 pub(crate) type Loaded = (DocumentHistory, Vec<Pending>);
 
 /// Finds the certificate of an actor.
 type Incarnations<'a> = &'a dyn Fn(Actor) -> Result<Option<VerifiedIncarnation>, StoreError>;
 
-/// What a load starts from, where it can.
+/// The preferred starting point of a load.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Start {
     Summary,
-    /// The cache is damaged.
+    /// Ignore the summary, because the cache is damaged.
     Nothing,
     /// Every change stays in memory.
     Whole,
 }
 
 impl Source<'_> {
-    /// How many changes loading the history reads.
+    /// Number of changes that loading the history must read.
     pub(crate) fn unsummarised(self) -> Result<u64, StoreError> {
         let changes = self.record()?.map_or(0, |record| record.changes);
         if changes < cache::interval() || self.has_rows(Table::Forks)? {
@@ -32,7 +32,7 @@ impl Source<'_> {
         Ok(changes.saturating_sub(Summary::of(self)?.map_or(0, |summary| summary.held.changes)))
     }
 
-    /// As [`load_verified`]. Of a long history it verifies each actor's hash chain and last signature.
+    /// Like [`load_verified`]. For a long history it verifies each actor's hash chain and last signature.
     pub(crate) fn load(
         self,
         id: SpaceId,
@@ -44,7 +44,7 @@ impl Source<'_> {
             && !self.has_rows(Table::Forks)?
         {
             let saved = Summary::of(self)?.filter(|_| start == Start::Summary).map(DocumentHistory::saved);
-            // A summary must not pass over a delta that is only partly admitted.
+            // A new summary must not cover a partly admitted delta.
             let fresh = record.pending.is_none().then(|| (DocumentHistory::default(), true));
             for (mut history, knows_heads) in saved.into_iter().chain(fresh) {
                 let Some(pending) = self.resume(id, &mut history, incarnations)? else { continue };
@@ -59,7 +59,7 @@ impl Source<'_> {
         load_verified(self.store, self.space, id, self.name, incarnations)
     }
 
-    /// None if the history does not lead to the stored frontier.
+    /// Catches up with the store. `None` if the history does not reach the stored frontier.
     fn resume(
         self,
         id: SpaceId,

@@ -11,7 +11,7 @@ use crate::store::{KeyRange, StoreError, StoreRead, Table, after_prefix};
 /// Each actor's last change.
 pub(crate) type Frontier = BTreeMap<Actor, FrontierRecord>;
 
-/// A beginning of a history, all of it shown. The default is the empty one.
+/// A prefix of a history that is entirely in the view. The default is empty.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Floor {
     pub(crate) tips: Frontier,
@@ -20,7 +20,7 @@ pub(crate) struct Floor {
 }
 
 impl Floor {
-    /// How many of an actor's changes it has.
+    /// Number of the actor's changes in the prefix.
     pub(crate) fn seq(&self, actor: Actor) -> u64 {
         self.tips.get(&actor).map_or(0, |tip| tip.seq)
     }
@@ -59,12 +59,12 @@ impl Source<'_> {
         frontier(self.store, self.space, self.name)
     }
 
-    /// Each actor's last change outside the quarantine, which holds every later one.
+    /// Each actor's last change that is not quarantined. All its later changes are.
     pub(crate) fn shown_frontier(self) -> Result<Frontier, StoreError> {
         self.shown(&self.frontier()?)
     }
 
-    /// The same up to these tips.
+    /// Like `shown_frontier`, limited to `tips`.
     pub(crate) fn shown(self, tips: &Frontier) -> Result<Frontier, StoreError> {
         let mut shown = self.probe(tips.clone())?;
         // A commit between two probes could leave a change without its dependency.
@@ -88,7 +88,8 @@ impl Source<'_> {
         Ok(self.store.value(Table::Quarantine, &self.space.quarantined(self.name, chunk.hash))?.is_none())
     }
 
-    /// Lowers each tip to the last change that `stays`, which must hold for all of the actor's earlier ones too.
+    /// Lowers each tip, by binary search, to the last change that satisfies `stays`. The predicate must also hold for
+    /// all of the actor's earlier changes.
     pub(crate) fn shorten(
         self,
         mut tips: Frontier,
@@ -112,7 +113,7 @@ impl Source<'_> {
         Ok(tips)
     }
 
-    /// Whether the stored history up to `until` starts with the changes up to `tips`.
+    /// Returns true if the stored history up to `until` starts with the changes up to `tips`.
     pub(crate) fn starts_with(self, until: &Frontier, tips: &Frontier) -> Result<bool, StoreError> {
         for (actor, tip) in tips {
             let Some(last) = until.get(actor).filter(|last| last.seq >= tip.seq) else { return Ok(false) };

@@ -12,7 +12,7 @@ use crate::store::tables::FrontierRecord;
 /// One actor's next changes, and its last.
 type Cursor = (VecDeque<StoredChange>, FrontierRecord);
 
-/// The changes between two frontiers, by operation counter. A change that arrived late comes where it was written.
+/// The changes between two frontiers, ordered by operation counter rather than by arrival.
 pub(crate) struct Stream<'a> {
     source: Source<'a>,
     cursors: BTreeMap<(u64, Actor), Cursor>,
@@ -27,7 +27,7 @@ impl<'a> Stream<'a> {
         Ok(stream)
     }
 
-    /// The next changes that start at one counter; none at the end.
+    /// The next group of changes with the same first counter; `None` at the end.
     pub(crate) fn next_group(&mut self) -> Result<Option<Vec<StoredChange>>, StoreError> {
         let (Some(&(counter, _)), mut group) = (self.cursors.keys().next(), Vec::new()) else {
             return Ok(None);

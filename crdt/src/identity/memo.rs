@@ -1,10 +1,10 @@
-//! A memory of signatures found good, for whoever runs many nodes in one process.
+//! A cache of valid signatures, for running many nodes in one process.
 //!
-//! Promises: verdicts stay what they are, since only what was verified, or signed by the key itself, is
-//! remembered, under a hash of key, bytes and signature; a signature that was never seen is always
-//! checked. Outside [`remembering`] there is no memory at all: a node alone meets most signatures once.
+//! The cache never changes a verdict. It holds only signatures that were verified or made in this process, keyed by a
+//! hash of key, bytes and signature; any other signature is checked. It is off outside [`remembering`], because a
+//! single node sees most signatures only once.
 //!
-//! The memory belongs to a thread rather than to a replica, because the fleet of a simulation shares it.
+//! It is per thread rather than per replica, so that all nodes of a simulation share it.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -15,17 +15,17 @@ use super::Signature;
 use crate::codec::Signable;
 use crate::id::AuthorKey;
 
-/// Signatures remembered at once, 32 bytes each. Past it all are forgotten, and each is checked once more.
+/// Capacity of the signature cache, at 32 bytes per entry. A full cache is cleared, and signatures are checked again.
 pub const SIGNATURES_REMEMBERED_MAX: usize = 1 << 20;
 
 thread_local! {
     static GOOD: RefCell<Option<BTreeSet<[u8; 32]>>> = const { RefCell::new(None) };
 }
 
-/// Does `work`, on this thread, with a memory of good signatures: the same signature over the same bytes
-/// is checked once. Within another such call the outer memory serves both.
+/// Runs `work` with the signature cache enabled on this thread, so that each valid signature is checked once. Nested
+/// calls share the outer cache.
 pub fn remembering<T>(work: impl FnOnce() -> T) -> T {
-    /// Forgets everything, even when `work` panics.
+    /// Drops the cache, even if `work` panics.
     struct Forget;
     impl Drop for Forget {
         fn drop(&mut self) {
@@ -40,7 +40,7 @@ pub fn remembering<T>(work: impl FnOnce() -> T) -> T {
     work()
 }
 
-/// The verdict of `check`, which is asked only when the signature is not remembered as good.
+/// Returns `Ok` for a cached signature; otherwise runs `check` and caches a success.
 pub(super) fn verdict<E>(
     key: &AuthorKey,
     signable: &Signable,
@@ -59,7 +59,7 @@ pub(super) fn verdict<E>(
     Ok(())
 }
 
-/// Notes what `key` itself has just signed.
+/// Caches a signature that `key` has just made.
 pub(super) fn signed(key: impl FnOnce() -> AuthorKey, signable: &Signable, signature: &Signature) {
     if GOOD.with_borrow(Option::is_some) {
         remember(name(&key(), signable, signature));

@@ -29,7 +29,7 @@ pub(crate) enum Cache {
     Summary = 1,
     /// Hash prefixes of a run of one actor's changes.
     Hashes = 2,
-    /// What is left of a beginning of the history.
+    /// A compacted prefix of the history.
     Snapshot = 3,
 }
 
@@ -65,14 +65,14 @@ impl Cache {
     }
 }
 
-/// The row that holds a record.
+/// Encodes a record as a checksummed, versioned row.
 pub(crate) fn seal<T: Encode<()>>(key: Vec<u8>, record: &T) -> Row {
     let body = [vec![VERSION], codec::encode(record)].concat();
     let value = [&checksum(&key, &body)[..CHECKSUM_BYTES], &body].concat();
     (key, value)
 }
 
-/// The record of an intact row of this version.
+/// Decodes a row if it is intact and has the current version.
 pub(crate) fn open<'b, T: Decode<'b, ()>>(key: &[u8], value: &'b [u8]) -> Option<T> {
     let body = value.get(CHECKSUM_BYTES..).filter(|_| is_intact(key, value))?;
     codec::decode(body.strip_prefix(&[VERSION])?, "cache row").ok()

@@ -1,6 +1,6 @@
-//! What every [`Store`] must do, as a suite that each implementation runs in its tests.
+//! The contract test suite that every [`Store`] implementation runs.
 //!
-//! Leaves out crashes: a store whose medium can lose writes adds its own tests for those.
+//! It does not cover crashes. A store whose medium can lose writes adds its own tests for those.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -103,7 +103,7 @@ fn random_batches_match_a_model(store: &mut dyn Store) {
     let mut model = BTreeMap::<Vec<u8>, Vec<u8>>::new();
     let mut state = 0x9e37_79b9_7f4a_7c15_u64;
     let mut draw = move |below: u64| {
-        // Knuth's MMIX constants; a fixed sequence is all that is wanted here.
+        // Knuth's MMIX constants. Any fixed sequence would do.
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (state >> 33) % below
     };

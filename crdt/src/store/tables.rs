@@ -1,7 +1,7 @@
 //! Keys and records of each table, and the transaction of one step.
 //!
-//! A space has a small number of its own in this store, its [`SpaceIndex`], so that keys stay short.
-//! Keys sort big-endian, so a document's rows lie together, and a listing by prefix is one range.
+//! Each space has a small store-local number, its [`SpaceIndex`], so that keys stay short. Keys sort big-endian, so a
+//! document's rows are adjacent and a listing by prefix is one range.
 
 mod keys;
 
@@ -28,31 +28,31 @@ pub struct SpaceRecord {
     /// The encoded genesis.
     #[cbor(n(1), with = "minicbor::bytes")]
     pub genesis: Vec<u8>,
-    /// The key under which gossip is sealed.
+    /// The gossip encryption key.
     #[cbor(n(2), with = "minicbor::bytes")]
     pub epoch_key: [u8; 32],
-    /// While this node waits to be witnessed: the ticket it came with, encoded.
+    /// The encoded ticket that this node joined with, kept until the join is witnessed.
     #[cbor(n(3), with = "minicbor::bytes")]
     pub ticket: Option<Vec<u8>>,
 }
 
-/// A delta at rest. What its key says is not repeated. Its bytes are the business of deltas.
+/// A stored delta, without the fields that are in its key. The `delta` module defines its encoding.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DeltaRecord {
-    /// When its first change came, as a number that rises with each delta stored. What rests on that change
-    /// has a higher one; what its later changes rest on may have, too.
+    /// Arrival number of its first change, which increases with each stored delta. That change's dependents have higher
+    /// numbers. The dependencies of its later changes may have higher numbers too.
     pub arrival: u64,
     /// The change chunks.
     pub changes: Vec<minicbor::bytes::ByteVec>,
     /// The author's signature over the last change.
     pub signature: [u8; 64],
-    /// How many of its changes, from the first, are in history. The rest is pending, or never will
-    /// be: an author may sign a run and then contradict its end.
+    /// Number of its leading changes that are in history. The rest are pending or will never be admitted: an author may
+    /// sign a run and then contradict its end.
     pub admitted: u64,
 }
 
 impl DeltaRecord {
-    /// The last sequence number of which this record is the cover, given its first.
+    /// Sequence number of its last admitted change, given that of its first.
     pub fn last_admitted(&self, first_seq: u64) -> u64 {
         first_seq.saturating_add(self.admitted).saturating_sub(1)
     }
@@ -64,7 +64,7 @@ impl DeltaRecord {
     }
 }
 
-/// The highest clean change of one actor in one document.
+/// The highest admitted change of one actor in one document.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 #[cbor(map)]
 pub struct FrontierRecord {
@@ -76,7 +76,7 @@ pub struct FrontierRecord {
     pub hash: ChangeHash,
 }
 
-/// What is known of a document without building it.
+/// A document's metadata, available without building it.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[cbor(map)]
 pub struct DocumentRecord {
@@ -86,7 +86,7 @@ pub struct DocumentRecord {
     /// Every head is a delete change.
     #[n(1)]
     pub deleted: bool,
-    /// Number of clean changes.
+    /// Number of admitted changes, including quarantined ones.
     #[n(2)]
     pub changes: u64,
     /// Commit that changed it last.
@@ -98,60 +98,60 @@ pub struct DocumentRecord {
     /// The time that change claims.
     #[n(5)]
     pub time: WallTime,
-    /// Bytes of its changes; absent in a row by a release that did not count them.
+    /// Bytes of its changes. Absent in rows written by a release that did not count them.
     #[n(6)]
     pub bytes: Option<u64>,
-    /// Bytes of changes that are stored with these, under one signature, and are not in history; absent where there are
-    /// none, and in a row by a release that did not count them.
+    /// Bytes of unadmitted changes in its stored deltas. Absent if there are none, and in rows written by a release
+    /// that did not count them.
     #[n(7)]
     pub pending: Option<u64>,
 }
 
 impl DocumentRecord {
-    /// Bytes of every change that is stored of the document, as far as they were counted.
+    /// Total stored bytes of the document's changes. Absent counts are taken as 0.
     pub fn stored_bytes(&self) -> u64 {
         self.bytes.unwrap_or(0).saturating_add(self.pending.unwrap_or(0))
     }
 }
 
-/// A change kept out of the view.
+/// A quarantined change.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[cbor(map)]
 pub struct QuarantineRecord {
-    /// Why, in words.
+    /// Human-readable reason.
     #[n(0)]
     pub reason: String,
-    /// Why, as a stable short word; absent where it only rests on others.
+    /// Stable reason code. Absent if the change only depends on a quarantined one.
     #[n(1)]
     pub code: Option<String>,
-    /// When this node found it, by its own clock; absent in a row that a repair made.
+    /// Detection time, by this node's clock. Absent in a row written by store repair.
     #[n(2)]
     pub since: Option<WallTime>,
-    /// Version of the rules that kept it out; absent where it only rests on others, and in a row by a release that did
-    /// not say.
+    /// Version of the validation rules that rejected it. Absent if it only depends on a quarantined change, and in rows
+    /// written by a release that did not record it.
     #[n(3)]
     pub rules: Option<u32>,
 }
 
 impl QuarantineRecord {
-    /// Of a change that is not at fault itself, found at this time.
+    /// The record of a change that is quarantined only because it depends on a quarantined one.
     pub fn of_what_rests(since: Option<WallTime>) -> Self {
         Self { reason: RESTS_ON_QUARANTINED.into(), code: None, since, rules: None }
     }
 
-    /// Whether a fork excludes the change.
+    /// Returns true if a fork excludes the change.
     pub(crate) fn is_forked(&self) -> bool {
         matches!(self.code.as_deref(), Some(FORKED | REISSUED | NOT_REISSUED))
     }
 
-    /// Whether a fork or a removal excludes the change, rather than validation.
+    /// Returns true if a fork or a removal excludes the change, rather than validation.
     pub(crate) fn is_overruled(&self) -> bool {
         self.is_forked() || self.code.as_deref() == Some(REVOKED)
     }
 }
 
-/// Why a change is in quarantine that is not at fault itself. Which of its ancestors is depends on the
-/// order of arrival, and equal records shall give equal reasons.
+/// Quarantine reason of a change that only depends on a quarantined one. It names no ancestor, because that would vary
+/// with arrival order, and equal records must give equal reasons.
 pub const RESTS_ON_QUARANTINED: &str = "rests on a quarantined change";
 
 /// Quarantine code of a change that a removal did not accept.
@@ -198,19 +198,19 @@ pub struct ForkRecord {
     /// The encoded delta that contradicts it.
     #[cbor(n(1), with = "minicbor::bytes")]
     pub second: Vec<u8>,
-    /// When this node found it, by its own clock.
+    /// Detection time, by this node's clock.
     #[n(2)]
     pub since: Option<WallTime>,
 }
 
-/// What a write with a request id was answered.
+/// The stored reply to a write with a request ID.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[cbor(map)]
 pub struct RequestRecord {
-    /// Tells this write from another with the same id.
+    /// Distinguishes this write from another with the same ID.
     #[cbor(n(0), with = "minicbor::bytes")]
     pub digest: [u8; 32],
-    /// When it may be forgotten.
+    /// Time after which the record may be deleted.
     #[n(1)]
     pub expires: WallTime,
     /// The encoded reply.
@@ -228,8 +228,7 @@ pub struct MetaRecord {
     /// Number of the last delta stored.
     #[n(1)]
     pub arrival: u64,
-    /// Number of the last commit up to which every document that others changed was built; a row from
-    /// before this was kept says 0.
+    /// Last commit up to which every remotely changed document has been built. 0 in rows that predate this field.
     #[n(2)]
     #[cbor(default)]
     pub checked: u64,
@@ -241,7 +240,7 @@ pub const META_KEY: &[u8] = b"replica";
 /// Start of the keys in [`Table::Meta`] that mark spaces this node left while rows of them remain.
 pub const LEAVING_PREFIX: &[u8] = b"leaving/";
 
-/// Key in [`Table::Meta`] of the mark of one such space.
+/// Key in [`Table::Meta`] of the marker for a space that this node left.
 pub fn leaving_key(space: SpaceIndex) -> Vec<u8> {
     [LEAVING_PREFIX, &space.0.to_be_bytes()].concat()
 }
@@ -251,32 +250,32 @@ pub(crate) fn gossip_key_key(space: SpaceIndex) -> Vec<u8> {
     [b"gossip-key/".as_slice(), &space.0.to_be_bytes()].concat()
 }
 
-/// Reads `value` as a record; damage names `what`.
+/// Decodes `value` as a record; `what` names it in the error.
 ///
 /// # Errors
-/// [`StoreError::Corrupt`] when the bytes are no such record.
+/// [`StoreError::Corrupt`] if the bytes do not decode.
 pub fn record<'b, T: Decode<'b, ()>>(value: &'b [u8], what: &'static str) -> Result<T, StoreError> {
     codec::decode(value, what).map_err(|error| StoreError::Corrupt(error.to_string()))
 }
 
-/// Reads a row of [`Table::Documents`]; damage names the document.
+/// Decodes a row of [`Table::Documents`]; the error names the document.
 ///
 /// # Errors
-/// [`StoreError::Corrupt`] when the bytes are no such record.
+/// [`StoreError::Corrupt`] if the bytes do not decode.
 pub fn document_record(document: &DocumentName, value: &[u8]) -> Result<DocumentRecord, StoreError> {
     codec::decode(value, "record").map_err(|error| {
         StoreError::Corrupt(format!("the record of document {:?}: {error}", document.as_str()))
     })
 }
 
-/// What a step has written so far, over what the store holds: its reads see its own writes.
+/// A step's uncommitted writes, overlaid on the store. Its reads see its own writes.
 pub struct Transaction<'s> {
     store: &'s dyn StoreRead,
     batch: WriteBatch,
 }
 
 impl<'s> Transaction<'s> {
-    /// Nothing written yet.
+    /// Starts an empty transaction.
     pub fn new(store: &'s dyn StoreRead) -> Self {
         Self { store, batch: WriteBatch::default() }
     }
@@ -286,7 +285,7 @@ impl<'s> Transaction<'s> {
         self.batch.put(table, key, encode(value));
     }
 
-    /// Writes bytes that have a form of their own.
+    /// Writes bytes that are already encoded.
     pub fn put_bytes(&mut self, table: Table, key: Vec<u8>, value: Vec<u8>) {
         self.batch.put(table, key, value);
     }
@@ -296,12 +295,12 @@ impl<'s> Transaction<'s> {
         self.batch.remove(table, key);
     }
 
-    /// Says that there will be more room after it than before.
+    /// Marks the transaction as freeing space, so that a full store may use its reserve.
     pub fn make_room(&mut self) {
         self.batch.make_room();
     }
 
-    /// Whether nothing was written.
+    /// Returns true if nothing was written.
     pub fn is_empty(&self) -> bool {
         self.batch.is_empty()
     }
@@ -326,7 +325,7 @@ impl StoreRead for Transaction<'_> {
 
     fn rows(&self, table: Table, range: KeyRange<'_>, limit: usize) -> Result<Vec<Row>, StoreError> {
         let written: Vec<(&[u8], Option<&[u8]>)> = self.batch.written_in(table, range).collect();
-        // Each removal may hide one stored row, so that many more are read.
+        // Each removal may hide one stored row, so read that many extra rows.
         let hidden = written.iter().filter(|(_, value)| value.is_none()).count();
         let stored = self.store.rows(table, range, limit.saturating_add(hidden))?;
         if written.is_empty() {
@@ -358,15 +357,15 @@ impl StoreRead for Transaction<'_> {
         }
     }
 
-    /// What is committed: without what this transaction has written.
+    /// A snapshot of the last commit, without this transaction's writes.
     fn snapshot(&self) -> Result<Arc<dyn StoreRead>, StoreError> {
         self.store.snapshot()
     }
 }
 
-/// Rows read at a time when a whole range is walked.
+/// Page size, in rows, of a range scan.
 const WALK_ROWS: usize = 1_024;
-/// The same of deltas and proofs of forks, of which one can take a MiB or two.
+/// Page size for deltas and fork proofs, which can take 1 or 2 MiB each.
 const WALK_LONG_ROWS: usize = 16;
 
 /// Walks every row whose key starts with `prefix`, in key order, without holding more than a page.
@@ -400,7 +399,7 @@ pub fn walk_prefix(
     }
 }
 
-/// Space by id.
+/// Looks up a space's record by ID.
 ///
 /// # Errors
 /// [`StoreError`] of the store.

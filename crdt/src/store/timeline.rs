@@ -1,8 +1,8 @@
 //! Makes positions unique even when a data directory is rolled back or copied.
 //!
-//! After a rollback, a store reuses commit numbers for different changes. So, like a Raft term, a [`Position`]
-//! also identifies the run of the node that made the commit: each run adds a random amount to the store ID.
-//! A commit keeps its position across restarts, positions stay ordered, and those of a lost future match nothing.
+//! After a rollback, a store reuses commit numbers for different changes. So, like a Raft term, a [`Position`] also
+//! identifies the run of the node that made the commit: each run adds a random amount to the store ID. A commit keeps
+//! its position across restarts, positions stay ordered, and positions of rolled-back commits match nothing.
 
 use super::tables::{Transaction, record};
 use super::{StoreError, StoreRead, Table};
@@ -37,8 +37,8 @@ impl Timeline {
         Position { store: StoreId(id.to_be_bytes()), commit }
     }
 
-    /// Whether a position lies in this store's past. Scripts rewind by lowering a position's commit number, so a
-    /// commit may carry the ID of its own run or of a later one.
+    /// Returns true if a position lies in this store's past. Scripts rewind by lowering a position's commit number, so
+    /// a commit may carry the ID of its own run or of a later one.
     pub fn contains(&self, position: Position) -> bool {
         let later_runs = self.runs.iter().map(|(first, _)| *first).filter(|first| *first > position.commit);
         later_runs.chain([position.commit]).any(|commit| self.position(commit).store == position.store)

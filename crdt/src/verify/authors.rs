@@ -1,4 +1,4 @@
-//! Who wrote in a space, and what each of them may write.
+//! The authors of a space and their rights, for verification.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +7,10 @@ use crate::id::{Actor, DocumentName, SpaceId};
 use crate::incarnation::VerifiedIncarnation;
 use crate::store::tables::SpaceIndex;
 
-/// Who writes as an actor.
+/// The author behind an actor.
 struct Author {
     incarnation: VerifiedIncarnation,
-    /// What the statements its incarnation cites let it do. Where some are gone, what those that are left do.
+    /// Rights granted by the statements that its incarnation cites, or by the remaining charter if some are missing.
     rights: Vec<Right>,
 }
 
@@ -22,12 +22,11 @@ pub(crate) struct Authors {
 }
 
 impl Authors {
-    /// Nobody yet.
     pub(crate) fn new(space: SpaceId, index: SpaceIndex) -> Self {
         Self { space, index, known: BTreeMap::new() }
     }
 
-    /// Takes an incarnation in, with the rights its space's charter gives it.
+    /// Adds an incarnation, with the rights that the charter gives it.
     pub(crate) fn learn(&mut self, charter: &Charter, incarnation: VerifiedIncarnation) {
         let author = incarnation.author();
         let cited = charter.rights_at(author, incarnation.tips());
@@ -40,7 +39,7 @@ impl Authors {
         self.known.get(&actor).map(|author| &author.incarnation)
     }
 
-    /// Whether the statements its incarnation cites let an actor write the document.
+    /// Returns true if the statements that its incarnation cites let the actor write the document.
     pub(super) fn may_write(&self, actor: Actor, document: &DocumentName) -> bool {
         let author = self.known.get(&actor);
         author.is_some_and(|author| author.rights.iter().any(|right| right.allows(Role::Writer, document)))

@@ -1,4 +1,4 @@
-//! One document: its deltas, and every row that follows from them.
+//! Verification of one document: its deltas and all rows derived from them.
 
 mod long;
 
@@ -18,32 +18,32 @@ use crate::store::tables::{
 use crate::store::{StoreError, StoreRead, Table};
 use crate::time::WallTime;
 
-/// What the check of one document gives.
+/// The result of checking one document.
 #[derive(Default)]
 pub(crate) struct Checked {
     pub(super) deltas: u64,
     pub(super) changes: u64,
-    /// The number of the last delta that arrived.
+    /// The highest arrival number of its deltas.
     pub(crate) arrival: u64,
-    /// The record its history makes; none where there is no change.
+    /// The record derived from its history; `None` if it has no changes.
     pub(crate) record: Option<DocumentRecord>,
     pub(crate) wrong: Wrong,
 }
 
-/// A stored delta that is what its author signed.
+/// A stored delta that passed verification.
 struct Good {
     key: Vec<u8>,
     stored: DeltaRecord,
     delta: VerifiedDelta,
 }
 
-/// The last change in the order of arrival: whom the document's record names.
+/// Author and time of the last change to arrive, for the document record.
 struct Latest {
     author: AuthorKey,
     time: WallTime,
 }
 
-/// One document on its way through verification.
+/// Verification state of one document.
 pub(crate) struct DocumentCheck<'c> {
     space: &'c Authors,
     name: DocumentName,
@@ -54,7 +54,7 @@ pub(crate) struct DocumentCheck<'c> {
 }
 
 impl<'c> DocumentCheck<'c> {
-    /// Of a document whose authors are among these.
+    /// `space` must include the document's authors.
     pub(crate) fn new(space: &'c Authors, name: DocumentName) -> Self {
         let document = Some((space.space, name.clone()));
         Self {
@@ -67,10 +67,10 @@ impl<'c> DocumentCheck<'c> {
         }
     }
 
-    /// Checks the document. `meta` is what the store counts.
+    /// Checks the document. `meta` holds the store's counters.
     ///
     /// # Errors
-    /// [`StoreError`] of the store; damage is found, no error.
+    /// [`StoreError`] of the store. Damage is a finding, not an error.
     pub(crate) fn run(mut self, store: &dyn StoreRead, meta: MetaRecord) -> Result<Checked, StoreError> {
         if let Some(checked) = Self::new(self.space, self.name.clone()).stream(store, meta)? {
             return Ok(checked);
@@ -92,7 +92,7 @@ impl<'c> DocumentCheck<'c> {
         self.done.wrong.findings.push(Finding { code, space, document, what: what.into(), mendable: true });
     }
 
-    /// Verifies every stored delta; what is none is set aside.
+    /// Verifies every stored delta and sets invalid ones aside.
     fn deltas(&mut self, store: &dyn StoreRead, meta: MetaRecord) -> Result<(), StoreError> {
         let prefix = self.space.index.document_rows(&self.name);
         let (space, name) = (self.space, self.name.clone());
@@ -121,8 +121,8 @@ impl<'c> DocumentCheck<'c> {
         Ok(())
     }
 
-    /// Builds history from what the deltas' records say is admitted, in the order of arrival; what
-    /// comes before its dependencies waits for them.
+    /// Rebuilds history from the changes recorded as admitted, in arrival order. A change that precedes its
+    /// dependencies waits for them.
     fn admit(&mut self) {
         self.good.sort_by_key(|good| good.stored.arrival);
         let mut waiting: BTreeMap<ChangeHash, Vec<(ChangeChunk, AuthorKey)>> = BTreeMap::new();
@@ -158,7 +158,7 @@ impl<'c> DocumentCheck<'c> {
         misfits.into_iter().for_each(|what| self.found("misfit", what));
     }
 
-    /// Each delta must say how much of it is in history.
+    /// Lowers each delta's `admitted` count to the number of its changes that are in history.
     fn covers(&mut self) {
         for good in &mut self.good {
             let leading = good.delta.chunks().iter().take_while(|chunk| self.history.contains(&chunk.hash));
@@ -191,8 +191,8 @@ impl<'c> DocumentCheck<'c> {
         Ok(())
     }
 
-    /// The frontier of one actor is not what its changes make it. `said` is absent without a row, and
-    /// holds nothing where the row cannot be read.
+    /// Reports and repairs a frontier that does not match the actor's changes. `said` is `None` if the row is
+    /// missing, and `Some(None)` if it is unreadable.
     fn frontier(&mut self, actor: Actor, said: Option<Option<FrontierRecord>>, tip: Option<FrontierRecord>) {
         let reached = tip.map_or(0, |tip| tip.seq);
         let what = match said {
@@ -277,7 +277,7 @@ impl<'c> DocumentCheck<'c> {
         Ok(())
     }
 
-    /// The document's record, and its place in the order of changes.
+    /// Checks the document's record and its change feed entry.
     fn record(&mut self, store: &dyn StoreRead, meta: MetaRecord) -> Result<(), StoreError> {
         let index = self.space.index;
         let key = index.document(self.name.as_str());
@@ -303,7 +303,7 @@ impl<'c> DocumentCheck<'c> {
             _ => false,
         };
         if !is_right {
-            // What a release before this one did not count is filled in, and no fault.
+            // Byte counts that an earlier release omitted are filled in without a finding.
             if !matches!((&old, &right), (Some(Ok(old)), Some(right)) if agrees(old, right)) {
                 self.found("document", record_fault(&old, right.as_ref()));
             }
@@ -324,7 +324,7 @@ impl<'c> DocumentCheck<'c> {
     }
 }
 
-/// Whether a record says nothing wrong, though perhaps not how many bytes there are.
+/// Returns true if `old` is correct apart from missing byte counts.
 fn agrees(old: &DocumentRecord, right: &DocumentRecord) -> bool {
     let (bytes, pending) = (old.bytes.or(right.bytes), old.pending.or(right.pending));
     DocumentRecord { bytes, pending, ..old.clone() } == *right
@@ -345,7 +345,7 @@ fn record_fault(old: &Option<Result<DocumentRecord, StoreError>>, right: Option<
     }
 }
 
-/// Reads and checks one row of deltas; otherwise what is wrong with it.
+/// Decodes and verifies one delta row. The error describes the fault.
 fn verified(space: &Authors, name: &DocumentName, key: &[u8], value: &[u8]) -> Result<Good, String> {
     let (actor, first_seq) = delta_key(key).ok_or("a delta key is malformed")?;
     let place = format!("the delta of actor {actor} from change {first_seq}");
@@ -363,7 +363,7 @@ fn verified(space: &Authors, name: &DocumentName, key: &[u8], value: &[u8]) -> R
     Ok(Good { key: key.to_vec(), stored, delta })
 }
 
-/// Whether both runs are signed and disagree at the number the key names.
+/// Returns true if both deltas are validly signed and differ at the key's sequence number.
 fn proves(space: &Authors, name: &DocumentName, key: &[u8], proof: &ForkRecord) -> bool {
     let Some((actor, seq)) = delta_key(key) else { return false };
     let Some(incarnation) = space.incarnation(actor) else { return false };

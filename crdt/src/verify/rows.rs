@@ -1,4 +1,4 @@
-//! Walking what has no meaning yet: names of documents over all tables, strays, small records.
+//! Table scans for verification: document names across all tables, stray rows and independent records.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -14,7 +14,7 @@ use crate::store::tables::{
 };
 use crate::store::{KeyRange, StoreError, StoreRead, Table, after_prefix};
 
-/// Whether a key of a table is sound in what follows the document's name and its zero byte; none: nothing follows.
+/// Validator for keys that have a suffix after the document name; `None` if the key ends with the name.
 type SoundRest = Option<fn(&[u8]) -> bool>;
 
 /// Tables that name documents.
@@ -46,7 +46,7 @@ impl NextDocument {
         Self { index, cursors: TABLES_OF_DOCUMENTS.map(cursor).into() }
     }
 
-    /// The next name. Rows whose key names none are findings of the space.
+    /// Returns the next name. Rows with a malformed key are reported as findings of the space.
     pub(super) fn next(
         &mut self,
         store: &dyn StoreRead,
@@ -92,7 +92,7 @@ impl Cursor {
         Ok(())
     }
 
-    /// Goes on after every row of a document.
+    /// Advances past all rows of a document.
     fn pass(&mut self, index: SpaceIndex, name: &DocumentName) {
         self.next = None;
         let rows = if self.rest.is_some() {
@@ -136,7 +136,7 @@ pub(super) fn strays(
     Ok(found)
 }
 
-/// The highest counters that any row shows.
+/// The highest commit and arrival numbers in any row.
 pub(super) fn highest_counters(store: &dyn StoreRead) -> Result<MetaRecord, StoreError> {
     let mut highest = MetaRecord::default();
     walk_prefix(store, Table::Documents, &[], |_, value| {
@@ -154,7 +154,7 @@ pub(super) fn highest_counters(store: &dyn StoreRead) -> Result<MetaRecord, Stor
     Ok(highest)
 }
 
-/// Rows that nothing else depends on: remembered requests, known peers and members seen. Damaged ones are dropped.
+/// Checks rows that nothing else depends on: request IDs, known peers and member states. Damaged ones are set aside.
 pub(super) fn small_records(verifier: &mut Verifier<'_, '_>) -> Result<(), StoreError> {
     let mut wrong = Wrong::default();
     walk_prefix(verifier.store, Table::Requests, &[], |key, value| {

@@ -1,10 +1,10 @@
-//! A repair beside a running replica: snapshots say which places look wrong, the replica mends them.
+//! Online repair: damage is located in store snapshots, and the running replica repairs it.
 //!
-//! Promises: a place is judged again within the step that mends it, so what was written meanwhile counts;
-//! no row leaves the store before it is kept elsewhere; a step mends one place, so everybody else goes on.
+//! The replica checks each part again in the step that repairs it, so writes made since the snapshot are respected. No
+//! row is removed before it is saved elsewhere. Each step repairs one part, so other work continues.
 //!
-//! Leaves out the file that keeps what is moved aside, and the way to the replica: whoever runs both
-//! gives them. A page of the disk that cannot be read is not mended here.
+//! The caller provides the file for removed rows and the channel to the replica. Unreadable disk pages are not repaired
+//! here.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,41 +14,42 @@ use crate::codec::Signable;
 use crate::id::{DocumentName, SpaceId};
 use crate::store::{StoreError, StoreRead, Table};
 
-/// Rows that stand for themselves and are mended in one step. A row holds up to 1 MiB and is read before it
-/// goes; more at once would keep writers waiting.
+/// Independent rows repaired in one step. Each holds up to 1 MiB and is read before removal, so more would delay
+/// writers.
 const ROWS_MENDED_MAX: usize = 64;
-/// Times a document is tried whose damaged rows change while they are being kept. After that the next pass
-/// finds it.
+/// Attempts to repair a document whose damaged rows change while they are being saved. After that it is left to the
+/// next pass.
 const MEND_TRIES_MAX: usize = 4;
 
-/// What a replica is asked to mend in one step.
+/// The part of the store that a replica is asked to repair in one step.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Damage {
-    /// The row of a space and its statements, wherever the store says something else than the replica knows.
+    /// A space's row and statements, wherever the store differs from the replica's memory.
     Charter(SpaceId),
-    /// Rows that stand for themselves, by table and key.
+    /// Independent rows, by table and key.
     Rows(Vec<(Table, Vec<u8>)>),
-    /// A document's deltas, and every row that follows from them.
+    /// A document's deltas and all rows derived from them.
     Document(SpaceId, DocumentName),
 }
 
-/// What a replica found in the place it was asked to mend.
+/// The result of a repair request to the replica.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Mended {
-    /// What was wrong and is mended.
+    /// The faults that were repaired.
     pub findings: Vec<Finding>,
-    /// What was lost by it; other nodes are being asked for it.
+    /// The changes lost. They are being requested from other nodes.
     pub losses: Vec<Loss>,
-    /// Damaged rows to keep elsewhere first. While there are any, they and what rests on them are as they were.
+    /// Damaged rows that must be saved elsewhere first. While there are any, they and the rows that depend on them are
+    /// unchanged.
     pub keep: Vec<Aside>,
 }
 
-/// Tells a row that is kept elsewhere from every other, and from itself with other bytes.
+/// Identifies a saved row by a hash of its table, key and value.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct AsideDigest([u8; 32]);
 
 impl AsideDigest {
-    /// Of the row with this key and these bytes.
+    /// Computes a row's digest.
     pub fn of(table: Table, key: &[u8], value: &[u8]) -> Self {
         let row = Signable::new("starling/aside").bytes(table.name().as_bytes()).bytes(key).bytes(value);
         Self(row.hash())
@@ -62,26 +63,26 @@ impl Aside {
     }
 }
 
-/// Asks the replica to mend a place, given which rows are kept elsewhere.
+/// Callback that asks the replica for a repair, given the digests of the rows already saved.
 pub type AskToMend<'r> = dyn FnMut(Damage, BTreeSet<AsideDigest>) -> Result<Mended, StoreError> + 'r;
 
-/// What a repair needs of whoever runs the replica.
+/// The callbacks that online repair needs from the replica's driver.
 pub struct Running<'r> {
-    /// Gives what is committed now.
+    /// Returns a snapshot of the last commit.
     pub snapshot: &'r dyn Fn() -> Result<Arc<dyn StoreRead>, StoreError>,
-    /// Keeps rows elsewhere; they are durable when it returns.
+    /// Saves rows elsewhere. They must be durable when it returns.
     pub keep: &'r mut dyn FnMut(&[Aside]) -> Result<(), StoreError>,
-    /// Asks the replica.
+    /// Sends a repair request to the replica.
     pub mend: &'r mut AskToMend<'r>,
 }
 
-/// Puts the store of a running replica right, which holds these spaces. Reports what was found at first.
+/// Repairs the store of a running replica that holds `spaces`. Returns the first pass's report.
 ///
 /// # Errors
-/// [`StoreError`] when the store cannot be read, or of what `running` does. What was mended before stays
-/// mended.
+/// [`StoreError`] if the store cannot be read or a callback in `running` fails. Repairs already committed remain.
 pub fn repair_running(spaces: &[SpaceId], mut running: Running<'_>) -> Result<Report, StoreError> {
-    // Without its row a space is nothing to a snapshot, and without its statements nobody may write.
+    // Repair charters first. Without its row a space is invisible in a snapshot, and without its statements no author
+    // has write permission.
     let mut known = Vec::new();
     for space in spaces {
         known.extend((running.mend)(Damage::Charter(*space), BTreeSet::new())?.findings);
@@ -111,7 +112,7 @@ impl Running<'_> {
         Ok(())
     }
 
-    /// Lets the replica judge and mend a document. What it says counts, not what the snapshot showed.
+    /// Has the replica check and repair a document. Its findings replace those from the snapshot.
     fn document(
         &mut self,
         wrong: &mut Wrong,

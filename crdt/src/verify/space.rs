@@ -1,4 +1,4 @@
-//! What belongs to a space as a whole: its row, its statements, its incarnations, the order of changes.
+//! Verification of a space's own rows: its record, statements, incarnations and change feed.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ pub(super) fn record_of(key: &[u8], value: &[u8]) -> Result<(SpaceId, SpaceRecor
     Ok((id, stored))
 }
 
-/// One space on its way through verification.
+/// Verification state of one space.
 pub(super) struct SpaceCheck {
     index: SpaceIndex,
     pub(super) authors: Authors,
@@ -31,7 +31,7 @@ pub(super) struct SpaceCheck {
 }
 
 impl SpaceCheck {
-    /// Reads statements and incarnations, setting aside what is none.
+    /// Reads statements and incarnations, setting invalid ones aside.
     pub(super) fn open(store: &dyn StoreRead, id: SpaceId, stored: &SpaceRecord) -> Result<Self, StoreError> {
         let genesis: Genesis = record(&stored.genesis, "genesis")?;
         let mut check = Self {
@@ -80,7 +80,7 @@ impl SpaceCheck {
             }
         }
         for statement in causal_order(statements) {
-            // One that rests on what is not there is found below.
+            // Statements with missing dependencies are reported below.
             self.charter.restore(statement);
         }
         for (key, value, id) in fitting {
@@ -119,13 +119,13 @@ impl SpaceCheck {
         Ok(())
     }
 
-    /// A row whose key names no document.
+    /// Reports and sets aside a row whose key names no document.
     pub(super) fn malformed_key(&mut self, table: Table, key: &[u8], value: &[u8]) {
         self.found("key", format!("a key in the table {} is malformed", table.name()));
         self.wrong.mend.set_aside(table, key, value);
     }
 
-    /// Each row of the order of changes must be that of its document's last commit.
+    /// Checks that each change feed row matches its document's last commit.
     pub(super) fn order_of_changes(&mut self, store: &dyn StoreRead) -> Result<(), StoreError> {
         let mut stale = Vec::new();
         walk_prefix(store, Table::Changed, &self.index.all(), |key, value| {
@@ -146,7 +146,7 @@ impl SpaceCheck {
         Ok(())
     }
 
-    /// What was found since the last time, and what mends it.
+    /// Takes the findings and repairs collected since the last call.
     pub(super) fn take_wrong(&mut self) -> Wrong {
         std::mem::take(&mut self.wrong)
     }
@@ -171,7 +171,7 @@ mod tests {
         let (id, index, mut rows) = (genesis.space_id(), SpaceIndex(0), WriteBatch::default());
         let stored = SpaceRecord { index, genesis: encode(&genesis), epoch_key: [7; 32], ticket: None };
         let mut charter = Charter::new(genesis);
-        // Each cites the one before, and the store gives them in the order of their hashes.
+        // Each cites the previous one, but the store returns them in hash order.
         for _ in 0..STATEMENTS_WAITING_MAX + 512 {
             let (invite_key, role) = (founder.key(), Role::Reader);
             let invite = Invite { invite_key, role, prefix: None, uses: None, expires: None };

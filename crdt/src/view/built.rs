@@ -1,4 +1,4 @@
-//! One built document and how far it has come.
+//! A built document and its progress through history.
 
 mod recent;
 
@@ -18,14 +18,14 @@ pub struct BuiltView {
     document: Document,
     known: BTreeMap<Actor, u64>,
     quarantined: BTreeSet<ChangeHash>,
-    /// Whose latest changes may not be in the store yet: the writer's own.
+    /// This node's own actor, whose latest changes may not be in the store yet.
     writer: Option<Actor>,
     /// See [`BuiltView::before`].
     before: Option<u64>,
 }
 
 impl BuiltView {
-    /// Of an empty history.
+    /// The view of an empty history.
     pub fn empty() -> Self {
         Self {
             document: Document::new(),
@@ -36,11 +36,12 @@ impl BuiltView {
         }
     }
 
-    /// Takes in what the store has gained; where it lost something, or keeps out what was shown, everything is built anew.
-    /// Returns the changes that could not be applied, with those that rest on them: they are kept out of the document.
+    /// Applies new changes from the store. Rebuilds from scratch if the store lost changes or quarantined an applied
+    /// one. Returns the changes that could not be applied and their descendants, which are excluded from the document.
     ///
     /// # Errors
-    /// [`StoreError`] of the store; the next time goes on, or begins anew where changes were kept out until then.
+    /// [`StoreError`] of the store. The next call continues, or starts over if changes had been excluded before the
+    /// error.
     pub fn refresh(
         &mut self,
         store: &dyn StoreRead,
@@ -50,7 +51,7 @@ impl BuiltView {
         self.refresh_by(store, space, name, BUILD_BYTES_MAX)
     }
 
-    /// As [`BuiltView::refresh`], with so many bytes of changes read at once.
+    /// Like [`BuiltView::refresh`], reading about `bytes_max` bytes of changes at a time.
     fn refresh_by(
         &mut self,
         store: &dyn StoreRead,
@@ -75,7 +76,8 @@ impl BuiltView {
             let was_new = self.known.is_empty();
             poison.extend(self.take_in(store, space, name, &tips)?);
             if self.document.is_damaged() && !was_new {
-                // Automerge failed in place: built from nothing and in one part, the document finds the culprit.
+                // Automerge failed during an incremental update. A rebuild from scratch, in one part, identifies the
+                // faulty change.
                 *self = Self::empty();
                 return self.refresh_by(store, space, name, u64::MAX);
             }
@@ -83,7 +85,8 @@ impl BuiltView {
         Ok(poison)
     }
 
-    /// What lies between here and a frontier, in parts of about so many bytes of changes: the tips at the end of each.
+    /// Splits the unapplied changes up to `frontier` into parts of about `bytes_max` bytes. Returns the tips at the end
+    /// of each part.
     fn parts(
         &self,
         store: &dyn StoreRead,
@@ -111,7 +114,7 @@ impl BuiltView {
         Ok(parts)
     }
 
-    /// Takes in what lies between here and these tips.
+    /// Applies the unapplied changes up to `tips`.
     fn take_in(
         &mut self,
         store: &dyn StoreRead,
@@ -144,7 +147,7 @@ impl BuiltView {
         &mut self.document
     }
 
-    /// Notes that this node's own change `seq` is in the document already.
+    /// Records that the document already contains this node's own change `seq`.
     pub fn wrote(&mut self, actor: Actor, seq: u64) {
         self.known.insert(actor, seq);
         self.writer = Some(actor);
@@ -188,7 +191,7 @@ mod tests {
         let commit = Commit { actor: Actor([7; 16]), time_seconds: 0, message: None };
         let edit = Edit::Put { value: Json::parse(r#"{"a": 1}"#).expect("JSON"), base: None };
         let mut view = BuiltView::empty();
-        // Not stored yet: a document that is built anew is without it.
+        // The edit is not stored yet, so a rebuild would lose it.
         view.document_mut().edit(commit, &edit).expect("it fits");
         view.wrote(commit.actor, 1);
         let heads = view.document().heads();
@@ -205,7 +208,8 @@ mod tests {
         assert_eq!(keep_out(heads[0]), []);
     }
 
-    /// What two wrote in turns, each on top of the other, with one signature each; the fifth change is kept out.
+    /// A store with alternating changes by two authors, each depending on the last, in one delta per author. The fifth
+    /// change is quarantined.
     fn stored(space: SpaceIndex, name: &DocumentName) -> (MemoryStore, Vec<LocalChange>) {
         let mut document = Document::new();
         let write = |number: u8| {

@@ -1,23 +1,23 @@
-//! Built things in memory, within a budget of bytes, the least recently used dropped first.
+//! An LRU cache of per-document values, with a byte budget.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::DocumentKey;
 use crate::limits::DROPPED_REMEMBERED_MAX;
 
-/// How much is built, and what its budget has cost so far.
+/// Cache statistics: size, evictions and rebuilds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Built {
     /// Estimated memory, in bytes.
     pub bytes: usize,
-    /// How many were dropped for room.
+    /// Entries evicted to stay within the budget.
     pub dropped: u64,
-    /// How many of those were built again not long after: each would have been spared by a larger budget.
+    /// Evicted entries that were rebuilt soon after. A larger budget would have avoided these rebuilds.
     pub again: u64,
 }
 
 impl Built {
-    /// Both together.
+    /// The sum of both.
     #[must_use]
     pub fn with(self, other: Self) -> Self {
         Self {
@@ -33,21 +33,21 @@ impl Built {
 pub struct ViewCache<T> {
     entries: BTreeMap<DocumentKey, Entry<T>>,
     by_use: BTreeMap<u64, DocumentKey>,
-    /// How many entries take so many bytes: tells what the largest takes.
+    /// Number of entries of each size, for finding the largest.
     sizes: BTreeMap<usize, usize>,
     bytes: usize,
     bytes_max: usize,
     uses: u64,
-    /// Uses counted when idle entries were dropped last.
+    /// Value of `uses` at the last idle eviction.
     aged: u64,
     dropped: Dropped,
 }
 
-/// What was dropped for room of late.
+/// Recent evictions due to the budget.
 #[derive(Clone, Debug, Default)]
 struct Dropped {
     known: BTreeSet<DocumentKey>,
-    /// The same, the oldest first; one that was built again is passed over.
+    /// The same keys, oldest first. Rebuilt keys stay here until they age out.
     order: VecDeque<DocumentKey>,
     count: u64,
     again: u64,
@@ -65,8 +65,8 @@ impl Dropped {
     }
 
     fn built(&mut self, key: &DocumentKey) {
-        // Its place in the order stays until it is the oldest; whatever was dropped once more by then is forgotten
-        // a little early.
+        // The key stays in `order` until it is the oldest. If it is evicted again before then, it is forgotten slightly
+        // early.
         self.again += u64::from(self.known.remove(key));
     }
 }
@@ -80,13 +80,12 @@ struct Entry<T> {
     idle: usize,
 }
 
-/// What an entry takes beside its value, estimated: without it, names of documents that do not exist
-/// would cost nothing and fill memory.
+/// Estimated overhead per entry. Without it, entries for nonexistent documents would cost nothing and fill memory.
 const ENTRY_BYTES: usize = 512;
 
-/// For each so many bytes an entry outlives one more pass of [`ViewCache::drop_idle`], since making it again takes tens
-/// of milliseconds for as many. With fewer, memory is kept for longer; with more, a large document that is used now and
-/// then is made again each time.
+/// An entry survives one extra pass of [`ViewCache::drop_idle`] per this many bytes, which take tens of milliseconds to
+/// rebuild. A smaller value holds memory longer. A larger one rebuilds a large, occasionally used document on every
+/// use.
 const IDLE_BYTES_PER_PASS: usize = 1024 * 1024;
 
 fn entry_bytes((_, name): &DocumentKey) -> usize {
@@ -94,7 +93,7 @@ fn entry_bytes((_, name): &DocumentKey) -> usize {
 }
 
 impl<T> ViewCache<T> {
-    /// Nothing yet, with a budget of `bytes_max` bytes, which [`ViewCache::trim`] keeps.
+    /// Creates an empty cache with a budget of `bytes_max` bytes, which [`ViewCache::trim`] enforces.
     pub fn new(bytes_max: usize) -> Self {
         Self {
             entries: BTreeMap::new(),
@@ -108,7 +107,7 @@ impl<T> ViewCache<T> {
         }
     }
 
-    /// A budget of `bytes_max` bytes from the next [`ViewCache::trim`] on.
+    /// Sets the budget. It takes effect at the next [`ViewCache::trim`].
     pub fn set_bytes_max(&mut self, bytes_max: usize) {
         self.bytes_max = bytes_max;
     }
@@ -118,16 +117,16 @@ impl<T> ViewCache<T> {
         self.bytes_max
     }
 
-    /// How much is there, and what was dropped for room.
+    /// The cache's size and eviction statistics.
     pub fn built(&self) -> Built {
         Built { bytes: self.bytes, dropped: self.dropped.count, again: self.dropped.again }
     }
 
-    /// What is there for `key`, now the most recently used.
+    /// Returns the value at `key` and marks it most recently used.
     pub fn touch(&mut self, key: &DocumentKey) -> Option<&mut T> {
         let entry = self.entries.get_mut(key)?;
-        // One write touches its document several times in a row: the last used stays that, unless idle
-        // entries were dropped since.
+        // A write touches its document several times in a row. Skip the update for the most recent entry, unless an
+        // idle eviction has run since.
         if entry.used != self.uses || self.uses == self.aged {
             self.uses += 1;
             if let Some(owned) = self.by_use.remove(&entry.used) {
@@ -149,7 +148,7 @@ impl<T> ViewCache<T> {
         self.entries.insert(key, Entry { value, bytes, used: self.uses, idle: 0 });
     }
 
-    /// Corrects how much the value at `key` takes.
+    /// Updates the size of the value at `key`.
     pub fn resize(&mut self, key: &DocumentKey, bytes: usize) {
         if let Some(entry) = self.entries.get_mut(key) {
             let bytes = bytes + entry_bytes(key);
@@ -159,17 +158,17 @@ impl<T> ViewCache<T> {
         }
     }
 
-    /// What is there for `key`. Does not count as a use.
+    /// Returns the value at `key` without counting a use.
     pub(crate) fn peek(&mut self, key: &DocumentKey) -> Option<&mut T> {
         self.entries.get_mut(key).map(|entry| &mut entry.value)
     }
 
-    /// Whether something is at `key`. Does not count as a use.
+    /// Returns true if `key` is cached. Does not count as a use.
     pub fn holds(&self, key: &DocumentKey) -> bool {
         self.entries.contains_key(key)
     }
 
-    /// Takes out what is at `key`.
+    /// Removes and returns the value at `key`.
     pub fn remove(&mut self, key: &DocumentKey) -> Option<T> {
         let entry = self.entries.remove(key)?;
         self.by_use.remove(&entry.used);
@@ -192,19 +191,20 @@ impl<T> ViewCache<T> {
         }
     }
 
-    /// How much may be held: the budget or, where a single one takes more than half of it, that one and half the budget
-    /// for all others. Used by turns with them, it would otherwise be made again each time.
+    /// The effective capacity: the budget or, if one entry exceeds half of it, that entry plus half the budget.
+    /// Otherwise, alternating between that entry and others would rebuild it each time.
     fn room(&self) -> usize {
         let largest = self.sizes.last_key_value().map_or(0, |(bytes, _)| *bytes);
         self.bytes_max.max(largest.saturating_add(self.bytes_max / 2))
     }
 
-    /// Whether the budget is exceeded by as much again.
+    /// Returns true if the cache exceeds its capacity by more than a whole budget.
     pub fn is_far_above_budget(&self) -> bool {
         self.bytes > self.room().saturating_add(self.bytes_max)
     }
 
-    /// Drops the least recently used until the budget holds; a single large one may stay beside half of it.
+    /// Evicts the least recently used entries until the cache is within budget. One large entry may stay in addition to
+    /// half the budget.
     pub fn trim(&mut self) {
         while self.bytes > self.room()
             && let Some((_, key)) = self.by_use.pop_first()
@@ -214,9 +214,9 @@ impl<T> ViewCache<T> {
         }
     }
 
-    /// Drops what was not used since the last call, the least recently used first, until no more than
-    /// `spared` bytes are held; what is large outlives more calls, and does not count then. Called at intervals, it bounds
-    /// how long memory is kept for what nobody touches.
+    /// Evicts entries unused since the last call, least recently used first, until at most `spared` bytes remain. Large
+    /// entries survive extra calls and meanwhile do not count towards `spared`. Periodic calls bound how long idle
+    /// entries hold memory.
     pub fn drop_idle(&mut self, spared: usize) {
         let (mut next, mut outliving) = (0, 0);
         while self.bytes - outliving > spared

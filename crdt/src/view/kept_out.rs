@@ -1,8 +1,7 @@
-//! What is kept out of documents, and which authors contradicted themselves: evidence, as the store holds it.
+//! Queries for quarantined changes and stored fork proofs.
 //!
-//! Promises: every answer is bounded; of a change that is told, who wrote it is checked by a signature, except for
-//! this node's own edits that are no longer in history.
-//! Leaves out why a rule is as it is, and what to do.
+//! Every result is bounded. The author of each listed change is verified by signature, except for this node's own edits
+//! that are no longer in history. Explaining the rules and suggesting remedies is left to callers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -22,74 +21,75 @@ use crate::store::tables::{
 use crate::store::{KeyRange, Row, StoreError, StoreRead, Table, after_prefix};
 use crate::time::WallTime;
 
-/// Changes of one document that are told. Past it the others are only counted.
+/// Most changes listed per document. The rest are only counted.
 const DOCUMENT_CHANGES_MAX: usize = 1_000;
-/// Changes of one document for which is told how much rests on them: each walks the graph.
+/// Most changes per document whose descendants are counted. Each count walks the graph.
 const HELD_BACK_TOLD_MAX: usize = 64;
 /// Proofs read at once: each takes up to two MiB.
 const FORK_ROWS_MAX: usize = 16;
 
-/// A change that is kept out of its document.
+/// A quarantined change.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KeptOut {
-    /// Which.
+    /// Its hash.
     pub change: ChangeHash,
-    /// Why, in words.
+    /// Human-readable reason.
     pub reason: String,
-    /// Why, as a stable word; absent where it only rests on others, and where a repair lost it.
+    /// Stable reason code. Absent if the change only depends on a quarantined one, or a store repair lost the code.
     pub code: Option<String>,
-    /// When this node found it, by its own clock.
+    /// Detection time, by this node's clock.
     pub since: Option<WallTime>,
-    /// Who made it, by a signature that was checked.
+    /// Its author, verified by signature.
     pub writer: KeptOutWriter,
-    /// Those of the changes it rests on directly that are kept out as well.
+    /// Its direct dependencies that are also quarantined.
     pub rests_on: Vec<ChangeHash>,
-    /// How many changes are kept out because they rest on it; absent where that was not counted.
+    /// Number of quarantined changes that descend from it; absent if not counted.
     pub holds_back: Option<u64>,
 }
 
-/// Who made a change that is kept out.
+/// The authorship of a quarantined change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct KeptOutWriter {
     /// The author.
     pub author: AuthorKey,
-    /// As which actor.
+    /// The actor.
     pub actor: Actor,
-    /// Its place among the actor's changes of the document.
+    /// Sequence number among the actor's changes to the document.
     pub seq: u64,
     /// Seconds since 1970, as the author claims.
     pub time_seconds: i64,
 }
 
-/// What is kept out of one document.
+/// The quarantined changes of one document.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KeptOutDocument {
     /// The document.
     pub document: DocumentName,
-    /// In causal order; those at fault themselves come first. Edits that are no longer in history come last.
+    /// Changes that are at fault themselves, then their descendants, each in causal order. Edits that are no longer in
+    /// history come last.
     pub changes: Vec<KeptOut>,
-    /// How many more there are.
+    /// Number of further changes that are not listed.
     pub more: u64,
 }
 
-/// A proven fork as this node keeps it.
+/// A stored, proven fork.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KeptFork {
-    /// What is proven.
+    /// The verified fork.
     pub fork: ProvenFork,
-    /// Which of the two changes is in this node's history.
+    /// The one of the two changes that is in this node's history.
     pub held: Option<ChangeHash>,
-    /// When this node found it, by its own clock.
+    /// Detection time, by this node's clock.
     pub since: Option<WallTime>,
     /// The proof, for others to check.
     pub proof: ForkProof,
 }
 
-/// Names a place in the order of forks.
+/// A pagination cursor for forks.
 pub type ForkPlace = (DocumentName, Actor, u64);
 
-/// How much is kept out of the documents of a space. Changes that are [`KeptOutCounts::MOST`] may be more, and so may forks
-/// that are [`KeptOutCounts::FORKS_MOST`].
+/// Quarantine and fork counts of a space. Counting stops at [`KeptOutCounts::MOST`] changes and
+/// [`KeptOutCounts::FORKS_MOST`] forks, so the true numbers may be higher.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct KeptOutCounts {
     /// Changes in quarantine, except those that a removal or a fork put there.
@@ -101,14 +101,14 @@ pub struct KeptOutCounts {
 }
 
 impl KeptOutCounts {
-    /// How far changes are counted.
+    /// Cap on the count of changes.
     pub const MOST: u64 = 1_000;
-    /// How far forks are, which takes reading their proofs.
+    /// Cap on the count of forks. Counting them reads their proofs.
     pub const FORKS_MOST: u64 = FORK_ROWS_MAX as u64;
 }
 
 impl Reader {
-    /// How much is kept out of the documents of a space.
+    /// Counts a space's quarantined changes and forks.
     ///
     /// # Errors
     /// [`ReadFault`].
@@ -123,7 +123,7 @@ impl Reader {
             !record::<QuarantineRecord>(row, "quarantine record").is_ok_and(|row| row.is_overruled())
         });
         let diverged = quarantined.iter().filter(|(_, value)| {
-            // A row that cannot be read is for `verify` to tell of.
+            // Unreadable rows are left for `verify` to report.
             record::<QuarantineRecord>(value, "quarantine record")
                 .is_ok_and(|row| row.code.as_deref().is_some_and(PoisonReason::code_diverges))
         });
@@ -132,10 +132,11 @@ impl Reader {
         Ok(KeptOutCounts { quarantined: quarantined.len() as u64, diverged, forks })
     }
 
-    /// The first document after `after`, or the named one, of which changes are kept out; none at the end.
+    /// Lists the quarantined changes of the named document, or of the first document after `after` that has any. `None`
+    /// at the end.
     ///
     /// # Errors
-    /// [`ReadFault`], also when its history cannot be read.
+    /// [`ReadFault`], also if its history cannot be read.
     pub fn kept_out(
         &self,
         space: SpaceId,
@@ -161,7 +162,7 @@ impl Reader {
         })?;
         let (mut changes, mut more) = (Vec::new(), 0_u64);
         walk_prefix(self.store(), Table::Meta, &evicted_key(&prefix), |_, value| {
-            // No repair covers these rows, so a damaged one is only counted.
+            // Store repair does not cover these rows, so a damaged one is only counted.
             match record::<EvictedRecord>(value, "evicted edit") {
                 Ok(edit) if rows.contains_key(&edit.change) => {}
                 Ok(edit) if changes.len() < DOCUMENT_CHANGES_MAX => changes.push(evicted(edit)),
@@ -194,9 +195,9 @@ impl Reader {
         let kept: BTreeSet<ChangeHash> = rows.keys().copied().collect();
         let above = above(chunks, &kept);
         let mut told: Vec<&ChangeChunk> = chunks.iter().filter(|chunk| kept.contains(&chunk.hash)).collect();
-        // Stable: causal order within both kinds.
+        // The sort is stable, so both groups stay in causal order.
         told.sort_by_key(|chunk| rows.get(&chunk.hash).is_none_or(|row| row.code.is_none()));
-        // The newest one stays, because readmitting it restores the others.
+        // Always list the newest overruled change, because readmitting it restores the others.
         let newest =
             told.iter().rposition(|chunk| rows.get(&chunk.hash).is_some_and(QuarantineRecord::is_overruled));
         if let Some(newest) = newest.filter(|newest| *newest >= DOCUMENT_CHANGES_MAX) {
@@ -236,11 +237,11 @@ impl Reader {
         Ok(KeptOutDocument { document: name.clone(), changes, more: rows.len() as u64 })
     }
 
-    /// Proven forks after a place, in order of document and actor, and where to go on; of one document only
-    /// if one is named.
+    /// Returns a page of proven forks after the cursor `after`, ordered by document and actor, and the next cursor.
+    /// `document` restricts it to one document.
     ///
     /// # Errors
-    /// [`ReadFault`], also when a stored proof proves nothing.
+    /// [`ReadFault`], also if a stored proof is invalid.
     pub fn forks(
         &self,
         space: SpaceId,
@@ -274,7 +275,7 @@ impl Reader {
         let incarnation: Incarnation = record(&certificate, "incarnation")?;
         let proof = ForkProof::new(incarnation, row.first, row.second);
         let fork = proof.verify().map_err(|fault| corrupt(fault.to_string()))?;
-        // The key is the place by which a page goes on.
+        // Use the key's sequence number, because pagination continues from the key.
         let seq = delta_key(key).map_or(fork.seq, |(_, seq)| seq);
         let held = stored_delta(self.store(), index, &fork.document, fork.actor, fork.seq)?;
         let held = held.and_then(|(first, delta)| {
@@ -330,7 +331,7 @@ fn evicted(edit: EvictedRecord) -> KeptOut {
     }
 }
 
-/// Of each change that is kept out, those directly on it that are kept out, too.
+/// Maps each quarantined change to its direct quarantined dependents.
 fn above(chunks: &[ChangeChunk], kept: &BTreeSet<ChangeHash>) -> BTreeMap<ChangeHash, Vec<ChangeHash>> {
     let mut above: BTreeMap<ChangeHash, Vec<ChangeHash>> = BTreeMap::new();
     for chunk in chunks.iter().filter(|chunk| kept.contains(&chunk.hash)) {
@@ -341,7 +342,7 @@ fn above(chunks: &[ChangeChunk], kept: &BTreeSet<ChangeHash>) -> BTreeMap<Change
     above
 }
 
-/// How many changes lie above one.
+/// Number of descendants of `from`.
 fn reached(above: &BTreeMap<ChangeHash, Vec<ChangeHash>>, from: ChangeHash) -> u64 {
     let (mut seen, mut walk) = (BTreeSet::new(), vec![from]);
     while let Some(hash) = walk.pop() {

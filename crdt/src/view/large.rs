@@ -1,7 +1,7 @@
-//! Documents of more objects than is advised, as they were when somebody last built them.
+//! Tracks documents with more objects than advised, as of their last build.
 //!
-//! Promises: a bounded number is remembered, those of most objects. Leaves out documents that nobody has
-//! touched since the start: they cost nobody anything.
+//! The list is bounded and keeps those with the most objects. Documents not built since the node started cost nothing
+//! and are not tracked.
 
 use std::collections::BTreeMap;
 
@@ -10,12 +10,12 @@ use crate::id::DocumentName;
 use crate::limits::{DOCUMENT_OBJECTS_ADVISED, LARGE_DOCUMENTS_MAX};
 use crate::store::tables::SpaceIndex;
 
-/// See the module.
+/// Object counts of the documents that exceed the advised size.
 #[derive(Clone, Debug, Default)]
 pub struct LargeDocuments(BTreeMap<DocumentKey, usize>);
 
 impl LargeDocuments {
-    /// Takes in how large a document is now. Objects are never fewer than they were.
+    /// Records a document's current object count, which never decreases.
     pub fn note(&mut self, key: &DocumentKey, objects: usize) {
         if objects > DOCUMENT_OBJECTS_ADVISED {
             self.remember(key, objects);
@@ -34,13 +34,13 @@ impl LargeDocuments {
         }
     }
 
-    /// Those of one space, by name, each with its objects.
+    /// One space's large documents, with their object counts.
     pub fn of(&self, space: SpaceIndex) -> BTreeMap<DocumentName, usize> {
         let held = self.0.iter().filter(|((index, _), _)| *index == space);
         held.map(|((_, name), objects)| (name.clone(), *objects)).collect()
     }
 
-    /// Forgets those of a space that this node no longer holds.
+    /// Drops the entries of a space that this node no longer holds.
     pub fn forget(&mut self, space: SpaceIndex) {
         self.0.retain(|(index, _), _| *index != space);
     }

@@ -1,7 +1,7 @@
 //! Reads that never wait for the writer.
 //!
-//! A [`Reader`] sees the store's last commit. It builds a document when somebody asks for it, keeps
-//! it within a budget, and brings it up to date by what was added since.
+//! A [`Reader`] sees the store's last commit. It builds documents on demand, caches them within a budget and updates
+//! them incrementally.
 
 mod long;
 mod versions;
@@ -22,10 +22,10 @@ use crate::store::tables::{
 };
 use crate::store::{KeyRange, StoreError, StoreRead, Table, after_prefix};
 
-/// Rows a listing looks at for one page, whatever it shows of them.
+/// Rows scanned for one page of a listing, including those that are filtered out.
 const LISTED_ROWS_MAX: usize = 4_096;
 
-/// Why there is nothing to read.
+/// A failed read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadFault {
     /// This node does not hold the space.
@@ -42,38 +42,39 @@ pub enum ReadFault {
 /// A page of a listing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DocumentPage {
-    /// Names and what is known of them, in order of name.
+    /// Names and records, ordered by name.
     pub documents: Vec<(DocumentName, DocumentRecord)>,
-    /// Where the next page starts after; none at the end.
+    /// The name after which the next page starts; `None` at the end.
     pub next: Option<String>,
 }
 
-/// A page of what changed after a commit.
+/// A page of the change feed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChangedPage {
-    /// Names and what is known of them, in the order of their last change.
+    /// Names and records, in the order of their last change.
     pub documents: Vec<(DocumentName, DocumentRecord)>,
-    /// The commit up to which this tells everything that did not change again later.
+    /// The page is complete up to this commit, except for documents that changed again later.
     pub reached: u64,
-    /// Whether there may be more after it.
+    /// True if more may follow.
     pub more: bool,
 }
 
 type Shared = Arc<Mutex<BuiltView>>;
 
-/// Reads documents and listings beside the writer. Clones share their cache.
+/// Reads documents and listings concurrently with the writer. Clones share their cache.
 #[derive(Clone)]
 pub struct Reader {
     store: Arc<dyn StoreRead>,
     views: Arc<Mutex<ViewCache<Shared>>>,
-    /// Second views of documents with snapshots, which reach further back for questions about the past.
+    /// Additional views of documents with snapshots, which reach further back for history queries.
     past: Arc<Mutex<ViewCache<Shared>>>,
     offers: Arc<Mutex<Vec<SnapshotOffer>>>,
     large: Arc<Mutex<LargeDocuments>>,
 }
 
 impl Reader {
-    /// Over `store`, with at most `bytes_max` bytes of built documents, and a quarter as much for the past of long histories.
+    /// Creates a reader that caches up to `bytes_max` bytes of built documents, plus a quarter of that for older parts
+    /// of long histories.
     pub fn new(store: Arc<dyn StoreRead>, bytes_max: usize) -> Self {
         Self {
             store,
@@ -84,7 +85,7 @@ impl Reader {
         }
     }
 
-    /// The store read from.
+    /// The underlying store.
     pub fn store(&self) -> &dyn StoreRead {
         self.store.as_ref()
     }
@@ -97,15 +98,15 @@ impl Reader {
         space_record(self.store(), space)?.ok_or(ReadFault::UnknownSpace(space))
     }
 
-    /// Who signed what in a space.
+    /// Returns a verifier of change authorship in a space.
     ///
     /// # Errors
-    /// [`ReadFault`] when this node does not hold it, or the store fails.
+    /// [`ReadFault`] if this node does not hold the space, or the store fails.
     pub fn witness(&self, space: SpaceId) -> Result<Witness<'_>, ReadFault> {
         Ok(Witness::new(self.store(), space, self.space(space)?.index))
     }
 
-    /// What is known of a document without building it; deleted ones included.
+    /// Returns a document's record without building it, even if it is deleted.
     ///
     /// # Errors
     /// [`ReadFault`].
@@ -116,27 +117,27 @@ impl Reader {
         Ok(document_record(name, &value)?)
     }
 
-    /// Drops built documents that nobody read since the last call, but for [`DOCUMENTS_SPARED_BYTES`] and, for a while,
-    /// large ones.
+    /// Evicts built documents not read since the last call, sparing [`DOCUMENTS_SPARED_BYTES`] and, for a while, large
+    /// documents.
     pub fn drop_idle(&self) {
         self.views.lock().unwrap_or_else(PoisonError::into_inner).drop_idle(DOCUMENTS_SPARED_BYTES);
         self.past.lock().unwrap_or_else(PoisonError::into_inner).drop_idle(0);
     }
 
-    /// Whether a document is in the cache or has a snapshot, so that reading it is quick. Asking does not keep it there.
+    /// Returns true if a document is cached or has a snapshot, so that reading it is fast. Does not count as a use.
     pub fn is_at_hand(&self, key: &DocumentKey) -> bool {
         self.views.lock().unwrap_or_else(PoisonError::into_inner).holds(key)
             || Source { store: self.store(), space: key.0, name: &key.1 }.has_snapshot() == Ok(true)
     }
 
-    /// How much is built, and what the budget has cost so far.
+    /// The caches' size and eviction statistics.
     pub fn built(&self) -> Built {
         let past = self.past.lock().unwrap_or_else(PoisonError::into_inner).built();
         self.views.lock().unwrap_or_else(PoisonError::into_inner).built().with(past)
     }
 
-    /// Documents of a space that have more objects than advised and are not deleted, as far as somebody read them:
-    /// by name, each with its objects. `others` are those known from elsewhere.
+    /// Returns a space's undeleted documents with more objects than advised, with their object counts. Covers documents
+    /// that have been read, merged with `others`.
     ///
     /// # Errors
     /// [`ReadFault`].
@@ -151,7 +152,7 @@ impl Reader {
             let known = large.entry(name.clone()).or_default();
             *known = (*known).max(*objects);
         }
-        // What cannot be looked up is no reason to say nothing of the others.
+        // A failed lookup drops only that document from the result.
         large.retain(|name, _| self.document(space, name).is_ok_and(|known| !known.deleted));
         Ok(large)
     }
@@ -194,8 +195,8 @@ impl Reader {
         Ok(page)
     }
 
-    /// Documents that changed after commit `since`, in the order of their last change: about `limit` of them,
-    /// since a page ends with a commit.
+    /// Documents that changed after commit `since`, in the order of their last change. A page never splits a commit, so
+    /// it may exceed `limit`.
     ///
     /// # Errors
     /// [`ReadFault`].
@@ -211,7 +212,7 @@ impl Reader {
             let (start, (commit, _)) = (last.clone(), changed_place(last)?);
             let end = index.changed_from(commit.saturating_add(1));
             let rest = KeyRange { start: Bound::Excluded(&start), end: Bound::Excluded(&end) };
-            // No more than one step wrote.
+            // Bounded by the writes of one step.
             rows.extend(self.store.rows(Table::Changed, rest, usize::MAX)?);
         }
         for (key, _) in rows {
@@ -227,8 +228,8 @@ impl Reader {
         Ok(page)
     }
 
-    /// The document that changed last before this commit and name, in the order of the last changes on
-    /// this node; the last of all without any. None at the beginning.
+    /// Returns the change feed entry before the given commit and name, or the last entry if `before` is `None`. Returns
+    /// `None` at the start of the feed.
     ///
     /// # Errors
     /// [`ReadFault`].
@@ -246,7 +247,7 @@ impl Reader {
         changed_place(&key).map(Some)
     }
 
-    /// How many actors changed a document, without building it.
+    /// Counts the actors that changed a document, without building it.
     ///
     /// # Errors
     /// [`ReadFault`].

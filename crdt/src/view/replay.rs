@@ -9,7 +9,7 @@ use crate::id::ChangeHash;
 use crate::limits::{APPLY_OPS_MAX, CHECK_BYTES_MAX};
 use crate::store::{StoreError, cache};
 
-/// Past this share of what a node builds at once, a replay trims whatever it had planned.
+/// Above this percentage of the build limits, a replay trims even before its planned trim point.
 const FULL_PERCENT: u64 = 90;
 
 pub(super) struct Replayed {
@@ -17,9 +17,9 @@ pub(super) struct Replayed {
     pub(super) poison: Vec<Poison>,
 }
 
-/// Why a replay did not finish.
+/// The reason a replay did not finish.
 pub(super) enum Stop {
-    /// A change, given with its operation counter, needs something that was trimmed.
+    /// The change at this operation counter needs data that was trimmed.
     Doubt(u64),
     /// A snapshot could not be made or read back, which is a defect of this program.
     Defect,
@@ -35,7 +35,7 @@ impl From<StoreError> for Stop {
 pub(super) struct Replay<'a> {
     pub(super) source: Source<'a>,
     pub(super) until: &'a Frontier,
-    /// Takes the snapshots made on the way.
+    /// Collects the snapshots made during the replay.
     pub(super) offer: &'a mut SnapshotOffer,
 }
 
@@ -44,7 +44,8 @@ impl Replay<'_> {
         self.run(Compactor::resume(base).ok_or(Stop::Defect)?, &base.floor().tips, 0)
     }
 
-    /// Replays the whole history. A change that names something trimmed is judged in another pass, which trims only later.
+    /// Replays the whole history. If a change refers to trimmed data, it is validated in another pass that starts
+    /// trimming later.
     pub(super) fn all(&mut self) -> Result<Replayed, Stop> {
         let mut trim_from = 0;
         loop {
@@ -95,7 +96,7 @@ impl Replay<'_> {
     }
 }
 
-/// Whether enough was added to what a snapshot kept to pay for another.
+/// Returns true if enough was added since the last snapshot to justify another.
 fn has_doubled(kept: &Held, working: &Held) -> bool {
     let added = working.without(kept);
     (added.changes >= 4 * cache::interval() || added.ops >= APPLY_OPS_MAX || added.bytes >= CHECK_BYTES_MAX)
@@ -103,7 +104,7 @@ fn has_doubled(kept: &Held, working: &Held) -> bool {
 }
 
 impl Source<'_> {
-    /// The keys of the usable snapshots whose value, conflicts or heads are not those of the history.
+    /// The keys of the usable snapshots whose value, conflicts or heads differ from the history's.
     pub(crate) fn wrong_snapshots(self) -> Result<Vec<Vec<u8>>, StoreError> {
         let shows = |snapshot: &Snapshot| {
             Document::restore(snapshot)

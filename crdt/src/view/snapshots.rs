@@ -1,4 +1,4 @@
-//! The stored snapshots of one document, and which ones are kept.
+//! A document's stored snapshots and their retention policy.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ const BYTES_MAX: usize = 16 * 1024 * 1024;
 #[derive(Debug)]
 pub struct SnapshotOffer {
     pub(crate) space: SpaceIndex,
-    /// By their number of changes.
+    /// Snapshot rows, keyed by their number of changes.
     rows: BTreeMap<u64, Row>,
     obsolete: Vec<Vec<u8>>,
 }
@@ -88,7 +88,7 @@ impl Source<'_> {
         Cache::Snapshot.key(self.space, self.name, &changes.to_be_bytes())
     }
 
-    /// The snapshots of fewer than so many changes, newest first.
+    /// The snapshots of fewer than `changes` changes, newest first.
     pub(super) fn snapshots_before(self, changes: u64) -> impl Iterator<Item = Result<Stored, StoreError>> {
         let [start, mut end] = [0, changes].map(|changes| self.snapshot_key(changes));
         std::iter::from_fn(move || {
@@ -106,7 +106,7 @@ impl Source<'_> {
         Ok(self.snapshots_before(u64::MAX).next().transpose()?.is_some())
     }
 
-    /// The newest usable snapshot that is wanted.
+    /// The newest usable snapshot that satisfies `is_wanted`.
     pub(super) fn snapshot(
         self,
         is_wanted: impl Fn(&Snapshot) -> bool,
@@ -129,7 +129,8 @@ impl Source<'_> {
     }
 }
 
-/// Which of the ascending snapshots to keep, so that going back any number of changes replays about twice as many.
+/// Selects the snapshots to keep from an ascending list, so that going back any number of changes replays about twice
+/// as many.
 fn thinned(stored: &[u64], now: u64) -> Vec<u64> {
     let (mut kept, mut newer) = (Vec::new(), now);
     for (rank, changes) in stored.iter().enumerate().rev() {

@@ -1,8 +1,8 @@
-//! Changes as their authors signed them.
+//! Reads stored changes with verified authorship.
 //!
-//! Promises: a [`SignedChange`] is made only when a signature of its author covers it, checked for this
-//! answer: that of its own delta, or that of the same actor's next change, which names it by hash.
-//! Nothing is taken from an index. Leaves out whether the author may write: admission decided that.
+//! Every [`SignedChange`] is covered by an author's signature that was checked during the query: either its own
+//! delta's, or that of the same actor's next change, which references it by hash. No index is trusted. Write permission
+//! is not checked again; admission did that.
 
 use std::collections::BTreeMap;
 
@@ -16,24 +16,24 @@ use crate::incarnation::{Incarnation, VerifiedIncarnation};
 use crate::store::tables::{DeltaRecord, SpaceIndex, record};
 use crate::store::{StoreError, StoreRead, Table};
 
-/// A change of a document, its author, and the delta by which it is signed.
+/// A change, its author, and the delta whose signature covers it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SignedChange {
     /// Its bytes.
     pub bytes: Vec<u8>,
-    /// What the bytes say of themselves.
+    /// Its parsed header.
     pub chunk: ChangeChunk,
-    /// Whose it is.
+    /// Its author.
     pub author: AuthorKey,
     /// Sequence number of the first change of its delta.
     pub delta_first: u64,
-    /// Sequence number of the last one, over which the author signed.
+    /// Sequence number of the delta's last change, which the author signed.
     pub delta_last: u64,
     /// The delta's signature.
     pub signature: Signature,
 }
 
-/// Finds changes in the store of one space, and checks who signed them.
+/// Looks up stored changes in one space and verifies their signatures.
 pub struct Witness<'a> {
     store: &'a dyn StoreRead,
     space: SpaceId,
@@ -42,7 +42,7 @@ pub struct Witness<'a> {
     checked: u64,
 }
 
-/// The delta looked at last.
+/// The most recently read delta.
 struct Open {
     actor: Actor,
     first_seq: u64,
@@ -50,17 +50,17 @@ struct Open {
     verified: bool,
 }
 
-/// Whether something that was checked names a change.
+/// The state of a change's authentication.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Proof {
-    /// Its actor's next change does, by hash.
+    /// Its actor's next change is verified and references it by hash.
     NamedByNext,
-    /// Nothing yet: its own delta must be checked.
+    /// Not yet authenticated: its own delta must be verified.
     Wanted,
 }
 
 impl<'a> Witness<'a> {
-    /// Of the changes in a space of the store.
+    /// Creates a verifier for one space of the store.
     pub fn new(store: &'a dyn StoreRead, space: SpaceId, index: SpaceIndex) -> Self {
         Self { store, space, index, incarnations: BTreeMap::new(), checked: 0 }
     }
@@ -70,10 +70,10 @@ impl<'a> Witness<'a> {
         self.checked
     }
 
-    /// Whose actor it is, by a certificate that the author signed.
+    /// Returns the actor's author, from its verified certificate.
     ///
     /// # Errors
-    /// [`StoreError`], also when the certificate is missing or not signed.
+    /// [`StoreError`], also if the certificate is missing or its signature is invalid.
     pub fn author(&mut self, actor: Actor) -> Result<AuthorKey, StoreError> {
         self.incarnation(actor).map(VerifiedIncarnation::author)
     }
@@ -92,14 +92,14 @@ impl<'a> Witness<'a> {
             }
             self.incarnations.insert(actor, verified);
         }
-        // Put there above, unless it was there.
+        // Inserted above if it was missing.
         self.incarnations.get(&actor).ok_or_else(|| StoreError::Corrupt("an incarnation is missing".into()))
     }
 
-    /// These changes of a document as they are signed, by hash. Each comes with its bytes, up to a MiB.
+    /// Returns these changes, verified and keyed by hash. Each includes its bytes, up to 1 MiB.
     ///
     /// # Errors
-    /// [`StoreError`], also when one of them is missing, damaged or not signed.
+    /// [`StoreError`], also if a change is missing, damaged or not validly signed.
     pub fn signed(
         &mut self,
         document: &DocumentName,
@@ -110,10 +110,10 @@ impl<'a> Witness<'a> {
         Ok(found)
     }
 
-    /// Who signed these changes of a document, by hash. However long they are, one is held at a time.
+    /// Returns the verified authors of these changes, keyed by hash. Only one change is in memory at a time.
     ///
     /// # Errors
-    /// As of [`Witness::signed`].
+    /// As for [`Witness::signed`].
     pub fn authors(
         &mut self,
         document: &DocumentName,
@@ -131,7 +131,7 @@ impl<'a> Witness<'a> {
         take: &mut dyn FnMut(SignedChange),
     ) -> Result<(), StoreError> {
         let mut wanted: Vec<PastChange> = changes.into_iter().collect();
-        // Of each actor the last one first: what follows is then mostly named by what was checked.
+        // Newest first for each actor, so that most changes are referenced by one that is already verified.
         wanted.sort_unstable_by_key(|change| (change.actor, std::cmp::Reverse(change.seq)));
         wanted.dedup();
         let mut open: Option<Open> = None;

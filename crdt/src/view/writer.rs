@@ -1,4 +1,4 @@
-//! A document as this node writes it.
+//! The writer's in-memory view of a document.
 
 use super::{BuiltView, Effort, Refreshed};
 use crate::document::{Commit, Deletion, Edit, EditError, Edited, Extent, PlainDocument, Poison};
@@ -7,10 +7,10 @@ use crate::id::{Actor, ChangeHash, DocumentName};
 use crate::store::tables::SpaceIndex;
 use crate::store::{StoreError, StoreRead};
 
-/// Plain as long as that is enough. What turned out to take the whole document stays built, so that its history is
-/// gone through once more at most, however edits and others' changes alternate.
+/// The writer's view of a document. It uses the fast path as long as possible. Once it needs the built document it
+/// stays built, so history is read at most once more, however local edits and remote changes alternate.
 pub enum WriterView {
-    /// Edited without automerge.
+    /// The fast path: edited without Automerge.
     Plain(Box<PlainDocument>),
     /// Built from history.
     Built(Box<BuiltView>),
@@ -23,22 +23,22 @@ impl Default for WriterView {
 }
 
 impl WriterView {
-    /// Of an empty history.
+    /// A fast-path view of an empty history.
     pub fn new() -> Self {
         Self::Plain(Box::default())
     }
 
-    /// Of an empty history, to be built and to stay so.
+    /// A view of an empty history that never uses the fast path.
     pub fn to_build() -> Self {
         Self::Built(Box::new(BuiltView::empty()))
     }
 
-    /// Whether what it holds will be read from the store anew: changes that are not in there would be missed.
+    /// Returns true if the next refresh rebuilds from the store, and so would miss changes that are not stored yet.
     pub fn starts_anew(&self) -> bool {
         matches!(self, Self::Plain(plain) if plain.changes() > 0)
     }
 
-    /// Takes in what the store has gained, as [`BuiltView::refresh`] does.
+    /// Applies new changes from the store, as [`BuiltView::refresh`] does.
     ///
     /// # Errors
     /// [`StoreError`] of the store.
@@ -63,7 +63,7 @@ impl WriterView {
         self.refresh_with(|view| view.refresh_recent(source, effort))
     }
 
-    /// Of the snapshot that it was built from.
+    /// Extent of the snapshot that it was built from.
     pub(crate) fn extent(&self) -> Extent {
         match self {
             Self::Plain(plain) => plain.extent(),
@@ -103,10 +103,10 @@ impl WriterView {
         Ok(refreshed)
     }
 
-    /// Makes an edit; none when the document must be built for it.
+    /// Applies an edit. Returns `None` if the document must be built first.
     ///
     /// # Errors
-    /// [`EditError`] when it cannot be made.
+    /// [`EditError`] if the edit cannot be applied.
     pub fn edit(&mut self, commit: Commit<'_>, edit: &Edit) -> Result<Option<Edited>, EditError> {
         self.edit_with(commit, edit, Deletion::Clear)
     }
@@ -123,7 +123,7 @@ impl WriterView {
         }
     }
 
-    /// Notes that this node's own change `seq` is in the document already.
+    /// Records that the document already contains this node's own change `seq`.
     pub fn wrote(&mut self, actor: Actor, seq: u64) {
         if let Self::Built(view) = self {
             view.wrote(actor, seq);

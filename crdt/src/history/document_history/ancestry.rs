@@ -1,4 +1,4 @@
-//! Walks over a document's history, for deciding which changes count.
+//! Traversals of a document's history, used to decide which changes are in the view.
 
 use std::collections::{BTreeMap, BTreeSet};
 

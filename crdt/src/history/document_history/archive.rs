@@ -1,7 +1,7 @@
 //! Keeps only the recent changes of a long history in memory, and finds older ones in the store on demand.
 //!
-//! Before a partial history is asked about a change, that change must be recalled; the answer is then the one the whole
-//! history would give. Before it excludes changes, it must be extended to a floor below them.
+//! Call `recall` for a change before querying a partial history about it; the result then matches the whole history's.
+//! Before excluding changes, extend the history to a floor below them.
 
 mod search;
 
@@ -30,7 +30,7 @@ const MISSED_MAX: usize = 64;
 pub(crate) struct Summary {
     #[n(0)]
     tips: Vec<(ChangeHash, Node)>,
-    /// Empty if changes were excluded. Of the totals only changes, bytes and operations are then right.
+    /// Empty if any change is excluded. In that case only the `changes`, `bytes` and `ops` totals are valid.
     #[n(1)]
     heads: Vec<ChangeHash>,
     #[n(2)]
@@ -45,7 +45,7 @@ impl Summary {
         Ok(source.store.value(Table::Meta, &key)?.and_then(|value| cache::open(&key, &value)))
     }
 
-    /// Visits those of a space.
+    /// Visits every summary of a space.
     pub(crate) fn each(
         store: &dyn StoreRead,
         space: SpaceIndex,
@@ -81,18 +81,18 @@ fn run_key(space: SpaceIndex, name: &DocumentName, actor: Actor, first_seq: u64)
     Cache::Hashes.key(space, name, &[actor.0.as_slice(), &first_seq.to_be_bytes()].concat())
 }
 
-/// The stored beginnings of these hashes, in order.
+/// The stored prefixes of these hashes, in order.
 fn prefixes(hashes: &BTreeSet<ChangeHash>) -> Vec<u32> {
     hashes.iter().filter_map(|hash| hash.0.first_chunk().copied()).map(u32::from_be_bytes).collect()
 }
 
-/// What the cache holds of a history.
+/// The cached part of a history.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Archive {
     /// Each actor's last archived sequence number.
     seqs: BTreeMap<Actor, u64>,
     changes: u64,
-    /// Whether the stored rows are this history's.
+    /// True if the stored rows belong to this history.
     is_stored: bool,
     unsaved: BTreeMap<Vec<u8>, Vec<u8>>,
     missed: BTreeSet<ChangeHash>,
@@ -101,7 +101,7 @@ pub(super) struct Archive {
 }
 
 impl DocumentHistory {
-    /// The history as it was last saved, and whether it knows its heads.
+    /// Restores the history as last saved. The flag is true if its heads are known.
     pub(in crate::history) fn saved(Summary { tips, heads, held, growth }: Summary) -> (Self, bool) {
         let seqs = tips.iter().map(|(_, tip)| (tip.actor, tip.seq)).collect();
         let mut history = Self {
@@ -123,7 +123,7 @@ impl DocumentHistory {
         tips.map(|(actor, (seq, hash))| (actor, FrontierRecord { seq, hash })).collect()
     }
 
-    /// Takes in the stored changes up to `tips`. Returns whether each actor's hash chain leads there.
+    /// Inserts the stored changes up to `tips`. Returns true if each actor's hash chain reaches its tip.
     pub(in crate::history) fn catch_up(
         &mut self,
         source: Source<'_>,
@@ -168,7 +168,7 @@ impl DocumentHistory {
         self.floor.as_deref()
     }
 
-    /// Saves the history if that is due, and drops its old changes. All of them must be in the transaction.
+    /// Saves the history if a save is due, and evicts its old changes. All its changes must be in the transaction.
     pub(crate) fn save(
         &mut self,
         transaction: &mut Transaction<'_>,
@@ -193,7 +193,8 @@ impl DocumentHistory {
         Ok(())
     }
 
-    /// A save takes time for each actor, so it is rarer where there are thousands. Loading the rest must stay quick.
+    /// The cost of a save grows with the number of actors, so thousands of actors lengthen the interval. The cap keeps
+    /// loading the unsaved changes fast.
     fn save_interval(&self) -> u64 {
         (self.archive.seqs.len() as u64 / 4).clamp(cache::interval(), 4 * cache::interval())
     }
@@ -233,8 +234,9 @@ impl DocumentHistory {
         self.archive.absent.clear();
     }
 
-    /// Whether each of these hashes is in memory or was asked for before. A peer that asks for an unknown one is nearly
-    /// always ahead of its gossip, so only a repeated question is worth a search.
+    /// Returns true if all these hashes are in memory, or the first missing one was requested before. A request for an
+    /// unknown hash has nearly always overtaken the gossip that carries the change, so only a repeated request
+    /// justifies a search.
     pub(crate) fn missed_before(&mut self, hashes: &[ChangeHash]) -> bool {
         let first = hashes.iter().find(|hash| !self.contains(hash));
         let is_repeated = first.is_none_or(|hash| self.archive.missed.contains(hash));
@@ -299,12 +301,12 @@ impl DocumentHistory {
         Ok(true)
     }
 
-    /// Whether a change certainly depends on one that has not arrived.
+    /// Returns true if the change certainly depends on one that has not arrived.
     fn is_early(&self, chunk: &ChangeChunk) -> bool {
         chunk.seq > self.tip(chunk.actor).map_or(0, |(seq, _)| seq) + 1 || chunk.start_op > self.max_op + 1
     }
 
-    /// Returns whether all of these changes could be read.
+    /// Loads these changes into memory. Returns true if all could be read.
     fn fetch(&mut self, source: Source<'_>, places: Vec<(Actor, u64)>) -> Result<bool, StoreError> {
         for (actor, seq) in places {
             if !self.by_actor.contains_key(&(actor, seq)) {

@@ -1,4 +1,4 @@
-//! Keys of the tables, made and taken apart.
+//! Encoding and decoding of table keys.
 
 use minicbor::{Decode, Encode};
 
@@ -17,7 +17,7 @@ impl SpaceIndex {
         key
     }
 
-    /// Key of a document's row in `Table::Documents`; of all documents with a name prefix, if cut short.
+    /// Key of a document's row in `Table::Documents`. A name prefix gives the key prefix of all matching documents.
     pub fn document(self, name: &str) -> Vec<u8> {
         self.key(&[name.as_bytes()])
     }
@@ -33,8 +33,8 @@ impl SpaceIndex {
         self.key(&[name.as_str().as_bytes(), &[0], &actor.0])
     }
 
-    /// Key in `Table::Deltas`, and in `Table::Forks`. The number stands behind its length in bytes, without
-    /// zero bytes before it: so short ones are short, and all sort as numbers.
+    /// Key in `Table::Deltas` and `Table::Forks`. The sequence number is length-prefixed and has no leading zero bytes,
+    /// so small numbers are short and keys sort numerically.
     pub fn delta(self, name: &DocumentName, actor: Actor, first_seq: u64) -> Vec<u8> {
         let zeros = first_seq.leading_zeros() / u8::BITS;
         let number = &first_seq.to_be_bytes()[zeros as usize..];
@@ -66,7 +66,7 @@ impl SpaceIndex {
         self.key(&[&commit.to_be_bytes(), name.as_str().as_bytes()])
     }
 
-    /// Where the keys in `Table::Changed` of this commit begin.
+    /// Prefix of this commit's keys in `Table::Changed`.
     pub fn changed_from(self, commit: u64) -> Vec<u8> {
         self.key(&[&commit.to_be_bytes()])
     }
@@ -84,7 +84,7 @@ pub fn frontier_key(key: &[u8]) -> Option<(DocumentName, Actor)> {
     Some((DocumentName::new(name).ok()?, Actor(*actor)))
 }
 
-/// Parts a key that holds a document's name before a zero byte into that name and what follows the byte.
+/// Splits a key with a zero-terminated document name into the name and the bytes after the terminator.
 pub fn named_key(key: &[u8]) -> Option<(&str, &[u8])> {
     let key = key.get(4..)?;
     // A name holds no zero byte, so the first one ends it.

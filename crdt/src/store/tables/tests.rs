@@ -60,7 +60,7 @@ fn bound(key: &[u8], kind: u64) -> Bound<&[u8]> {
 
 #[test]
 fn a_transaction_reads_as_if_it_were_committed() {
-    // A few short keys, so that writes and removals meet what is stored; draws by SplitMix64.
+    // A few short keys, so that writes and removals hit stored rows. The generator is SplitMix64.
     let mut state = 1_u64;
     let mut draw = |bound: u64| {
         state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -118,7 +118,7 @@ fn a_walk_visits_every_row_of_a_prefix_across_pages() {
     assert_eq!(seen, 3_000);
 }
 
-/// Notes the most rows that were asked for at once.
+/// Records the largest row limit requested.
 struct Watched {
     memory: MemoryStore,
     most: AtomicUsize,

@@ -8,7 +8,8 @@ use crate::store::{StoreError, StoreRead, Table};
 use crate::view::Size;
 
 impl DocumentCheck<'_> {
-    /// None unless the history is long and sound. Telling what is wrong takes all of it in memory.
+    /// Streaming check; `None` unless the history is long and sound. Diagnosing damage needs the whole history in
+    /// memory.
     pub(super) fn stream(
         mut self,
         store: &dyn StoreRead,
@@ -61,12 +62,12 @@ impl DocumentCheck<'_> {
         Ok(Some(self.done))
     }
 
-    /// A stale row is no damage: whether one fits the history is checked whenever it is used.
+    /// Checks the cache rows. A stale row is not damage, because every use checks it against history.
     pub(super) fn caches(&mut self, store: &dyn StoreRead) -> Result<(), StoreError> {
         if !(Size { changes: self.history.changes(), bytes: self.history.change_bytes() }).is_long() {
             return Ok(());
         }
-        // A damaged history is no measure.
+        // Snapshots can only be compared with an undamaged history.
         if self.done.wrong.findings.is_empty() {
             for key in (Source { store, space: self.space.index, name: &self.name }).wrong_snapshots()? {
                 self.found("cache", "a cached snapshot differs from history; it will be rebuilt");

@@ -8,16 +8,16 @@ use crate::store::{StoreError, cache};
 use crate::view::SnapshotOffer;
 use crate::view::replay::{Replay, Replayed, Stop};
 
-/// So many bytes in at least so many changes are worth a snapshot, too.
+/// A history with this many bytes, in at least `LONG_CHANGES_MIN` changes, also gets snapshots.
 const LONG_BYTES: u64 = 512 * 1024;
 const LONG_CHANGES_MIN: u64 = 8;
 /// Largest snapshot that is restored with [`Effort::Brief`].
 const BRIEF_SNAPSHOT_BYTES: usize = 256 * 1024;
 
-/// How long a refresh may take.
+/// The time budget of a refresh.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Effort {
-    /// It may only add changes to what is built.
+    /// Only add changes to the document already built.
     CatchUp,
     /// Tens of milliseconds: on the replica's thread.
     Brief,
@@ -32,17 +32,17 @@ pub(crate) struct Size {
 }
 
 impl Size {
-    /// Whether snapshots are used.
+    /// Returns true if a history of this size uses snapshots.
     pub(crate) fn is_long(self) -> bool {
         self.changes >= cache::interval() || (self.changes >= LONG_CHANGES_MIN && self.bytes >= LONG_BYTES)
     }
 
-    /// Whether reading this much takes too long for the replica's thread.
+    /// Returns true if reading this much takes too long for the replica's thread.
     pub(crate) fn is_slow(self) -> bool {
         self.changes > 8 * cache::interval() || self.bytes > CHECK_BYTES_MAX
     }
 
-    /// Whether another snapshot is due. A large one is renewed less often, which bounds the work for each change.
+    /// Returns true if another snapshot is due. A large one is renewed less often, which bounds the work per change.
     pub(crate) fn outgrows(self, extent: Extent) -> bool {
         let tail = self.after(extent);
         tail.is_long() && tail.bytes >= extent.kept_bytes
@@ -56,14 +56,14 @@ impl Size {
     }
 }
 
-/// What a refresh found besides the document.
+/// The by-products of a refresh.
 #[derive(Default)]
 pub(crate) struct Refreshed {
     pub(crate) poison: Vec<Poison>,
     pub(crate) offer: Option<SnapshotOffer>,
 }
 
-/// The history that a view is to show.
+/// The target history of a refresh.
 struct Goal<'a> {
     source: Source<'a>,
     frontier: Frontier,
@@ -88,7 +88,7 @@ impl<'a> Goal<'a> {
 }
 
 impl BuiltView {
-    /// Empty, and to reach back further than a snapshot of so many changes, if a node can hold that much.
+    /// An empty view that will build from a snapshot of fewer than `changes` changes, if that fits the node's limits.
     pub(crate) fn before(changes: u64) -> Self {
         Self { before: Some(changes), ..Self::empty() }
     }
@@ -103,14 +103,15 @@ impl BuiltView {
         self.document.extent().changes
     }
 
-    /// As [`BuiltView::refresh`], but with snapshots. All own changes must be stored. None if it takes more effort.
+    /// Like [`BuiltView::refresh`], but uses snapshots. All local changes must be stored. `None` if `effort` is not
+    /// enough.
     pub(crate) fn refresh_recent(
         &mut self,
         source: Source<'_>,
         effort: Effort,
     ) -> Result<Option<Refreshed>, StoreError> {
         let (goal, before) = (Goal::new(source, source.shown_frontier()?, effort)?, self.before);
-        // A failure leaves refusals behind, which are no verdicts.
+        // Take the view out, because a failed catch-up leaves rejections in it that are not final.
         let mut view = std::mem::replace(self, Self { before, ..Self::empty() });
         let is_current =
             before.is_some() || effort == Effort::CatchUp || !goal.size.outgrows(view.document.extent());
@@ -140,7 +141,7 @@ impl BuiltView {
             .filter(|document| document.tips() == goal.frontier))
     }
 
-    /// Replays from the newest snapshot that all later changes fit on.
+    /// Replays from the newest snapshot to which all later changes can be applied.
     fn rebuild(goal: &Goal<'_>) -> Result<Option<(Self, Refreshed)>, StoreError> {
         let (source, mut offer) = (goal.source, SnapshotOffer::new(goal.source.space));
         let mut candidates = source.snapshots_before(u64::MAX);
@@ -176,7 +177,7 @@ impl BuiltView {
             }
             match stored {
                 Some(stored) => offer.discard(stored),
-                // Only the whole history finds a change on which automerge fails.
+                // Only a build of the whole history identifies a change on which Automerge fails.
                 None => {
                     let failed = || {
                         StoreError::Corrupt(format!(
@@ -190,7 +191,8 @@ impl BuiltView {
         }
     }
 
-    /// Builds from a snapshot of fewer than so many changes without trimming. Where that is too much, builds the present.
+    /// Builds from a snapshot of fewer than `changes` changes, without trimming. If that exceeds the limits, builds the
+    /// current state instead.
     fn reach_back(goal: &Goal<'_>, changes: u64) -> Result<Option<(Self, Refreshed)>, StoreError> {
         let source = goal.source;
         let newest = source.snapshot(|_| true)?.map(|snapshot| snapshot.held).unwrap_or_default();
@@ -214,7 +216,8 @@ impl BuiltView {
         whole.map_or_else(|| Self::rebuild(goal), |whole| Ok(Some(whole)))
     }
 
-    /// None if it does not fit. That is no verdict, since the live size may.
+    /// Builds the whole history; `None` if it exceeds the limits. That quarantines nothing, because the live size may
+    /// still fit.
     fn whole(source: Source<'_>) -> Result<Option<(Self, Refreshed)>, StoreError> {
         let mut view = Self::empty();
         let poison = view.refresh(source.store, source.space, source.name)?;
@@ -227,7 +230,7 @@ impl BuiltView {
         Some(Self { document: Document::restore(snapshot)?, known, ..Self::empty() })
     }
 
-    /// Returns whether it now holds exactly the shown history, all of it valid.
+    /// Applies new changes. Returns true if the view then holds exactly the visible history, all of it valid.
     fn catch_up(&mut self, goal: &Goal<'_>) -> Result<bool, StoreError> {
         let (Source { store, space, name }, held) = (goal.source, self.document.held());
         let reached = Extent { changes: held.changes, bytes: held.bytes, kept_bytes: 0 };

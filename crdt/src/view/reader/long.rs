@@ -1,4 +1,4 @@
-//! Long histories: how fast they grow, how near they are to a limit, and their export.
+//! Growth, limit usage and export of long histories.
 
 use super::{ReadFault, Reader};
 use crate::document::{Poison, fits, live_percent_used, percent_used};
@@ -18,9 +18,9 @@ pub struct LongDocument {
     pub name: DocumentName,
     /// Bytes of its changes.
     pub bytes: u64,
-    /// Recent growth of that figure.
+    /// Recent growth of `bytes`.
     pub bytes_per_day: u64,
-    /// How much of its nearest limit it has used, at most.
+    /// Upper bound on the percentage used of its nearest limit.
     pub percent_used: u64,
 }
 
@@ -32,7 +32,7 @@ pub struct ExportedHistory {
     pub bytes: Option<Vec<u8>>,
     /// Its heads.
     pub heads: Vec<ChangeHash>,
-    /// Whether the document is deleted.
+    /// True if the document is deleted.
     pub deleted: bool,
 }
 

@@ -12,8 +12,8 @@ use crate::store::{StoreError, Table, cache};
 use crate::view::BuiltView;
 
 impl Reader {
-    /// Some of the shown changes whose hashes begin with these lower-case hex digits. None for a short history or a
-    /// damaged cache: use [`Reader::recent`] then.
+    /// Returns a bounded number of visible changes whose hashes begin with these lower-case hex digits. `None` for a
+    /// short history or a damaged cache: use [`Reader::recent`] then.
     ///
     /// # Errors
     /// [`ReadFault`].
@@ -27,7 +27,7 @@ impl Reader {
         Ok(source.find(digits)?.map(|found| found.iter().map(|chunk| chunk.hash).collect()))
     }
 
-    /// The document as it was at these heads. None where [`Reader::recent`] must answer.
+    /// The document as it was at these heads. `None` if the caller must use [`Reader::recent`] instead.
     ///
     /// # Errors
     /// [`ReadFault`].
@@ -110,7 +110,7 @@ impl Reader {
     }
 }
 
-/// `until` also has changes that are concurrent with the heads, which the first replay tells apart.
+/// Builds the version at `heads`. `until` may include changes concurrent with them, which a first replay identifies.
 fn version_within(
     source: Source<'_>,
     until: Frontier,

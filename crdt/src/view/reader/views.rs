@@ -11,28 +11,28 @@ use crate::store::Table;
 use crate::store::tables::DocumentRecord;
 use crate::view::{BuiltView, Effort, Refreshed, Size, SnapshotOffer, ViewCache};
 
-/// Times a view is brought up to date for one read while a writer keeps adding; after that the view
-/// is a little ahead of its record, or behind.
+/// Most refreshes of a view for one read while a writer keeps adding changes. After that the view may be slightly ahead
+/// of or behind its record.
 const VIEW_PASSES_MAX: usize = 4;
-/// Snapshots that wait for the replica. While so many do, others are dropped.
+/// Most snapshots queued for the replica. Further ones are dropped.
 const OFFERS_MAX: usize = 16;
 
-/// How far back a view must reach.
+/// The extent of history that a view must cover.
 #[derive(Clone, Copy, PartialEq)]
 enum Reach {
     Present,
-    /// Further than a snapshot of so many changes.
+    /// Further back than a snapshot of this many changes.
     Before(u64),
 }
 
-/// A build that panicked is contained in the document, so a poisoned lock holds something usable.
+/// Build panics are caught inside the document, so the data behind a poisoned lock is still usable.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Reader {
-    /// Builds the document with its whole history if need be, brings it up to date, and looks at it. The second value
-    /// holds the changes that building it could not apply: the caller reports them to the replica. A history past
+    /// Builds or updates the document with its whole history, and calls `look` on it. Also returns the changes that
+    /// could not be applied, which the caller reports to the replica. A history beyond
     /// [`crate::limits::DOCUMENT_OPS_MAX`] starts from a snapshot.
     ///
     /// # Errors
@@ -46,8 +46,8 @@ impl Reader {
         self.look(space, name, Reach::Before(0), look)
     }
 
-    /// As [`Reader::view`], but a long history starts from its newest snapshot (see
-    /// [`crate::document::Document::trimmed_until`]). While the answer does not suffice, it goes further back.
+    /// Like [`Reader::view`], but a long history starts from its newest snapshot (see
+    /// [`crate::document::Document::trimmed_until`]). Retries with older snapshots until `suffices` accepts the result.
     ///
     /// # Errors
     /// [`ReadFault`].
@@ -126,7 +126,7 @@ impl Reader {
         }
         drop(view);
         let mut views = lock(views);
-        // Others may have had it dropped while it was built.
+        // Other readers may have evicted it during the build.
         views.insert(key, shared, bytes);
         views.trim();
         Ok((seen, poison))

@@ -1,4 +1,4 @@
-//! Finds old changes by the beginnings of their hashes.
+//! Finds archived changes by hash prefix.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,13 +11,13 @@ use crate::store::cache::{self, Cache};
 use crate::store::tables::walk_prefix;
 use crate::store::{KeyRange, StoreError, Table};
 
-/// Changes that one search returns.
+/// Most changes that one search returns.
 const FOUND_MAX: usize = 8;
-/// Actors whose last rows are searched before all rows are.
+/// Number of actors whose last rows are searched before falling back to a full scan.
 const RECENT_ACTORS_MAX: usize = 128;
 
 impl Source<'_> {
-    /// Shown changes whose hashes begin with these hex digits. None if the cache is incomplete.
+    /// Finds changes in the view whose hashes begin with these hex digits. `None` if the cache is incomplete.
     pub(crate) fn find(self, digits: &str) -> Result<Option<Vec<ChangeChunk>>, StoreError> {
         let [Ok(first), Ok(last)] =
             [format!("{digits:0<64}"), format!("{digits:f<64}")].map(|bound| bound.parse::<ChangeHash>())
@@ -58,7 +58,7 @@ impl Run<'_> {
 }
 
 impl DocumentHistory {
-    /// Searches the last stored row of each actor that wrote lately.
+    /// Searches the last stored row of each actor that wrote recently.
     pub(super) fn find_recent(
         &self,
         source: Source<'_>,
