@@ -259,11 +259,13 @@ impl WriteBatch {
     }
 
     /// Marks the batch as freeing space, so that a full store may use its reserve to commit it.
+    #[doc(alias = "free_space")]
     pub fn make_room(&mut self) {
         self.makes_room = true;
     }
 
     /// Returns true if the batch is marked as freeing space.
+    #[doc(alias = "frees_space")]
     pub fn makes_room(&self) -> bool {
         self.makes_room
     }

@@ -132,6 +132,7 @@ pub struct Aside {
 }
 
 /// A repair of one damaged part of the store. Save the `aside` rows elsewhere, then commit the batch atomically.
+#[doc(alias = "repair")]
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Mend {
     /// The writes that make the repair.
@@ -152,6 +153,7 @@ impl Mend {
 }
 
 /// One damaged part of the store, with its repair.
+#[doc(alias = "damage")]
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Wrong {
     /// The damaged document, which is repaired as a unit. If `None`, the rows are independent of each other.
@@ -174,6 +176,7 @@ impl Wrong {
 
 /// Repair callback, called for each repairable part. The findings and losses that it leaves in its argument are
 /// reported.
+#[doc(alias = "repair")]
 pub type Mending<'m> = &'m mut dyn FnMut(&mut Wrong) -> Result<(), StoreError>;
 
 /// Repairs a store that has no other writer. `mend` must commit, and `store` must show those commits. Returns the first

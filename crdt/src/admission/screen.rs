@@ -34,6 +34,7 @@ impl DeltaRefused {
 ///
 /// # Errors
 /// [`DeltaRefused`].
+#[doc(alias = "validate")]
 pub fn screen_delta(delta: Delta, incarnation: &VerifiedIncarnation) -> Result<VerifiedDelta, DeltaRefused> {
     let verified = VerifiedDelta::verify(delta, incarnation)?;
     for (chunk, bytes) in verified.changes() {
@@ -62,6 +63,7 @@ pub(crate) fn screen_stored_delta(
 ///
 /// # Errors
 /// [`DeltaRefused::Codec`].
+#[doc(alias = "decode")]
 pub fn screen_encoded_delta(bytes: &[u8]) -> Result<Delta, DeltaRefused> {
     Ok(codec::decode(bytes, "delta")?)
 }

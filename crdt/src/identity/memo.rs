@@ -24,6 +24,7 @@ thread_local! {
 
 /// Runs `work` with the signature cache enabled on this thread, so that each valid signature is checked once. Nested
 /// calls share the outer cache.
+#[doc(alias = "cache")]
 pub fn remembering<T>(work: impl FnOnce() -> T) -> T {
     /// Drops the cache, even if `work` panics.
     struct Forget;

@@ -33,6 +33,7 @@ pub enum Damage {
 }
 
 /// The result of a repair request to the replica.
+#[doc(alias = "repaired")]
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Mended {
     /// The faults that were repaired.
@@ -64,6 +65,7 @@ impl Aside {
 }
 
 /// Callback that asks the replica for a repair, given the digests of the rows already saved.
+#[doc(alias = "repair")]
 pub type AskToMend<'r> = dyn FnMut(Damage, BTreeSet<AsideDigest>) -> Result<Mended, StoreError> + 'r;
 
 /// The callbacks that online repair needs from the replica's driver.

@@ -6,6 +6,7 @@ use super::DocumentKey;
 use crate::limits::DROPPED_REMEMBERED_MAX;
 
 /// Cache statistics: size, evictions and rebuilds.
+#[doc(alias = "stats")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Built {
     /// Estimated memory, in bytes.

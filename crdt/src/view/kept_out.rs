@@ -29,6 +29,7 @@ const HELD_BACK_TOLD_MAX: usize = 64;
 const FORK_ROWS_MAX: usize = 16;
 
 /// A quarantined change.
+#[doc(alias = "quarantined")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KeptOut {
     /// Its hash.
@@ -48,6 +49,7 @@ pub struct KeptOut {
 }
 
 /// The authorship of a quarantined change.
+#[doc(alias = "quarantined")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct KeptOutWriter {
     /// The author.
@@ -61,6 +63,7 @@ pub struct KeptOutWriter {
 }
 
 /// The quarantined changes of one document.
+#[doc(alias = "quarantined")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KeptOutDocument {
     /// The document.
@@ -90,6 +93,7 @@ pub type ForkPlace = (DocumentName, Actor, u64);
 
 /// Quarantine and fork counts of a space. Counting stops at [`KeptOutCounts::MOST`] changes and
 /// [`KeptOutCounts::FORKS_MOST`] forks, so the true numbers may be higher.
+#[doc(alias = "quarantined")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct KeptOutCounts {
     /// Changes in quarantine, except those that a removal or a fork put there.
@@ -112,6 +116,7 @@ impl Reader {
     ///
     /// # Errors
     /// [`ReadFault`].
+    #[doc(alias = "quarantined")]
     pub fn kept_out_counts(&self, space: SpaceId) -> Result<KeptOutCounts, ReadFault> {
         let all = self.space(space)?.index.all();
         let end = after_prefix(&all);
@@ -137,6 +142,7 @@ impl Reader {
     ///
     /// # Errors
     /// [`ReadFault`], also if its history cannot be read.
+    #[doc(alias = "quarantined")]
     pub fn kept_out(
         &self,
         space: SpaceId,

@@ -34,6 +34,7 @@ impl WriterView {
     }
 
     /// Returns true if the next refresh rebuilds from the store, and so would miss changes that are not stored yet.
+    #[doc(alias = "rebuilds")]
     pub fn starts_anew(&self) -> bool {
         matches!(self, Self::Plain(plain) if plain.changes() > 0)
     }
