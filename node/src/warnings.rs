@@ -1,8 +1,7 @@
-//! What of a node an operator should look at: judged from what the node knows of itself, its members and
-//! its store, and told in the words of the API's table.
+//! Evaluates warnings from the state of the node, its members and its store.
 //!
-//! Promises: what is given is sorted by importance, and each names the figures it was judged by. Leaves
-//! out how those were found out.
+//! The kinds come from the API's table. Warnings are sorted by urgency, and each includes the measurements that
+//! triggered it. The caller collects the state.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,44 +27,44 @@ use starling_crdt::{
     view::{Built, KeptOutCounts},
 };
 
-/// Room on the store's file system below which `status` warns, in bytes. A busy node writes a few
-/// hundred megabytes in a day.
+/// Free bytes on the store's file system below which `status` warns. A busy node writes a few hundred megabytes a day.
 pub(crate) const ROOM_LOW_BYTES: u64 = 256 * 1024 * 1024;
 
-/// Room below which a commit may fail: redb writes to new pages before it frees old ones.
+/// Free bytes below which a commit may fail: redb writes to new pages before it frees old ones.
 pub(crate) const ROOM_OUT_BYTES: u64 = 4 * 1024 * 1024;
 
-/// How long something that was over in a moment is warned of: a fault of the store, a bound that was reached.
+/// Time for which a one-off event, such as a store fault or a reached limit, keeps its warning active.
 pub(crate) const TOLD_FOR: Duration = Duration::from_secs(10 * 60);
 
-/// How old a member's word must be before this node counts as behind it: by then gossip or the first repair
-/// has brought what is on its way. Too short and every burst of writes warns.
+/// Minimum age of a member's heartbeat before this node counts as behind it. By then gossip or the first sync has
+/// delivered the changes in transit. If too short, every burst of writes raises a warning.
 const BEHIND_AFTER: Duration = Duration::from_secs(10);
 
-/// How far clocks may be apart. A beacon that repair brought is some seconds old and looks like that much.
+/// Maximum tolerated clock offset. A heartbeat delivered by anti-entropy is a few seconds old, and its age appears as
+/// offset.
 const CLOCK_OFFSET_MAX_MS: u64 = starling_crdt::entry::CLOCK_SKEW_MAX.as_millis() as u64;
 
 /// 1 January 2020. A host without a clock battery starts earlier than this, usually in 1970.
 const PLAUSIBLE_TIME_MIN: WallTime = WallTime(1_577_836_800_000);
 
-/// How long a member is away before it is warned of: most are back by then.
+/// Time a member must be away before a warning is raised. Most return sooner.
 const AWAY_AFTER: Duration = Duration::from_secs(5 * 60);
 
-/// The share of a space's quota, as a divisor, that is left when it is warned of.
+/// Warn when at most one part in this many of a space's quota is left.
 const SPACE_RESERVE: u64 = 10;
 
-/// How much of a history limit a document has used when it is warned of.
+/// Percentage of a history limit at which a document raises a warning.
 const DOCUMENT_FILLING_PERCENT: u64 = 50;
 
-/// Names in one warning.
+/// Maximum number of names in one warning.
 const NAMES_MAX: usize = 3;
 
-/// One space, its members, and what is kept out of its documents.
+/// The state of one space, its members and its quarantine.
 pub(crate) struct SpacePicture {
     pub(crate) report: SpaceReport,
     pub(crate) members: Vec<MemberReport>,
     pub(crate) kept_out: KeptOutCounts,
-    /// Documents of more objects than advised, each with its objects.
+    /// Documents with more objects than recommended, with their object counts.
     pub(crate) large: BTreeMap<DocumentName, usize>,
     /// Documents with a dot segment in their name, and their last authors.
     pub(crate) unsafe_names: Vec<(DocumentName, AuthorKey)>,
@@ -74,37 +73,37 @@ pub(crate) struct SpacePicture {
     pub(crate) long: Vec<LongDocument>,
 }
 
-/// Everything that warnings are judged by.
+/// The node state from which warnings are evaluated.
 pub(crate) struct Picture {
-    /// Of the node itself.
+    /// The replica's status.
     pub(crate) status: Status,
     pub(crate) spaces: Vec<SpacePicture>,
-    /// Bytes left on the store's file system, where known.
+    /// Free bytes on the store's file system, if known.
     pub(crate) room: Option<u64>,
-    /// How long ago the store failed, if it did since the start.
+    /// Time since the last store failure in this run.
     pub(crate) store_fault: Option<Duration>,
-    /// How long ago somebody was refused because a bound was reached, and which.
+    /// Time since a request was last rejected at a limit, and a description of the limit.
     pub(crate) busy: Option<(Duration, String)>,
-    /// How long ago the memory for built documents was too small for those in use.
+    /// Time since the document cache was last too small for the working set.
     pub(crate) documents_short: Option<Duration>,
-    /// How long ago another process with the key of a connected peer dialled, whose, and from where.
+    /// Time since a second process dialled with a connected peer's key, with that key and the address.
     pub(crate) doubled: Option<(Duration, (AuthorKey, String))>,
-    /// How long ago a peer was seen to end every connection with this node, and who.
+    /// Time since a peer was seen to close every connection from this node, and its key.
     pub(crate) turned_away: Option<(Duration, AuthorKey)>,
-    /// How long ago gossip to a peer was dropped because it reads too slowly, and to whom.
+    /// Time since gossip to a slow peer was last dropped, and its key.
     pub(crate) slow_peer: Option<(Duration, AuthorKey)>,
-    /// How long ago a watch was read so slowly that it fell behind.
+    /// Time since a slow watch last fell behind.
     pub(crate) slow_watch: Option<Duration>,
-    /// What is built now.
+    /// Statistics of the built documents.
     pub(crate) built: Built,
-    /// Of this node's program.
+    /// This node's version.
     pub(crate) version: &'static str,
     /// This host's wall clock.
     pub(crate) time: WallTime,
 }
 
 impl Picture {
-    /// What needs a look, the most urgent first.
+    /// Returns the active warnings, most urgent first.
     pub(crate) fn warnings(&self) -> Vec<Warning> {
         let mut warnings = Vec::new();
         warnings.extend(self.room.and_then(low_room));
@@ -120,7 +119,7 @@ impl Picture {
         warnings.extend(self.slow_watch.filter(|ago| *ago <= TOLD_FOR).map(slow_watch));
         for space in &self.spaces {
             if let Some(warning) = revoked(&space.report) {
-                // What it knows of the other members no longer changes.
+                // A revoked node's view of the other members is frozen, so skip the other checks.
                 warnings.push(warning);
                 continue;
             }
@@ -137,7 +136,7 @@ impl Picture {
             warnings.extend(conflicts(space));
             warnings.extend(filling_documents(space));
         }
-        // Stable: within a kind the spaces keep their order.
+        // The sort is stable, so spaces keep their order within a kind.
         warnings.sort_by_key(|told| warning::place(&told.code));
         warnings
     }
@@ -176,7 +175,7 @@ impl Picture {
         Some(SLOW_PEER.warn(format!("gossip to {name} was dropped {ago} ago because the peer is too slow")))
     }
 
-    /// What a peer is called in a space that it shares with this node, or the first digits of its key.
+    /// Returns a peer's name in a shared space, or the first digits of its key.
     fn called(&self, peer: AuthorKey) -> String {
         let mut members = self.spaces.iter().flat_map(|space| &space.members);
         let member = members.find(|member| member.member.key == peer);
@@ -273,7 +272,7 @@ fn not_joined(space: &SpaceReport) -> Option<Warning> {
     if space.membership.is_some() {
         return None;
     }
-    // Only who waits for a member to answer is helped by another address.
+    // Suggest adding an address only if no member has been reached yet.
     let (why, command) = match &space.join_refused {
         _ if !space.has_ticket => (
             "its key is not on the member list (was identity.pem replaced?); ask an admin for a ticket"
@@ -312,7 +311,7 @@ fn kept_out(space: &SpacePicture) -> Vec<Warning> {
     let KeptOutCounts { quarantined, diverged, forks } = space.kept_out;
     let name = &space.report.name;
     let or_more = |counted: u64, most: u64| if counted >= most { " or more" } else { "" };
-    // Where not all changes were counted, there may be more of each kind.
+    // If counting stopped at its limit, there may be more of each kind.
     let (changes, proofs) =
         (or_more(quarantined, KeptOutCounts::MOST), or_more(forks, KeptOutCounts::FORKS_MOST));
     let count = |count: u64, more: &str, thing: &str| {
@@ -335,7 +334,7 @@ fn kept_out(space: &SpacePicture) -> Vec<Warning> {
 }
 
 fn behind(space: &SpacePicture) -> Option<Warning> {
-    // What it said is compared with what is here now: this node has not caught up since.
+    // Compare the heartbeat with the current local count, so that the warning clears once this node catches up.
     let lacking = |word: &LastWord| word.changes.saturating_sub(word.own_changes);
     let words = space.members.iter().filter(|member| is_here(member)).filter_map(|member| {
         let word = member.last_word.as_ref().filter(|word| word.age >= BEHIND_AFTER)?;
@@ -370,7 +369,7 @@ fn clocks(space: &SpacePicture) -> Option<Warning> {
     let member = far.max_by_key(|member| offset(member).unsigned_abs())?;
     let by = duration::told(Duration::from_millis(offset(member).unsigned_abs()));
     let way = if offset(member) > 0 { "ahead of" } else { "behind" };
-    // Members that are calm speak seldom: it may have been set right since.
+    // Include the age: idle members send few heartbeats, so the clock may have been corrected since.
     let heard =
         member.last_word.as_ref().map(|word| format!(" when last seen {} ago", duration::told(word.age)));
     let heard = heard.unwrap_or_default();
@@ -407,7 +406,7 @@ fn large(space: &SpacePicture) -> Option<Warning> {
     Some(told)
 }
 
-/// A word that others chose, as a shell takes it for one word and nothing else.
+/// Quotes untrusted text as a single shell argument.
 fn argument(text: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-".contains(&byte);
     if text.bytes().all(is_plain) && !text.starts_with('-') {
@@ -420,7 +419,7 @@ fn is_here(member: &MemberReport) -> bool {
     member.state == Some(State::Alive)
 }
 
-/// What a member is called: its name, or the first digits of its key.
+/// Returns a member's name, or the first digits of its key.
 fn name(member: &MemberReport) -> String {
     member.name.clone().unwrap_or_else(|| digits(member.member.key))
 }
@@ -429,7 +428,7 @@ fn digits(key: AuthorKey) -> String {
     format!("{:.8}", key.to_string())
 }
 
-/// The first few, and how many more; nothing of none.
+/// Lists the first few names and the number of others. Returns `None` if there are none.
 fn listed(names: impl Iterator<Item = String>) -> Option<String> {
     let names: Vec<String> = names.collect();
     let shown = names.iter().take(NAMES_MAX).map(String::as_str).collect::<Vec<_>>().join(", ");

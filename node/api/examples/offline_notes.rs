@@ -25,7 +25,7 @@ pub async fn write(client: &Client, space: &str, text: &str) -> Result<String, C
     Ok(name)
 }
 
-/// Waits for other nodes to replicate a note. Having no replicas is not an error: the note is durable locally.
+/// Waits for replication and returns the nodes that have a note, including this one. A timeout is not an error.
 pub async fn held_by(
     client: &Client,
     space: &str,

@@ -125,7 +125,7 @@ pub struct MemberList {
 pub enum Nodes {
     /// Every member that is currently neither away nor left; at least one if there are other members.
     All,
-    /// At least this many other nodes.
+    /// At least this many nodes. A wait counts this node; the confirmation of a write counts only others.
     AtLeast(u32),
 }
 
@@ -187,7 +187,7 @@ pub struct Wait {
     /// The document whose current heads must be replicated; absent means the whole space.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub doc: Option<String>,
-    /// Required number of other nodes.
+    /// Required number of nodes, including this one.
     pub nodes: Nodes,
     /// Timeout. The node caps it at ten minutes.
     pub timeout_ms: u64,
@@ -207,7 +207,7 @@ pub struct Holder {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Waited {
-    /// The other members that have the data.
+    /// The members that have the data, starting with this node.
     pub holders: Vec<Holder>,
     /// The members that did not confirm in time.
     pub missing: Vec<Holder>,

@@ -15,7 +15,7 @@ use starling_crdt::{
 use super::{backend::Backend, error::ServiceError, host::Host, read, token_store::Credential};
 use crate::{handle::NodeHandle, shutdown::Shutdown, telemetry::LogLevel};
 
-/// What a caller may do.
+/// A caller's permissions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scope {
     role: Role,
@@ -81,7 +81,7 @@ fn denied(detail: String) -> ServiceError {
         .into()
 }
 
-/// What a request touches.
+/// The resource that a request accesses.
 #[derive(Clone, Copy)]
 pub(super) enum Target<'a> {
     /// Nothing that a space or prefix limit protects.
@@ -91,7 +91,7 @@ pub(super) enum Target<'a> {
     Space(SpaceId, Part<'a>),
 }
 
-/// What a request touches within a space.
+/// The part of a space that a request accesses.
 #[derive(Clone, Copy)]
 pub(super) enum Part<'a> {
     /// Its name, totals and members, but no document names or values.
@@ -108,7 +108,7 @@ impl<'a> Part<'a> {
     }
 }
 
-/// A node's typed API, as one caller may use it. Clones are cheap and share the node.
+/// A node's typed API, scoped to one caller. Clones are cheap and share the node.
 #[derive(Clone)]
 pub struct Service {
     backend: Backend,
@@ -126,13 +126,13 @@ impl Service {
         }
     }
 
-    /// The same node for a caller with limited access. Only a service with full access can make one.
+    /// Returns a service for a caller with limited access. Requires full access.
     pub fn scoped(&self, scope: Scope) -> Result<Self, ServiceError> {
         self.authorize(Role::Admin, Target::Node)?;
         Ok(Self { scope: Arc::new(scope), ..self.clone() })
     }
 
-    /// The same node for the holder of a token, until that expires or is revoked.
+    /// Returns a service for the holder of a token, valid until the token expires or is revoked.
     pub fn authenticate(&self, secret: &str) -> Result<Self, ServiceError> {
         let found = self.backend.host.tokens.find(secret)?;
         let scope = Scope {

@@ -96,18 +96,18 @@ impl Slots {
     }
 }
 
-/// Why a place was not mended.
+/// An error from a store repair request.
 pub(super) enum MendFault {
     /// The store failed.
     Store(StoreError),
-    /// The node did not get to it.
+    /// The node did not carry out the request.
     Refused(ServiceError),
 }
 
-/// A reply to come.
+/// A pending reply.
 type Waiting = oneshot::Receiver<Result<Reply, Refusal>>;
 
-/// A write that the driver has taken and not yet answered.
+/// A write that the driver has queued and not yet answered.
 pub(super) struct Pending(Waiting);
 
 impl Pending {
@@ -146,22 +146,22 @@ impl Backend {
         self.handle.key()
     }
 
-    /// Where it listens for other nodes.
+    /// The addresses on which it listens for other nodes.
     pub(super) fn listening(&self) -> Vec<String> {
         self.handle.listening()
     }
 
-    /// How many inputs wait for its thread.
+    /// Number of inputs queued for the replica thread.
     pub(super) fn inbox_depth(&self) -> usize {
         self.handle.inbox_depth()
     }
 
-    /// The store, as it is committed at each look.
+    /// The store. Each read sees the latest commit.
     pub(super) fn store(&self) -> &dyn StoreRead {
         self.reader().store()
     }
 
-    /// What is committed now, kept.
+    /// A snapshot of the latest commit.
     pub(super) fn snapshot(&self) -> Result<Arc<dyn StoreRead>, ServiceError> {
         Ok(self.store().snapshot()?)
     }
@@ -174,7 +174,7 @@ impl Backend {
         self.handle.request(request).await.map_err(not_taken)
     }
 
-    /// Hands a write over in its turn, waiting so long at most while the node is busy.
+    /// Queues a write, retrying until the timeout while the queue is full.
     pub(super) async fn submit(&self, write: Write, patience: Duration) -> Result<Pending, ServiceError> {
         dot_segments::check(self.reader(), &write)?;
         self.in_turn(patience, || LocalRequest::Write(Box::new(write.clone()))).await.map(Pending)
@@ -192,7 +192,7 @@ impl Backend {
                 Err(AskError::Busy) if tokio::time::Instant::now() < give_up => sleep(SUBMIT_PAUSE).await,
                 Err(error) => {
                     let refused = not_taken(error);
-                    // A line of a batch is refused inside an answer that says 200.
+                    // A rejected batch line is inside a 200 response, so the HTTP guard does not count it.
                     if refused.0.code == Code::Busy {
                         self.handle.metrics().busy(&refused.0.detail);
                     }
@@ -245,7 +245,7 @@ impl Backend {
         }
     }
 
-    /// Joins, and says whether this node is a member already.
+    /// Joins a space. The flag is true if this node is already a member.
     pub(super) async fn join(&self, ticket: Ticket) -> Result<(SpaceId, bool), ServiceError> {
         let (node, space) = (self.clone(), ticket.genesis.space_id());
         self.aside(move |_| node.expect_first_sync(space)).await??;
@@ -262,7 +262,7 @@ impl Backend {
         }
     }
 
-    /// Mends a place of the store, given which rows are kept elsewhere.
+    /// Repairs one damaged part of the store. `kept` identifies the rows that have been saved elsewhere.
     pub(super) async fn mend(
         &self,
         damage: Damage,
@@ -279,7 +279,7 @@ impl Backend {
         }
     }
 
-    /// Leaves a space; gives who holds all of it, if that was to be confirmed.
+    /// Leaves a space. If confirmation was requested, returns the members that have all its data.
     pub(super) async fn leave_space(
         &self,
         space: SpaceId,
@@ -339,7 +339,7 @@ impl Backend {
         }
     }
 
-    /// Compares with a member over the connection that stands with it.
+    /// Compares with a member over an existing connection.
     pub(super) async fn compare(
         &self,
         space: SpaceId,
@@ -360,7 +360,7 @@ impl Backend {
         }
     }
 
-    /// Bytes over the connections that stand with a peer.
+    /// Bytes transferred over the open connections to a peer.
     pub(super) fn bytes_of(&self, peer: AuthorKey) -> Option<PeerBytes> {
         self.handle.bytes_of(peer)
     }
@@ -395,7 +395,7 @@ impl Backend {
 
 #[cfg(test)]
 impl super::Service {
-    /// A node whose disk hangs: nobody takes anything out of its inbox.
+    /// A node with a hung disk: its request queue is never drained.
     pub(super) fn hanging() -> (Self, Arc<crate::driver::Inbox>) {
         use starling_crdt::{
             id::StoreId,

@@ -1,10 +1,9 @@
-//! A batch: many writes in one request, each its own change, answered in the order they came.
+//! Batches: many writes in one request. Each is a separate change, and results are in request order.
 //!
-//! Lines go to the node as they arrive and are committed in groups; a line that is wrong gets its own
-//! problem and the rest goes on. Lines about one document happen in their order. Those of different
-//! documents may not: while more arrive than the node takes, each document has all that came for it at one
-//! turn, and they share a signature. Nothing is atomic across lines. A client that does not read its
-//! results is not read from either.
+//! Lines are submitted as they arrive and committed in groups. An invalid line gets its own problem and the batch
+//! continues. Lines for one document are applied in order. Lines for different documents may be reordered: under
+//! backpressure a document's queued lines are submitted together and share a signature. Nothing is atomic across lines.
+//! If a client stops reading results, the batch stops reading its lines.
 
 mod turns;
 
@@ -37,18 +36,18 @@ use super::{
     refused, report,
 };
 
-/// Writes of one batch that are under way at once: enough to fill a commit group. It also bounds how many
-/// new documents of an import are built at once, each of which takes some 20 KiB until its step ends.
+/// Maximum writes in flight per batch: enough to fill a group commit. It also bounds how many new documents an import
+/// builds at once, each of which takes about 20 KiB until its step ends.
 const LINES_UNDER_WAY_MAX: usize = 512;
 
-/// Longest `Idempotency-Key` of a batch: what is left for it beside the number of a line.
+/// Maximum length of a batch's `Idempotency-Key`. The rest of the request ID is reserved for the line number.
 const BATCH_ID_BYTES_MAX: usize = REQUEST_ID_BYTES_MAX - 21;
 
-/// Results that leave in one piece when they are there at once, as those of one commit are.
+/// Maximum number of ready results sent in one chunk. The results of one commit become ready together.
 const RESULTS_TOGETHER_MAX: usize = 256;
 
-/// Lines read or handed over at a stretch; then other requests on the same thread have their turn. hyper asks for results
-/// twice before it lets go, so a turn is two stretches, less than half a millisecond.
+/// Lines read or submitted before yielding to other requests on the thread. hyper polls for results twice before it
+/// yields, so a batch runs for twice this many lines, which is under half a millisecond.
 const LINES_AT_A_STRETCH: usize = 32;
 
 /// One line of a batch.
@@ -64,11 +63,11 @@ pub enum BatchItem {
         /// Its approximate size, which limits how far the batch reads ahead.
         bytes: usize,
     },
-    /// A line that could not be decoded. It keeps its place among the results.
+    /// A line that could not be decoded. It keeps its position among the results.
     Invalid {
         /// The document it names, if that could be read.
         document: Option<String>,
-        /// What is wrong with it.
+        /// The decoding error.
         error: ServiceError,
     },
 }
@@ -123,10 +122,10 @@ impl Service {
     }
 }
 
-/// A result, and the number of the line it answers.
+/// A line number and its result.
 type Answer = (u64, BatchResult);
 
-/// A batch on its way. Nothing happens in it but while somebody waits for its results.
+/// A running batch. It makes progress only while its results are awaited.
 pub struct Batch {
     service: Service,
     space: SpaceId,
@@ -136,18 +135,17 @@ pub struct Batch {
     read: u64,
     waiting: Turns,
     under_way: FuturesUnordered<BoxFuture<'static, Answer>>,
-    /// Answers whose turn has not come: to lines that were read and do not wait, no more than
-    /// `turns::LINES_MAX` before the last one read.
+    /// Results held back until those of earlier lines are ready. They span at most `turns::LINES_MAX` lines.
     answers: BTreeMap<u64, BatchResult>,
-    /// Lines answered.
+    /// Number of results returned.
     answered: u64,
-    /// How long a line waits for room in the node.
+    /// Maximum wait of a line for capacity in the request queue.
     patience: Duration,
     _slot: OwnedSemaphorePermit,
 }
 
 impl Batch {
-    /// The next results, in the order of their lines; none when every line was answered.
+    /// Returns the next results in line order, or `None` after the last.
     pub async fn results(&mut self) -> Option<Vec<BatchResult>> {
         loop {
             self.read_arrived().await;
@@ -166,7 +164,7 @@ impl Batch {
             tokio::select! {
                 Some(answer) = self.under_way.next(), if !self.under_way.is_empty() => {
                     self.answer(answer);
-                    // What one commit made durable is there at once.
+                    // The other results of the same commit are ready too.
                     self.take_answers();
                 }
                 line = self.lines.next(), if reads => {
@@ -178,7 +176,7 @@ impl Batch {
         }
     }
 
-    /// Whether another line may be read: neither those that wait nor the answers kept back grow without end.
+    /// Returns true if another line may be read. This bounds both the queued lines and the held-back results.
     fn has_room(&self) -> bool {
         self.read - self.answered < turns::LINES_MAX && self.waiting.has_room()
     }
@@ -213,8 +211,8 @@ impl Batch {
         }
     }
 
-    /// Hands over as many lines as may be under way. Says no when they waited too long for room: results may be
-    /// there meanwhile, and a client that hears nothing gives up.
+    /// Submits lines up to the in-flight limit. Returns false if that took longer than the timeout, so that ready
+    /// results are sent before the client times out.
     async fn submit(&mut self) -> bool {
         let (began, mut stretch) = (Instant::now(), 0);
         while self.under_way.len() < LINES_UNDER_WAY_MAX
@@ -245,7 +243,7 @@ impl Batch {
         true
     }
 
-    /// Takes the answers that are there.
+    /// Collects the results that are ready.
     fn take_answers(&mut self) {
         while let Some(Some(answer)) = self.under_way.next().now_or_never() {
             self.answer(answer);
@@ -267,7 +265,7 @@ impl Batch {
     }
 }
 
-/// Goes to the end of the worker's queue, where tokio's own `yield_now` comes before the tasks that are ready.
+/// Yields to the back of the worker's run queue. tokio's `yield_now` would resume ahead of tasks that are ready.
 async fn others_first() {
     let mut waited = false;
     poll_fn(|context| {
@@ -318,7 +316,7 @@ mod tests {
         };
         wait(&mut batch, 0);
         batch.submit().await;
-        // Its answer is there, and then the node takes nothing more.
+        // Complete the first line, then fill the request queue.
         inbox.fail_waiting();
         for space in 0..=u8::MAX {
             let space = SpaceId([space; 32]);

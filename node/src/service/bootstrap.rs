@@ -1,4 +1,4 @@
-//! Joining with a bootstrap secret, and exporting what it takes to issue one.
+//! Joining with a bootstrap secret, and exporting the data needed to issue one.
 
 use starling_api::{charter::CharterExport, space::Role};
 use starling_crdt::{
@@ -18,7 +18,7 @@ use super::{
 use crate::bootstrap::encode_statement;
 
 impl Service {
-    /// What the holder of an admin key needs to issue tickets: see [`crate::bootstrap::Issuer`].
+    /// Exports the data needed to issue tickets with an admin key: see [`crate::bootstrap::Issuer`].
     pub async fn export_charter(&self, space: &str) -> Result<CharterExport, ServiceError> {
         let (node, space) = self.authorize_space(Role::Admin, space, Part::Whole)?;
         let mut addresses = node.status().await?.addresses;

@@ -15,7 +15,7 @@ use crate::inspect::Census;
 
 /// Shortest pause between two passes.
 const PERIOD: Duration = Duration::from_secs(1);
-/// How long one pass goes on to further documents of a space.
+/// Time after which a pass examines no further documents of a space.
 const PASS_TIME_MAX: Duration = Duration::from_millis(100);
 /// A pause lasts this many times as long as the pass before it, so counting takes at most 5% of one core.
 const REST_FACTOR: u32 = 19;

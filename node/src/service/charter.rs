@@ -70,7 +70,7 @@ impl Service {
     }
 }
 
-/// What happens to a plan.
+/// Options for signing and applying a plan.
 struct Signing {
     /// The key that signs it, if not this node's.
     issuer: Option<AuthorKey>,

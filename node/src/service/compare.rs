@@ -1,4 +1,4 @@
-//! Comparing this node with other members, each over the connection that stands with it.
+//! Compares this node with other members over existing connections.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -40,7 +40,7 @@ impl Service {
         let members = node.members(space).await?;
         let named = members.iter().map(|found| (found.member.key, Some(report::member(found).name)));
         let named: BTreeMap<AuthorKey, Option<String>> = named.collect();
-        // A key as a whole that no member has stands for nobody here.
+        // Unlike for blocking a peer, a full key must belong to a member.
         let keys: Vec<AuthorKey> = asked
             .nodes
             .iter()
@@ -57,7 +57,7 @@ impl Service {
     }
 }
 
-/// A document that neither this node nor any that was asked holds is no equal one.
+/// Fails if neither this node nor any compared node has the document, which would otherwise be reported as equal.
 async fn known_somewhere(
     node: &Backend,
     space: SpaceId,

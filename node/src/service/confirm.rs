@@ -1,7 +1,7 @@
-//! Waiting until other nodes hold a write that is durable here.
+//! Waits until other nodes have a write that is durable locally.
 //!
-//! Promises: the answer counts only nodes that said so themselves, and names who did not and who was not
-//! asked. A write that happened is never answered as if it had not, whatever becomes of the waiting.
+//! The result counts only nodes that acknowledged the write themselves, and lists those that did not or were not waited
+//! for. A failed wait never turns a successful write into an error.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ use super::{
     refused, report,
 };
 
-/// Who shall hold the write, and how long that is waited for.
+/// The number of nodes that must confirm a write, and the timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Confirm {
     nodes: Nodes,
@@ -37,7 +37,7 @@ impl Confirm {
         Self { nodes, timeout: timeout.min(WAIT_TIME_MAX) }
     }
 
-    /// What the query asks for.
+    /// Parses the `confirm` and `timeout` parameters.
     pub(crate) fn from_query(query: &WriteQuery) -> Result<Option<Confirm>, ServiceError> {
         let timeout = query.timeout.as_deref().map(duration::parse).transpose();
         let timeout = timeout.map_err(|error| refused(Code::BadRequest, format!("timeout: {error}")))?;
@@ -56,7 +56,7 @@ impl Confirm {
     }
 }
 
-/// Waits until as many others as asked hold the document as it is here, or the time is over.
+/// Waits until enough other nodes have the document's current state, or until the timeout.
 pub(super) async fn wait(
     node: &Backend,
     space: SpaceId,

@@ -1,4 +1,4 @@
-//! From what the core says to what a client reads: one code for each reason.
+//! Maps the core's errors to API problems, with one code for each cause.
 
 use starling_api::{Code, Problem};
 use starling_crdt::{
@@ -10,7 +10,7 @@ use starling_crdt::charter::{IssueError, VoidReason};
 
 use crate::inspect::broken;
 
-/// Why a service call failed: a stable code, a description and often a next step.
+/// The error of a service call: a stable code, a description and often a next step.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ServiceError(pub(crate) Box<Problem>);
@@ -63,7 +63,7 @@ impl From<ReadFault> for ServiceError {
     }
 }
 
-/// What gives whom a right its key lacks.
+/// Hint for a key that lacks a right.
 const OTHER_ROLE: &str = "`starling members` shows the roles; for a higher one, ask an admin for a ticket (`starling invite --role ROLE`) or a `starling grant`";
 
 impl From<Refusal> for ServiceError {
@@ -131,7 +131,7 @@ impl From<Refusal> for ServiceError {
     }
 }
 
-/// Which addresses can be removed: nothing else shows one where nobody answers.
+/// Lists the addresses that can be removed. An added address that never connects is shown nowhere else.
 fn removable(seeds: &[Address]) -> String {
     let seeds: Vec<&str> = seeds.iter().map(Address::as_str).collect();
     match seeds.as_slice() {

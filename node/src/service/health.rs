@@ -86,7 +86,7 @@ impl Service {
         let node = self.authorize(Role::Reader, Target::Node)?;
         node.host.metrics.store_room(node.host.store_bytes(), node.host.free_bytes());
         node.host.metrics.inbox_depth(node.inbox_depth());
-        // A node too busy to look keeps what it saw last.
+        // If the replica does not respond in time, the metrics keep their previous values.
         let picture = monitor::within(LOOK_TIME_MAX, monitor::picture(node)).await;
         node.host.metrics.responsive(picture.is_ok());
         if let Ok(picture) = picture {
@@ -133,7 +133,7 @@ mod tests {
         for _ in 0..3 {
             inbox.ask(LocalRequest::Status, oneshot::channel().0).expect("room");
         }
-        // Nobody else has to wait for an answer.
+        // Close the queue, so that the next request fails without waiting.
         inbox.close();
         let text = node.metrics().await.expect("full access");
         assert!(text.contains("starling_responsive 0\n"), "{text}");

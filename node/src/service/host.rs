@@ -1,4 +1,4 @@
-//! What the service needs to know about the process and host it runs in.
+//! The service's view of its process and host.
 
 use std::{path::PathBuf, sync::OnceLock};
 

@@ -2,68 +2,67 @@
 
 use std::time::Duration;
 
-/// Documents that requests read at once. Above it they wait for their turn. Each takes a thread and, while its document is
-/// built, memory beside what is set for documents. Too few, and documents that take long to build keep readers of others
-/// waiting; too many, and building them takes the memory of the host.
+/// Maximum concurrent document reads; further ones wait. Each uses a thread and, during a build, memory beyond the
+/// document cache's budget. If too small, slow builds delay readers of other documents; if too large, builds can
+/// exhaust the host's memory.
 pub(crate) const DOCUMENTS_READ_MAX: usize = 8;
 
-/// Other reads at once: of lists, heads and figures. Above it they wait for their turn. Half of the runtime's 512 threads
-/// for what blocks, so that some are left where a disk hangs.
+/// Maximum concurrent row reads (listings, heads and statistics); further ones wait. This is half of the runtime's 512
+/// blocking threads, so that some remain if the disk hangs.
 pub(crate) const ROWS_READ_MAX: usize = 256;
 
-/// Watches open at once, and as many again for callers with a token. Above it: 503.
+/// Maximum concurrent watches, with as many again for callers with a token. Further ones get 503.
 pub(crate) const WATCHERS_MAX: usize = 256;
 
-/// Batches running at once. Above it: 503.
+/// Maximum concurrent batches. Further ones get 503.
 pub(crate) const BATCHES_MAX: usize = 64;
 
-/// Documents in one page of a listing, unless fewer are asked for.
+/// Default and maximum number of documents in a page of a listing.
 pub(crate) const PAGE_ITEMS_MAX: usize = 1_000;
 
-/// Longest that one request may wait for other nodes.
+/// Maximum time for which a request can wait for other nodes.
 pub(crate) const WAIT_TIME_MAX: Duration = starling_api::member::WAIT_TIME_MAX;
 
-/// How long a write waits for other nodes to confirm it, where the client does not say.
+/// Default timeout for the confirmation of a write by other nodes.
 pub(crate) const CONFIRM_TIME_DEFAULT: Duration = Duration::from_secs(5);
 
-/// Nodes that one request compares with.
+/// Maximum number of nodes in one comparison request.
 pub(crate) const COMPARED_NODES_MAX: usize = 32;
 
-/// How long a comparison with one node takes at most where the client does not say.
+/// Default timeout of a comparison with one node.
 pub(crate) const COMPARE_TIME_DEFAULT: Duration = Duration::from_secs(10);
 
-/// How long it may take at all.
+/// Maximum timeout of a comparison with one node.
 pub(crate) const COMPARE_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// Between two looks at what the log should warn of. Too short and a warning that comes and goes fills it.
+/// Interval between warning checks. If too short, a flapping warning floods the log.
 pub(crate) const WATCHMAN_PERIOD: Duration = Duration::from_secs(15);
 
-/// How long the figures wait for a node that says how it is. Past it what was seen last stays: whoever watches a node
-/// whose disk hangs must hear of it.
+/// Timeout for the replica's status during a metrics scrape. After it the previous values are served, so that
+/// monitoring still works when the disk hangs.
 pub(crate) const LOOK_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// How long whoever asks for a node's status waits for it, and the watchman, too. After it: 503. Too short and a node
-/// under load counts as dead; longer than a client waits and nobody hears why.
+/// Timeout for the replica's status in requests and in the warning monitor. After it a request gets 503. If too short,
+/// a loaded node appears dead; if longer than the client's timeout, the client never sees the reason.
 pub(crate) const STATUS_TIME_MAX: Duration = Duration::from_secs(20);
 
-/// Verifications and backups running at once. Each keeps a thread busy, and the room of what is
-/// overwritten meanwhile. Above it: 503.
+/// Maximum concurrent verifications and backups. Further ones get 503. Each occupies a thread, and its snapshot keeps
+/// overwritten data on disk.
 pub(crate) const INSPECTIONS_MAX: usize = 2;
 
-/// Pieces of a backup that wait for a slow reader, of up to about a megabyte each.
+/// Maximum number of backup chunks, of up to about 1 MB each, buffered for a slow client.
 pub(crate) const BACKUP_PIECES_MAX: usize = 4;
 
-/// How long a backup waits for its reader to take a piece. Past it: it is broken off. Meanwhile the store keeps room
-/// for everything that is overwritten. Too short and a slow link gets no backup.
+/// Timeout for the client to accept a backup chunk, after which the backup is aborted. Until then its snapshot keeps
+/// overwritten data on disk. If too short, backups fail on slow links.
 pub(crate) const BACKUP_PIECE_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// How long another node is asked to confirm before a space is left. Too short and a slow link needs
-/// `--force`; too long and whoever is alone waits for nothing.
+/// Timeout for another node's confirmation before leaving a space. If too short, a slow link needs `--force`; if too
+/// long, an isolated node waits needlessly.
 pub(crate) const LEAVE_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// How long a line of a batch waits for room in the node's inbox, and how often it looks. Past it:
-/// that line is answered with 503.
+/// Maximum wait of a batch line for capacity in the request queue. After it the line gets 503.
 pub(crate) const SUBMIT_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// See [`SUBMIT_TIME_MAX`].
+/// Retry interval during [`SUBMIT_TIME_MAX`].
 pub(crate) const SUBMIT_PAUSE: Duration = Duration::from_millis(2);

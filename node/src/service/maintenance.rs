@@ -23,7 +23,7 @@ use super::{
 };
 use crate::telemetry::{self, TelemetryError};
 
-/// Longest filter that is taken, in bytes: a real one has a few dozen.
+/// Maximum length of a log filter in bytes. Typical filters have a few dozen.
 const FILTER_BYTES_MAX: usize = 4_096;
 
 impl Service {
@@ -98,8 +98,8 @@ fn wrong(error: TelemetryError) -> ServiceError {
     }
 }
 
-/// Pieces as a stream. Nothing stands for the end: pieces that stop without it break the answer off, so that nobody
-/// takes them for a whole backup.
+/// Turns the channel into a stream. `None` marks the end. If the channel closes without it, the stream fails, so that a
+/// truncated backup is not mistaken for a complete one.
 fn chunks(written: mpsc::Receiver<Option<Vec<u8>>>) -> impl Stream<Item = io::Result<Vec<u8>>> {
     stream::unfold(Some(written), |written| async move {
         let mut written = written?;
@@ -111,7 +111,7 @@ fn chunks(written: mpsc::Receiver<Option<Vec<u8>>>) -> impl Stream<Item = io::Re
     })
 }
 
-/// Hands over pieces until the end, or until nobody takes them for so long.
+/// Sends backup chunks until the end, or until the client stalls past the timeout.
 fn write(
     store: &dyn StoreRead,
     key: AuthorKey,
@@ -136,7 +136,7 @@ fn write(
                 tracing::warn!(event = "backup_stalled", "backup aborted: the client stopped reading");
                 return;
             }
-            // It is whole, or nobody wants it any more.
+            // The backup is complete, or the client has gone.
             Ok(()) | Err(SendTimeoutError::Closed(_)) => return,
         }
     }
@@ -151,7 +151,7 @@ mod tests {
 
     use super::*;
 
-    /// A backup whose reader takes nothing before it has ended, with room for so many pieces.
+    /// Runs a backup with a buffer of `pieces_max` chunks, and reads only after the writer has ended.
     async fn unread(pieces_max: usize) -> io::Result<Vec<u8>> {
         let (pieces, written) = mpsc::channel(pieces_max);
         let room = Arc::new(Semaphore::new(1)).try_acquire_owned().expect("a place");

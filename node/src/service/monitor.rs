@@ -1,7 +1,7 @@
-//! Looks at the node now and then, and tells the log and the figures what it should warn of.
+//! The warning monitor: checks the node periodically and reports its warnings to the log and the metrics.
 //!
-//! Promises: a warning is one line when it comes and one when it goes, however long it stands. Leaves out
-//! what is warned of, which `crate::warnings` judges.
+//! A warning is logged once when it is raised and once when it clears. The conditions are evaluated in
+//! `crate::warnings`.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -21,7 +21,7 @@ use crate::{
     warnings::{Picture, SpacePicture},
 };
 
-/// The node as warnings are judged by.
+/// Collects the node state from which warnings are evaluated.
 pub(super) async fn picture(node: &Backend) -> Result<Picture, ServiceError> {
     let status = node.status().await?;
     let reports = status.spaces.clone();
@@ -63,7 +63,7 @@ pub(super) async fn picture(node: &Backend) -> Result<Picture, ServiceError> {
                     conflicted: node.conflicts.of(id),
                 }))
             }
-            // It was left meanwhile.
+            // The node left the space in the meantime.
             Err(ServiceError(problem)) if problem.code == Code::UnknownSpace => Ok(None),
             Err(refused) => Err(refused),
         }
@@ -89,7 +89,7 @@ pub(super) async fn picture(node: &Backend) -> Result<Picture, ServiceError> {
     })
 }
 
-/// What the node answers within a time. Its thread may wait for a disk that hangs, and then answers nobody.
+/// Applies a timeout to a request to the replica, whose thread may be blocked on a hung disk.
 pub(super) async fn within<T>(
     limit: Duration,
     answer: impl Future<Output = Result<T, ServiceError>>,
@@ -106,7 +106,7 @@ pub(super) async fn within<T>(
     }
 }
 
-/// Sets the figures: how many of each kind stand.
+/// Sets the metric for the number of active warnings of each kind.
 pub(super) fn count(node: &Backend, warnings: &[Warning]) {
     for kind in warning::ALL {
         let count = warnings.iter().filter(|told| told.code == kind.code).count();
@@ -114,11 +114,11 @@ pub(super) fn count(node: &Backend, warnings: &[Warning]) {
     }
 }
 
-/// Looks until the node stops.
+/// Runs the periodic check until the node stops.
 pub(super) async fn watch(node: &Backend, mut shutdown: Shutdown) {
     let mut standing = Standing::default();
     loop {
-        // Nobody waits for this, so a busy node is given time.
+        // No client waits for this check, so a busy node gets the longer timeout.
         let looked = async {
             tokio::time::sleep(WATCHMAN_PERIOD).await;
             within(STATUS_TIME_MAX, picture(node)).await
@@ -127,7 +127,7 @@ pub(super) async fn watch(node: &Backend, mut shutdown: Shutdown) {
             () = shutdown.requested() => return,
             looked = looked => looked,
         };
-        // A node too busy even so is looked at the next time.
+        // After a failure, try again in the next period.
         if let Ok(picture) = looked {
             let warnings = picture.warnings();
             count(node, &warnings);
@@ -136,7 +136,7 @@ pub(super) async fn watch(node: &Backend, mut shutdown: Shutdown) {
     }
 }
 
-/// The kinds of warning that stand, with what was said of each when it came.
+/// The active warning codes, each with the message that was logged when it was raised.
 #[derive(Default)]
 struct Standing(BTreeMap<String, String>);
 

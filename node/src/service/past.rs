@@ -1,4 +1,4 @@
-//! Documents through time, with the names that members go by.
+//! History, blame, diffs, conflicts, quarantine and forks, with the members' names.
 
 use std::collections::BTreeMap;
 
@@ -42,7 +42,7 @@ impl Service {
         .await
     }
 
-    /// Who wrote each value of a document.
+    /// The author of each value of a document.
     pub async fn blame(&self, space: &str, name: &str, query: BlameQuery) -> Result<BlamePage, ServiceError> {
         let (node, space, name) = self.authorize_document(Role::Reader, space, name)?;
         let place = Place::Past(space, Some(name.clone()));

@@ -1,4 +1,4 @@
-//! Peers: shown, dialled, cut off.
+//! Listing, dialling and blocking peers.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -12,10 +12,10 @@ use starling_crdt::{address::Address, id::AuthorKey};
 use super::{Service, ServiceError, access::Target, backend::Backend, refused, report};
 use crate::network::address::{author_of_peer_id, normalise, peer_id_text};
 
-/// Fewest digits that stand for a key or a PeerId.
+/// Minimum length of a key or PeerId prefix.
 const PREFIX_DIGITS_MIN: usize = 4;
 
-/// Most names an ambiguous one is answered with.
+/// Maximum number of candidates listed for an ambiguous name.
 const CANDIDATES_MAX: usize = 16;
 
 impl Service {
@@ -59,15 +59,14 @@ impl Service {
     }
 }
 
-/// All addresses that a text stands for.
+/// Expands a user-supplied address to multiaddrs.
 fn addresses(text: &str) -> Result<Vec<Address>, ServiceError> {
     let bad = |error: &dyn std::fmt::Display| refused(Code::BadAddress, error.to_string());
     let texts = normalise(text).map_err(|error| bad(&error))?;
     texts.into_iter().map(|text| Address::new(text).map_err(|error| bad(&error))).collect()
 }
 
-/// The one peer or member that a name, key, PeerId or prefix stands for. A whole key or PeerId need
-/// not be known here.
+/// Resolves a name, key, PeerId or prefix to one peer or member. A full key or PeerId need not be known to this node.
 async fn find(node: &Backend, text: &str) -> Result<AuthorKey, ServiceError> {
     if let Some(key) = text.parse().ok().or_else(|| author_of_peer_id(text)) {
         return Ok(key);
@@ -84,7 +83,7 @@ async fn find(node: &Backend, text: &str) -> Result<AuthorKey, ServiceError> {
     one_of(&known, text)
 }
 
-/// A name as a whole goes before prefixes of keys.
+/// Resolves `text` among the known keys. An exact name takes precedence over a key prefix.
 pub(super) fn one_of(
     known: &BTreeMap<AuthorKey, Option<String>>,
     text: &str,

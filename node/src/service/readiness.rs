@@ -27,11 +27,11 @@ use crate::data_dir;
 
 const MARKER_PREFIX: &str = "joining-";
 
-/// How often a space is checked until its first sync.
+/// Interval between checks of a space until its first sync.
 pub(super) const CHECK_PERIOD: Duration = Duration::from_millis(250);
 
-/// How long a bootstrapped node looks for members before it counts as the first one: without any peer, and with peers
-/// that may yet turn out to be members.
+/// Time for which a bootstrapped node looks for members before it counts as the first one. The first value applies
+/// without any peer, the second with peers that may still turn out to be members.
 const ALONE_AFTER: Duration = Duration::from_secs(10);
 const AMONG_STRANGERS_AFTER: Duration = Duration::from_secs(60);
 
@@ -79,7 +79,7 @@ impl Readiness {
         self.unsynced.send_if_modified(|spaces| spaces.remove(&space));
     }
 
-    /// This node may be the first in the space, with nobody to sync with.
+    /// Records that this node may be the first in the space, with no member to sync with.
     pub(super) fn allow_alone(&self, space: SpaceId) {
         self.bootstrapped.get_or_init(|| space);
     }
@@ -88,7 +88,7 @@ impl Readiness {
         self.unsynced.borrow().contains(&space)
     }
 
-    /// The error names no space, because the monitoring listener shows it to anybody.
+    /// Checks readiness. The error names no space, because the monitoring listener is unauthenticated.
     pub(super) fn check(&self, spaces: &[SpaceReport]) -> Result<(), ServiceError> {
         // A revoked node is no longer ready.
         if self.was_ready.load(Ordering::Relaxed) && spaces.iter().any(|space| space.membership.is_some()) {
@@ -150,15 +150,15 @@ pub(super) async fn track(node: &Backend) {
     }
 }
 
-/// Whether this is a bootstrapped node whose neighbours have nothing either. Hosts that start together may meet each
-/// other before they meet the fleet.
+/// Returns true if this is a bootstrapped node whose neighbours have no data either. Hosts that start together may meet
+/// each other before they meet the fleet.
 fn may_be_among_newcomers(node: &Backend, space: SpaceId, members: &[MemberReport]) -> bool {
     node.host.readiness.bootstrapped.get() == Some(&space)
         && node.host.clock.uptime() < ALONE_AFTER
         && members.iter().filter_map(|member| member.last_word.as_ref()).all(|word| word.changes == 0)
 }
 
-/// Whether this is a bootstrapped node that has found no other member.
+/// Returns true if this is a bootstrapped node that has found no other member.
 async fn is_first(node: &Backend, space: SpaceId, members: &[MemberReport]) -> bool {
     let has_met =
         |member: &MemberReport| !member.this_node && (member.connected || member.last_word.is_some());
@@ -169,8 +169,8 @@ async fn is_first(node: &Backend, space: SpaceId, members: &[MemberReport]) -> b
         && node.status().await.is_ok_and(|status| node.host.clock.uptime() >= timeout(status.peers))
 }
 
-/// Whether this node is a member and has as much as its neighbours last reported. Waiting for equal contents would
-/// never end in a space with constant writes.
+/// Returns true if this node is a member and has as many changes as its neighbours last reported. Waiting for equal
+/// contents would never end in a space with constant writes.
 fn has_caught_up(members: &[MemberReport]) -> bool {
     let neighbours = members.iter().filter(|member| member.connected);
     let heard: Vec<_> = neighbours.filter_map(|member| member.last_word.as_ref()).collect();

@@ -1,4 +1,4 @@
-//! From what the core reports to the API's shapes. Nothing is decided here.
+//! Converts the core's reports to API types. It makes no decisions.
 
 use std::time::Duration;
 
@@ -21,11 +21,11 @@ use starling_crdt::{
 
 use crate::{network::PeerBytes, warnings::SpacePicture};
 
-/// Digits of a key that stand for a name where none is known.
+/// Number of key digits shown in place of an unknown name.
 const KEY_DIGITS_SHOWN: usize = 8;
 
 pub(crate) fn heads(hashes: &[ChangeHash]) -> Heads {
-    // Hashes of the core are hex of the right length, which is all that is asked of them.
+    // The core's hashes print as hex of the right length, so the conversion cannot fail.
     Heads::try_from(hashes.iter().map(ToString::to_string).collect::<Vec<_>>()).unwrap_or_default()
 }
 
@@ -33,7 +33,7 @@ pub(super) fn position(position: starling_crdt::id::Position) -> Position {
     Position(position.to_string())
 }
 
-/// RFC 3339, in UTC with milliseconds; nothing for a time no calendar holds.
+/// Formats a time as RFC 3339, in UTC with milliseconds. Returns `None` if it is out of range.
 pub(super) fn time(wall: WallTime) -> Option<String> {
     jiff::Timestamp::from_millisecond(wall.0).ok().map(|time| format!("{time:.3}"))
 }
@@ -62,7 +62,7 @@ pub(crate) const fn role_for_core(role: Role) -> charter::Role {
     }
 }
 
-/// The strongest right, of equal ones the widest.
+/// Returns the right with the highest role, preferring one without a prefix.
 pub(super) fn strongest(rights: &[charter::Right]) -> Option<&charter::Right> {
     rights.iter().max_by_key(|right| (right.role, right.prefix.is_none()))
 }
@@ -123,7 +123,8 @@ pub(super) fn member(report: &MemberReport) -> Member {
     }
 }
 
-/// The members of a space that has not changed for so long. A lag that rests on stale news is left out as unknown.
+/// Converts the members of a space that last changed `unchanged_for` ago. Lag based on a stale heartbeat is omitted as
+/// unknown.
 pub(super) fn members(reports: &[MemberReport], unchanged_for: Duration) -> Vec<Member> {
     let current = |report: &MemberReport| match report.is_stale(unchanged_for, reports.len()) {
         true => Member { in_sync: None, documents_behind: None, changes_behind: None, ..member(report) },
@@ -132,7 +133,7 @@ pub(super) fn members(reports: &[MemberReport], unchanged_for: Duration) -> Vec<
     reports.iter().map(current).collect()
 }
 
-/// How far the nodes of a space are apart; nothing where there is no other.
+/// Computes the replication lag of a space. Returns `None` if it has no other members.
 pub(super) fn lag(space: &SpacePicture, unchanged_for: Duration) -> Option<Lag> {
     let mut others = members(&space.members, unchanged_for);
     others.retain(|member| member.state != MemberState::Own);
@@ -226,7 +227,7 @@ pub(crate) fn watch_event(change: &DocumentChange) -> WatchEvent {
     }
 }
 
-/// A member by its key, with the name the members of its space know it by.
+/// Pairs a key with its member's name, or with its first digits if it is unknown.
 pub(super) fn holder(key: AuthorKey, members: &[MemberReport]) -> Holder {
     let found = members.iter().find(|report| report.member.key == key);
     Holder { key: key.to_string(), name: found.map_or_else(|| short_key(key), |report| member(report).name) }

@@ -1,4 +1,4 @@
-//! A space's current and former members, and which of them a name means.
+//! A space's current and former members, with lookup by name.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -13,7 +13,7 @@ use starling_crdt::{
 use super::{ServiceError, backend::Backend, report};
 use crate::network::address::author_of_peer_id;
 
-/// Fewest digits that stand for a key or an ID.
+/// Minimum number of digits in a key or ID prefix.
 pub(super) const PREFIX_DIGITS_MIN: usize = 4;
 
 pub(super) struct Roster(BTreeMap<AuthorKey, MemberReport>);
@@ -45,10 +45,10 @@ impl Roster {
         live_member(self.0.values(), &text).map_or(text, |key| key.to_string())
     }
 
-    /// The one key that `text` can mean, for a command that changes rights.
+    /// Resolves `text` to exactly one key, for a command that changes rights.
     ///
-    /// A host chooses its own name and can change it, so the name it joined under counts too, and nothing is preferred.
-    /// Keys for which `is_superseded` holds are found only in full.
+    /// A host chooses its own name and can change it, so the name it joined under also matches, and no match takes
+    /// precedence. Keys for which `is_superseded` is true match only in full.
     pub(super) fn exactly(
         &self,
         text: &str,

@@ -1,4 +1,4 @@
-//! Spaces: made, shown, invited to, joined; their members, and waiting for them.
+//! Creating, listing, joining and leaving spaces; invites, members and waiting for replication.
 
 use std::time::Duration;
 
@@ -46,7 +46,7 @@ impl Service {
         let name = Label::new(asked.name.clone());
         let name = name.map_err(|error| refused(Code::BadSpaceName, error.to_string()))?;
         let id = node.create_space(name).await?;
-        // It is made, whether or not the node can still be asked how it is.
+        // The space exists even if the status request fails.
         let space = match monitor::within(LOOK_TIME_MAX, node.space_report(id)).await {
             Ok(found) => report::space(&found),
             Err(_) => new_space(id, asked.name, node.key()),
@@ -127,7 +127,7 @@ impl Service {
     }
 }
 
-/// What is known of a space that its founder has just made.
+/// The summary of a newly created space.
 fn new_space(id: SpaceId, name: String, founder: AuthorKey) -> Space {
     Space {
         id: id.to_string(),

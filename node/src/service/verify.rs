@@ -1,7 +1,7 @@
-//! The store checked against its history, and put right, while the node works.
+//! Online verification and repair of the store.
 //!
-//! Both read snapshots on a thread of their own. What a repair finds wrong the replica mends, one place in a
-//! step, so that reads and writes go on in between; what leaves the store is kept in a file before.
+//! Both read snapshots on a separate thread. The replica repairs one damaged part per step, so reads and writes
+//! continue in between. Rows are saved to a file before they are removed from the store.
 
 use std::collections::BTreeSet;
 
@@ -32,7 +32,7 @@ impl Service {
         let room = node.inspections.take()?;
         let own = node.key();
         let spaces = node.status().await?.spaces.iter().map(|space| space.id).collect::<Vec<_>>();
-        // Whoever asked may be gone before the end: a repair that began goes on.
+        // A repair that has started continues even if the caller disconnects.
         let worked = spawn_blocking(move || {
             let _room = room;
             let repair = asked.repair.then(|| repair(&node, &spaces)).transpose()?;
@@ -53,7 +53,7 @@ impl Service {
     }
 }
 
-/// Puts right what can be.
+/// Repairs everything that can be repaired.
 fn repair(node: &Backend, spaces: &[SpaceId]) -> Result<Repaired, ServiceError> {
     let mut aside = AsideFile::in_directory(&node.host.data_dir);
     let mut refusal = None;
@@ -79,7 +79,7 @@ fn repair(node: &Backend, spaces: &[SpaceId]) -> Result<Repaired, ServiceError> 
     Ok(Repaired { repaired: verified(&report, Some(node.key())), aside })
 }
 
-/// Has the replica mend a place. What is no fault of the store is left in `refusal`.
+/// Sends one repair to the replica. An error that is not a store failure is saved in `refusal`.
 fn ask(
     node: &Backend,
     damage: Damage,
@@ -96,7 +96,7 @@ fn ask(
     })
 }
 
-/// What to do about a store that cannot be gone through.
+/// Converts an error from scanning the store, adding a hint for corruption.
 fn unreadable(error: StoreError) -> ServiceError {
     let problem = error::store(&error);
     match error {
@@ -109,7 +109,7 @@ fn unreadable(error: StoreError) -> ServiceError {
     }
 }
 
-/// What a verification found, as the API says it; `own` is the key of the node whose store it is.
+/// Converts a verification report to the API type. `own` is the key of the node that owns the store.
 #[must_use]
 pub fn verified(report: &Report, own: Option<AuthorKey>) -> Verified {
     let finding = |finding: &verify::Finding| Finding {

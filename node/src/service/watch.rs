@@ -1,8 +1,8 @@
-//! Changes of documents in the order of commits: those since a position first, then those to come.
+//! Watches: document changes in commit order, first from the store and then live.
 //!
-//! A watcher that takes an event together with its position has seen everything up to there. Only the
-//! last event of a commit carries its position; what resumes from there misses nothing and repeats
-//! nothing. Of a document that changed several times before the watcher came, the last state counts.
+//! A watcher that receives an event with a position has seen everything up to that position. Only the last event of a
+//! commit carries its position, so resuming from it neither misses nor repeats events. If a document changed several
+//! times before the watcher caught up, only its latest state is reported.
 
 mod entries;
 mod feed;
@@ -25,7 +25,7 @@ use super::{Service, ServiceError, backend::Backend, read};
 use crate::metrics::WatcherGuard;
 pub use feed::Feed;
 
-/// Past changes that are read at a time.
+/// Number of past changes read from the store at a time.
 const PAGE_CHANGES: usize = 1_024;
 
 /// One change seen by a watch.
@@ -34,7 +34,7 @@ const PAGE_CHANGES: usize = 1_024;
 pub struct Event {
     /// The document and its new heads.
     pub change: DocumentChange,
-    /// Whether this is the last event of its commit. Only then is its position safe to resume from.
+    /// True if this is the last event of its commit. Only then is its position safe to resume from.
     pub completes: bool,
 }
 
@@ -47,9 +47,9 @@ pub struct Watch {
     prefix: String,
     live: Receiver<Arc<Vec<DocumentChange>>>,
     ready: VecDeque<Event>,
-    /// The last commit that was read from the store; what is live up to there is known already.
+    /// The last commit processed. Live changes up to it are duplicates and are skipped.
     reached: u64,
-    /// Past changes remain to be read.
+    /// True if past changes remain to be read from the store.
     behind: bool,
     _slot: OwnedSemaphorePermit,
     _counted: WatcherGuard,
@@ -126,10 +126,10 @@ impl Watch {
                 continue;
             }
             match self.live.recv().await {
-                // A commit failed, and what it changed may be there.
+                // An empty step signals a failed commit, whose changes may be in the store anyway.
                 Ok(step) if step.is_empty() => self.behind = true,
                 Ok(step) => self.take(step.iter().cloned()),
-                // It fell behind what is kept in memory; the store still knows.
+                // The watcher fell behind the in-memory buffer; continue from the store.
                 Err(RecvError::Lagged(_)) => {
                     self.node.handle.metrics().watch_behind();
                     self.behind = true;
@@ -141,10 +141,10 @@ impl Watch {
 
     /// Reads a page of whole commits from the store.
     async fn read_past(&mut self) -> Result<(), ServiceError> {
-        // What is announced until then is in the store already.
+        // Changes announced before this point are already in the store.
         self.live = self.live.resubscribe();
         let (space, since) = (self.space, self.reached);
-        // From one commit, so that the last page leaves out no document that is being changed.
+        // Read from a snapshot, so that the last page misses no document that is being changed.
         let read = move |reader: &Reader| {
             Reader::new(reader.store().snapshot()?, 0).changed_since(space, since, PAGE_CHANGES)
         };
@@ -162,7 +162,7 @@ impl Watch {
         Ok(())
     }
 
-    /// Takes in changes of whole commits, in their order.
+    /// Queues the changes of whole commits, given in commit order.
     fn take(&mut self, changes: impl Iterator<Item = DocumentChange>) {
         let reached = self.reached;
         for change in changes.filter(|change| change.space == self.space && change.position.commit > reached)
@@ -180,7 +180,7 @@ impl Watch {
 }
 
 fn log_end(error: &ServiceError) {
-    // That the node left the space is no fault.
+    // Leaving the space is not an error.
     if error.0.code != Code::UnknownSpace {
         tracing::warn!(event = "watch_ended", code = %error.0.code, detail = error.0.detail, "a watch ended with an error");
     }
@@ -235,7 +235,7 @@ mod tests {
         let edit = Edit::Put { value: Json::parse("{}").expect("JSON"), base: None };
         let (document, condition) = ("doc".parse().expect("a name"), Condition::default());
         ask(LocalRequest::Write(Box::new(Write { space, document, edit, condition, request_id: None })));
-        // All that is heard of it.
+        // The only notification of an uncertain commit is an empty step.
         handle.announce_changes(Vec::new());
         let told = timeout(Duration::from_secs(20), changes.next()).await.expect("in time");
         assert_eq!(told.expect("a change").change.document.as_str(), "doc");

@@ -12,11 +12,11 @@ use super::{Confirm, Service, ServiceError, confirm};
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct WriteOptions {
-    /// What must be true of the document on this node.
+    /// The precondition, checked on this node.
     pub condition: Condition,
     /// An idempotency key: repeating the write within 24 hours changes nothing.
     pub request_id: Option<String>,
-    /// Which other members must confirm the write.
+    /// The confirmation required from other members.
     pub confirm: Option<Confirm>,
 }
 
@@ -26,7 +26,7 @@ pub struct WriteOptions {
 pub struct WriteOutcome {
     /// The new heads and position.
     pub written: Written,
-    /// Who confirmed it, if confirmation was requested. A timeout is reported here, not as an error.
+    /// The confirmation, if requested. A timeout is reported here, not as an error.
     pub confirmed: Option<Confirmed>,
 }
 

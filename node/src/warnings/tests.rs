@@ -95,7 +95,7 @@ fn picture(spaces: Vec<SpacePicture>) -> Picture {
     }
 }
 
-/// The codes and what they say.
+/// Returns the code and message of each warning.
 fn told(picture: &Picture) -> Vec<(String, String)> {
     picture.warnings().into_iter().map(|told| (told.code, told.message)).collect()
 }

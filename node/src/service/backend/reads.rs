@@ -28,7 +28,7 @@ impl Backend {
         Ok(self.aside(move |reader| reader.kept_out_counts(space)).await??)
     }
 
-    /// Documents of a space that have more objects than advised; `others` are those known already.
+    /// Returns the documents of a space that have more objects than recommended. `others` are those already known.
     pub(in crate::service) async fn large_documents(
         &self,
         space: SpaceId,
@@ -37,12 +37,12 @@ impl Backend {
         Ok(self.aside(move |reader| reader.large_documents(space, &others)).await??)
     }
 
-    /// How much readers have built.
+    /// Statistics of the readers' document builds.
     pub(in crate::service) fn built(&self) -> Built {
         self.reader().built()
     }
 
-    /// The whole present document with its history, as an automerge file.
+    /// Exports the current document with its history as an Automerge file.
     pub(in crate::service) async fn automerge_file(
         &self,
         space: SpaceId,
@@ -56,8 +56,8 @@ impl Backend {
         Ok(file)
     }
 
-    /// Looks into the documents of a place, with these names for their authors; what could not be built is reported to
-    /// the node.
+    /// Runs an inspection of `place`, with `names` for the authors. Changes that could not be built are reported to the
+    /// node.
     pub(in crate::service) async fn inspect<T: Send + 'static>(
         &self,
         place: impl Into<Place>,
@@ -82,12 +82,12 @@ impl Backend {
 
     fn quarantine(&self, space: SpaceId, document: DocumentName, poison: Vec<Poison>) {
         if !poison.is_empty() {
-            // A node too busy to take this is told again by the next read.
+            // If the queue is full, the next read reports it again.
             let _ = self.handle.submit(LocalRequest::Quarantine { space, document, poison });
         }
     }
 
-    /// Reads rows of the store, and builds nothing, beside the tasks that serve.
+    /// Runs a read of store rows on a blocking thread. It must not build documents.
     pub(in crate::service) async fn aside<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Reader) -> T + Send + 'static,
@@ -95,7 +95,7 @@ impl Backend {
         self.on_a_thread(self.turns.for_rows().await, work).await
     }
 
-    /// Does work that may take long, or wait for the disk. Its turn ends with it, whether anybody still waits for it or not.
+    /// Runs slow or blocking work on a thread. The permits are held until it ends, even if the caller is cancelled.
     async fn on_a_thread<T: Send + 'static>(
         &self,
         turn: Vec<OwnedSemaphorePermit>,
@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn readers_of_a_slow_document_take_one_thread_and_those_who_went_away_none() {
-        // Fewer than readers. It waits for them when it is dropped, which is after all they wait for.
+        // Fewer threads than readers. Dropping the runtime joins them, so it must outlive the channels they wait on.
         let threads = Builder::new_current_thread().max_blocking_threads(2).enable_time().build();
         let runtime = threads.expect("threads");
         let reader = Reader::new(Arc::new(MemoryStore::new(StoreId([1; 16]))), 0);

@@ -1,8 +1,9 @@
-//! Whose turn it is to read: who has a thread, and who waits without one.
+//! Concurrency limits for reads. A waiting read holds no thread.
 //!
-//! Promises: a bounded number reads at once, and has its turn until it has ended, also when nobody waits for it any
-//! more; of one document only one reads the present, and one the past. So what takes long to build keeps its own readers waiting and no others, and
-//! as many documents are built at once as there are turns. Leaves out how many may wait: requests have a bound of their own.
+//! A bounded number of reads run at once, and each holds its permit until it ends, even if its caller is cancelled.
+//! Each document has at most one read of its current version and one of its past. A slow build therefore delays only
+//! that document's readers, and every permit can build a different document. The number of waiting reads is bounded by
+//! the request limit, not here.
 
 use std::{
     collections::BTreeMap,
@@ -14,11 +15,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::service::limits::{DOCUMENTS_READ_MAX, ROWS_READ_MAX};
 
-/// A document or, without a name, those that a page of the whole space looks into.
+/// The target of a read: a document or, without a name, the documents scanned for a page of the whole space.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::service) enum Place {
     Present(SpaceId, Option<DocumentName>),
-    /// Reads of the past can take long, so those of the present do not wait for them.
+    /// Historical reads can be slow, so current reads do not queue behind them.
     Past(SpaceId, Option<DocumentName>),
 }
 
@@ -28,11 +29,11 @@ impl From<(SpaceId, Option<DocumentName>)> for Place {
     }
 }
 
-/// See the module.
+/// The semaphores that limit reads.
 pub(super) struct Turns {
     rows: Arc<Semaphore>,
     documents: Arc<Semaphore>,
-    /// Of each place that somebody reads or waits for.
+    /// One semaphore for each target that is being read or waited for.
     places: Mutex<BTreeMap<Place, Weak<Semaphore>>>,
 }
 
@@ -47,13 +48,13 @@ impl Default for Turns {
 }
 
 impl Turns {
-    /// Waits for the turn of a read that builds nothing.
+    /// Acquires the permit for a read that builds no document.
     pub(super) async fn for_rows(&self) -> Vec<OwnedSemaphorePermit> {
         turn(&self.rows).await.into_iter().collect()
     }
 
-    /// Waits for the turn of a read that may build a document: first for those before it at the same place, so that they
-    /// take one thread together.
+    /// Acquires the permits for a read that may build a document. The target's permit comes first, so that all reads of
+    /// one target use at most one thread.
     pub(super) async fn for_documents(&self, place: impl Into<Place>) -> Vec<OwnedSemaphorePermit> {
         let place = turn(&self.place(place.into())).await;
         place.into_iter().chain(turn(&self.documents).await).collect()
@@ -70,7 +71,7 @@ impl Turns {
     }
 }
 
-/// Always one, since nobody closes these.
+/// Always returns a permit, because these semaphores are never closed.
 async fn turn(of: &Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
     of.clone().acquire_owned().await.ok()
 }

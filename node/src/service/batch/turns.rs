@@ -1,26 +1,26 @@
-//! Lines of a batch that wait for their turn, document by document.
+//! A per-document round-robin queue for the lines of a batch.
 //!
-//! The document whose oldest line has waited longest is next and has as many lines as one signature may
-//! cover. So lines of many documents in any order leave in runs of one document once enough of them wait,
-//! and none waits longer than for all that was there before it, each document once.
+//! The document that has waited longest goes next, with as many lines as one signature can cover. With enough lines
+//! queued, interleaved lines therefore leave in runs of one document. A document waits for at most one turn of each
+//! document ahead of it.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use starling_crdt::{id::DocumentName, limits::DELTA_CHANGES_MAX, replica::Write};
 
-/// Most lines of a batch read and not answered.
+/// Maximum number of lines of a batch that have been read but have no result sent.
 pub(super) const LINES_MAX: u64 = 32_768;
-/// Most bytes of lines that wait, but for one line.
+/// Maximum bytes of queued lines. One line may exceed it.
 const BYTES_MAX: usize = 2 * 1024 * 1024;
 
-/// See the module.
+/// The queued lines of one batch.
 #[derive(Default)]
 pub(super) struct Turns {
-    /// None is empty.
+    /// Lines by document. No queue is empty.
     waiting: BTreeMap<DocumentName, VecDeque<Waiting>>,
-    /// The documents in turn.
+    /// The documents in round-robin order.
     next: VecDeque<DocumentName>,
-    /// Lines that the first of them has had at this turn.
+    /// Number of lines taken from the first document in its current turn.
     taken: usize,
     bytes: usize,
 }
@@ -32,12 +32,12 @@ struct Waiting {
 }
 
 impl Turns {
-    /// Whether another line may wait.
+    /// Returns true if another line may be queued.
     pub(super) fn has_room(&self) -> bool {
         self.bytes < BYTES_MAX
     }
 
-    /// Puts the write of a line in, with the line's number and length in bytes.
+    /// Queues a line's write, with its line number and length in bytes.
     pub(super) fn push(&mut self, number: u64, bytes: usize, write: Write) {
         self.bytes += bytes;
         let waits = Waiting { number, bytes, write };
@@ -49,7 +49,7 @@ impl Turns {
         self.waiting.insert(document, VecDeque::from([waits]));
     }
 
-    /// The write whose turn it is, with its line's number.
+    /// Removes the next write, with its line number.
     pub(super) fn pop(&mut self) -> Option<(u64, Write)> {
         if self.taken == DELTA_CHANGES_MAX {
             self.taken = 0;

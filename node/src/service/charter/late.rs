@@ -16,7 +16,7 @@ use starling_crdt::{
 
 use crate::service::{Service, ServiceError, access::Part, read, roster::PREFIX_DIGITS_MIN};
 
-/// Runs listed in one answer.
+/// Maximum number of runs in one response.
 const RUNS_MAX: usize = 1_000;
 
 impl Service {

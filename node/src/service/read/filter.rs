@@ -25,13 +25,13 @@ const DEPTH_MAX: usize = 6;
 const REGEX_BYTES_MAX: usize = 1024 * 1024;
 /// Compiled regular expressions that a thread keeps.
 const REGEXES_MAX: usize = 16;
-/// Time for the regular expressions of one document, which may be compiled anew for each of its strings.
+/// Time limit for the regular expressions of one document, which may be recompiled for each of its strings.
 const DOCUMENT_TIME_MAX: Duration = Duration::from_secs(2);
 /// Turns an expression into a query on a list that holds the document.
 const OPENING: &str = "$[?";
 
 thread_local! {
-    /// When the regular expressions of the current document stop being tried; none once they have.
+    /// Deadline for the current document's regular expressions; `None` once it has passed.
     static DEADLINE: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 

@@ -1,4 +1,4 @@
-//! Which space a person means: by name, by id, or by the first digits of the id.
+//! Resolves a space by name, ID or ID prefix.
 
 use std::{
     collections::BTreeMap,
@@ -19,15 +19,15 @@ use starling_crdt::{
 
 use crate::service::error::ServiceError;
 
-/// Fewest digits of an id that stand for the whole.
+/// Minimum number of digits in an ID prefix.
 const PREFIX_DIGITS_MIN: usize = 4;
 
-/// Names of the spaces met so far. A name is part of a space's genesis, so it never changes.
+/// A cache of space names. A name is part of a space's genesis, so it never changes.
 #[derive(Default)]
 pub(in crate::service) struct SpaceNames(Mutex<BTreeMap<SpaceId, String>>);
 
 impl SpaceNames {
-    /// The spaces that the store holds now.
+    /// Returns the spaces that are currently in the store.
     pub(in crate::service) fn present(
         &self,
         store: &dyn StoreRead,

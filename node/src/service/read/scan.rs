@@ -33,7 +33,7 @@ const SCANNED_MAX: usize = 4_096;
 const PAGE_BYTES: usize = 4 * 1024 * 1024;
 const PAGE_TIME: Duration = Duration::from_secs(1);
 
-/// What a listing reads from.
+/// The data sources of a listing.
 pub(in crate::service) struct Scan<'a> {
     pub(in crate::service) reader: &'a Reader,
     pub(in crate::service) space: SpaceId,
