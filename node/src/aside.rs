@@ -1,6 +1,7 @@
-//! Where rows go that a repair moves out of a store: a file beside it, one JSON object a line, bytes in hex.
+//! A file for the rows that store repair removes. It is next to the store and has one JSON object per line, with bytes
+//! in hex.
 //!
-//! Promises: what [`AsideFile::keep`] was given is durable when it returns, and only the owner may read it.
+//! Rows are durable when [`AsideFile::keep`] returns. Only the owner can read the file.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
@@ -10,29 +11,29 @@ use std::path::{Path, PathBuf};
 use starling_crdt::store::StoreError;
 use starling_crdt::verify::Aside;
 
-/// A file that is made when the first row comes.
+/// A file of damaged rows, created when the first row is saved.
 pub struct AsideFile {
     directory: PathBuf,
     open: Option<(PathBuf, File)>,
 }
 
 impl AsideFile {
-    /// In this directory, under a name that tells when the first row came.
+    /// Prepares a file in `directory`. Its name will contain the time at which the first row is saved.
     #[must_use]
     pub fn in_directory(directory: &Path) -> Self {
         Self { directory: directory.to_owned(), open: None }
     }
 
-    /// Where it is, if anything was kept.
+    /// The file's path, if any rows have been saved.
     #[must_use]
     pub fn path(&self) -> Option<&Path> {
         self.open.as_ref().map(|(path, _)| path.as_path())
     }
 
-    /// Keeps rows.
+    /// Appends rows and syncs the file.
     ///
     /// # Errors
-    /// [`StoreError`] when the disk takes them not; some may be in the file all the same.
+    /// [`StoreError`] if the write fails. Some of the rows may still be in the file.
     pub fn keep(&mut self, rows: &[Aside]) -> Result<(), StoreError> {
         self.append(rows).map_err(|error| match error.kind() {
             ErrorKind::StorageFull | ErrorKind::QuotaExceeded => StoreError::Full,

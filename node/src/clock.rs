@@ -1,10 +1,10 @@
-//! The only place that reads clocks: both become the core's [`Now`].
+//! The monotonic and wall clocks, which supply the core's [`Now`].
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use starling_crdt::time::{Moment, Now, WallTime};
 
-/// Both clocks of this process. The monotonic one starts at zero when the clock is made.
+/// The process's monotonic and wall clocks. The monotonic clock starts at zero on creation.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     started: Instant,
@@ -12,39 +12,39 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// A clock that starts now.
+    /// Starts a clock.
     #[must_use]
     pub fn start() -> Self {
         Self { started: Instant::now(), started_wall: wall_time() }
     }
 
-    /// Both clocks at this moment.
+    /// Reads both clocks.
     #[must_use]
     pub fn now(&self) -> Now {
         let micros = u64::try_from(self.uptime().as_micros()).unwrap_or(u64::MAX);
         Now { monotonic: Moment(micros), wall: wall_time() }
     }
 
-    /// Time since the start, which no change of the wall clock moves.
+    /// Time since the start, unaffected by wall clock adjustments.
     #[must_use]
     pub fn uptime(&self) -> Duration {
         self.started.elapsed()
     }
 
-    /// What the wall clock said at the start.
+    /// The wall time at the start.
     #[must_use]
     pub const fn started_wall(&self) -> WallTime {
         self.started_wall
     }
 
-    /// How long to sleep until a moment of this clock; zero when it has passed.
+    /// Time remaining until `moment`, or zero if it has passed.
     #[must_use]
     pub fn until(&self, moment: Moment) -> Duration {
         moment.since(self.now().monotonic)
     }
 }
 
-/// Milliseconds since 1970, negative before; a clock set beyond what fits stands at its end.
+/// Milliseconds since the Unix epoch, negative before it. Saturates on overflow.
 fn wall_time() -> WallTime {
     let millis = |duration: Duration| i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
     match SystemTime::now().duration_since(UNIX_EPOCH) {

@@ -1,7 +1,7 @@
-//! What a node is told before it starts: flags over environment over file over defaults.
+//! Node configuration. Flags override the environment, which overrides the file, which overrides the defaults.
 //!
-//! It promises a [`Config`] whose values can all be used, or an error that names where the wrong value
-//! stands. It leaves out multiaddrs, which the network layer reads, and tickets, which the core reads.
+//! Loading returns a valid [`Config`], or an error that names the source of the invalid value. Multiaddrs are parsed
+//! later by the network layer, and tickets by the core.
 
 mod address;
 mod error;
@@ -33,31 +33,31 @@ pub use size::{ByteSize, ByteSizeError};
 /// Name of the configuration file in a data directory.
 pub const CONFIG_FILE: &str = "starling.toml";
 
-/// Longest path the kernel takes for a Unix socket, in bytes (`sockaddr_un`, less its final zero).
+/// Maximum length of a Unix socket path, in bytes (`sockaddr_un` without the terminating zero).
 pub const SOCKET_PATH_BYTES_MAX: usize = 107;
 
-/// Longest name of a node, in bytes: what a beacon carries.
+/// Maximum length of a node name, in bytes. The name must fit in a heartbeat.
 pub const NAME_BYTES_MAX: usize = starling_crdt::limits::LABEL_BYTES_MAX;
 
-/// What is logged unless told otherwise: libp2p says at `info` what only its authors want to know, and its
-/// directory warns of every start without neighbours.
+/// Default log filter. It quietens libp2p, which logs internal details at `info` and whose Kademlia warns at every
+/// start without peers.
 pub const LOG_LEVEL_DEFAULT: &str =
     "info,libp2p_gossipsub=error,libp2p_kad=error,libp2p_mdns=warn,libp2p_swarm=warn";
 
-/// Memory for built documents unless told otherwise.
+/// Default memory budget for built documents.
 pub const DOCUMENTS_MEMORY_DEFAULT: ByteSize = ByteSize::of(DOCUMENTS_BYTES_MAX as u64);
 
 /// Values of `STARLING_NO_MDNS` that leave mDNS on, as `starling up` reads them.
 const NO: [&str; 6] = ["n", "no", "f", "false", "off", "0"];
 
-/// The form of a log line.
+/// The log output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
@@ -73,7 +73,7 @@ impl FromStr for LogFormat {
     }
 }
 
-/// A word that is none of the known ones.
+/// Error for a value that is not one of the accepted keywords.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid value {found:?}: expected one of {known}")]
 pub struct UnknownWord {
@@ -81,12 +81,12 @@ pub struct UnknownWord {
     known: &'static str,
 }
 
-/// What a node calls itself: 1 to 64 bytes without control characters.
+/// A node name: 1 to 64 bytes without control characters.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
 pub struct NodeName(String);
 
-/// Why a text is no name for a node.
+/// Error for an invalid node name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid node name {0:?}: expected 1 to {NAME_BYTES_MAX} bytes without control characters")]
 pub struct NodeNameError(String);
@@ -98,7 +98,7 @@ impl NodeName {
         &self.0
     }
 
-    /// The host's name; `starling` where that cannot be used.
+    /// The hostname, or `starling` if the hostname is not a valid node name.
     fn of_host() -> Self {
         let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
         Self::try_from(host).unwrap_or_else(|_| Self("starling".to_owned()))
@@ -124,7 +124,7 @@ impl FromStr for NodeName {
     }
 }
 
-/// What flags and environment say; absent or empty means that they say nothing.
+/// Settings from flags and environment variables. `None` or an empty list means not set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConfigOverrides {
     /// The configuration file, which must then exist (`STARLING_CONFIG`).
@@ -160,10 +160,10 @@ pub struct ConfigOverrides {
 }
 
 impl ConfigOverrides {
-    /// What the environment alone says, for a program without flags.
+    /// Reads the overrides from the environment, for a program without flags.
     ///
     /// # Errors
-    /// [`ConfigError::Variable`] for a variable whose value cannot be used.
+    /// [`ConfigError::Variable`] if a variable has an invalid value.
     pub fn from_environment(environment: impl Fn(&str) -> Option<OsString>) -> Result<Self, ConfigError> {
         let path = |name: &str| environment(name).filter(|value| !value.is_empty()).map(PathBuf::from);
         let text = |name: &'static str| -> Result<Option<String>, ConfigError> {
@@ -212,48 +212,49 @@ where
     text.map(|text| text.parse().map_err(|error| ConfigError::variable(name, error))).transpose()
 }
 
-/// Everything a node is told before it starts.
+/// A node's startup configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// Where identity, store, socket and file are. Default: `/var/lib/starling` for root, else
-    /// `$XDG_DATA_HOME/starling`. Two nodes cannot share one.
+    /// Directory for the identity, store, socket and configuration file. Default: `/var/lib/starling` for root,
+    /// otherwise `$XDG_DATA_HOME/starling`. Two nodes cannot share one.
     pub data_dir: PathBuf,
-    /// What the node calls itself in beacons and tables. Default: the host's name.
+    /// The node's name in heartbeats and listings. Default: the hostname.
     pub name: NodeName,
-    /// Multiaddrs it listens at for other nodes. Default: [`LISTEN_DEFAULT`]. Port 0 takes any free one.
+    /// Multiaddrs to listen on for peers. Default: [`LISTEN_DEFAULT`]. Port 0 picks a free port.
     pub listen: Vec<String>,
-    /// Multiaddrs that tickets and beacons say instead of the ones found. Default: none. Needed behind
-    /// a port forward; a wrong one makes others dial in vain.
+    /// Multiaddrs to put in tickets and heartbeats instead of the detected ones. Default: none. Needed behind a port
+    /// forward. Peers' dials to a wrong address fail.
     pub advertise: Vec<String>,
-    /// Tickets, multiaddrs or `HOST[:PORT]` to join or dial, again and again, for ever. Default: none.
+    /// Tickets, multiaddrs or `HOST[:PORT]` to join or dial, retried indefinitely. Default: none.
     pub join: Vec<String>,
-    /// Address of the API on TCP, besides the socket. Default: none. Beyond loopback it needs TLS: see [`Extras`].
+    /// TCP address for the API, in addition to the socket. Default: none. A non-loopback address needs TLS: see
+    /// [`Extras`].
     pub http: Option<HttpAddress>,
     /// The API's socket. Default: `<data-dir>/api.sock`. At most 107 bytes, which is the kernel's limit.
     pub api_socket: PathBuf,
     /// Group (name or number) that may use the socket besides its owner. Default: none, mode 0600.
     pub api_socket_group: Option<String>,
-    /// Whether nodes on the same link find each other. Default: true with the profile `lan`.
+    /// Enables discovery of nodes on the same link. Default: true with the profile `lan`.
     pub mdns: bool,
-    /// What kind of network the node lives in. Default: `lan`.
+    /// The network profile. Default: `lan`.
     pub profile: Profile,
-    /// Bytes of changes it keeps of each space; past it writes are refused and nothing more is taken in. Default: no
-    /// bound but the disk.
+    /// Quota for each space's stored changes, in bytes. Above it, local writes and remote changes are rejected.
+    /// Default: unlimited.
     pub space_quota: Option<ByteSize>,
-    /// Memory for built documents, half of it for reads and half for writes. Default: 256 MiB. Too little, and documents
-    /// are built from their history again and again; more than is used changes nothing.
+    /// Memory budget for built documents, half for reads and half for writes. Default: 256 MiB. If it is too small,
+    /// documents are repeatedly rebuilt from history. Unused budget costs nothing.
     pub documents_memory: ByteSize,
-    /// What is logged, as a `tracing` filter. Default: [`LOG_LEVEL_DEFAULT`].
+    /// The log filter, in `tracing` syntax. Default: [`LOG_LEVEL_DEFAULT`].
     pub log_level: String,
-    /// The form of a log line. Default: `text`.
+    /// The log output format. Default: `text`.
     pub log_format: LogFormat,
 }
 
 impl Config {
-    /// Puts together what flags, environment (both in `overrides`) and file say.
+    /// Merges `overrides` (flags and environment) with the configuration file.
     ///
     /// # Errors
-    /// See [`ConfigError`]: each names the place of the wrong value and what would be right.
+    /// A [`ConfigError`] that names the source of the invalid value and the expected form.
     pub fn load(
         overrides: ConfigOverrides,
         environment: impl Fn(&str) -> Option<OsString>,
@@ -291,7 +292,7 @@ impl Config {
     }
 }
 
-/// The file that counts, and the data directory.
+/// Resolves the configuration file and the data directory.
 fn file_and_directory(
     overrides: &ConfigOverrides,
     environment: impl Fn(&str) -> Option<OsString>,
@@ -311,8 +312,8 @@ fn file_and_directory(
     Ok((file, data_dir.ok_or(ConfigError::NoDataDirectory)?))
 }
 
-/// The file of a data directory, where there is one. It was found through the data directory, so it
-/// cannot name another.
+/// Reads the configuration file in a data directory, if present. This file cannot set `data_dir`, because that setting
+/// was used to find it.
 fn file_in(data_dir: &Path) -> Result<ConfigFile, ConfigError> {
     let path = data_dir.join(CONFIG_FILE);
     match ConfigFile::read(&path) {

@@ -9,7 +9,7 @@ use std::{
 
 /// The store's file in the data directory.
 pub const STORE_FILE: &str = "store.redb";
-/// Unit in which the system counts the blocks of a file, whatever the file system's own is.
+/// The unit of `st_blocks`, independent of the file system's block size.
 const BLOCK_BYTES: u64 = 512;
 
 /// Creates a directory and its missing parents with mode 0700, and makes each new entry durable.
@@ -24,7 +24,7 @@ pub(crate) fn create(directory: &Path) -> io::Result<()> {
     })
 }
 
-/// What a file takes of the disk: less than its length where it has holes, as a store's has.
+/// A file's disk usage. It is less than the length for a sparse file such as the store.
 #[must_use]
 pub fn bytes_on_disk(file: &std::fs::Metadata) -> u64 {
     file.blocks().saturating_mul(BLOCK_BYTES)

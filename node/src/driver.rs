@@ -1,8 +1,8 @@
-//! Where core and world meet: drain the inbox, step, release the effects.
+//! The driver loop: drain the inbox, step the replica, release the effects.
 //!
-//! The replica runs on a thread of its own. Everything that waits, up to a bound, goes into one
-//! step, so under load group commit and batches come by themselves. Signatures are checked before,
-//! on the threads of `screening`. Effects are released only after the step's commit.
+//! The replica runs on its own thread. Each step takes all queued inputs, up to a limit, which gives batching and group
+//! commit under load. Signatures are checked beforehand on the `screening` threads. Effects are released only after the
+//! step's commit.
 
 mod effects;
 mod inbox;
@@ -29,15 +29,15 @@ use crate::clock::Clock;
 use crate::metrics::Metrics;
 use crate::runtime::BUILDING_STACK_BYTES;
 
-/// After a step that could not even read the store, how long until the next try.
+/// Retry delay after the store could not be read.
 const STORE_RETRY: std::time::Duration = std::time::Duration::from_millis(500);
-/// Between two passes that drop built documents nobody read meanwhile.
+/// Interval between passes that evict built documents not read since the previous pass.
 const DROP_IDLE_EVERY: std::time::Duration = std::time::Duration::from_secs(15);
 
-/// Starts the replica's thread. It ends, after a farewell, when the inbox is closed.
+/// Starts the replica thread. When the inbox is closed, the thread sends a leave announcement and exits.
 ///
 /// # Errors
-/// When the system gives no thread.
+/// If the thread cannot be spawned.
 pub(crate) fn start<S: Store + Send + 'static>(
     replica: Replica<S>,
     clock: Clock,
@@ -68,7 +68,7 @@ impl<S: Store> Driver<S> {
             self.replica.take_loads().into_iter().for_each(|load| self.outlet.load(load));
             let now = Instant::now();
             if now >= drop_idle_at {
-                // After a long wait one pass is due, not all that were missed.
+                // Skip missed passes after a long wait.
                 drop_idle_at = now + DROP_IDLE_EVERY;
                 self.outlet.handle.reader().drop_idle();
             }
@@ -81,7 +81,7 @@ impl<S: Store> Driver<S> {
             }
             let wait = self.clock.until(self.replica.next_wakeup());
             let (mut inputs, closed) = self.inbox.take(STEP_INPUTS_MAX, wait);
-            // First, so that a write in this step can start from one.
+            // Snapshots go first, so that a write in this step can load from one.
             inputs.splice(..0, self.outlet.handle.reader().take_snapshots().into_iter().map(Event::Snapshot));
             self.step(inputs);
             if closed && self.inbox.is_empty() {
@@ -123,7 +123,7 @@ impl<S: Store> Driver<S> {
     }
 }
 
-/// Whether the replica agrees with its store: always, unless a commit failed and the store cannot be read since.
+/// Returns false if a commit failed and the store has been unreadable since, so that the replica could not reload.
 fn is_ready<S: Store>(replica: &mut Replica<S>, clock: &Clock, metrics: &Metrics) -> bool {
     let ready = replica.ready(clock.now());
     if let Err(error) = &ready {
@@ -137,7 +137,7 @@ fn unreadable(metrics: &Metrics, error: &StoreError) {
     tracing::error!(event = "store_unreadable", %error, "the store cannot be read; trying again");
 }
 
-/// How many inputs there are of each kind that figures tell apart.
+/// Counts inputs by their metric label.
 fn kinds(inputs: &[Event]) -> [(&'static str, u64); 4] {
     let mut kinds = [("request", 0), ("gossip", 0), ("exchange", 0), ("other", 0)];
     for input in inputs {

@@ -15,7 +15,7 @@ use tokio::sync::broadcast;
 
 use crate::clock::Clock;
 
-/// Changes that a watcher may lag behind. Beyond that it compares all entries.
+/// Maximum changes a watcher may lag behind. Beyond that it compares all entries.
 const CHANGES_BUFFERED: usize = 1_024;
 
 /// A node that has just started gets at least this long to fetch entries from its peers.
@@ -41,7 +41,7 @@ impl LiveEntries {
         Self { entries: Mutex::default(), changes: broadcast::channel(CHANGES_BUFFERED).0, first_sync, clock }
     }
 
-    /// Records what a name shows now. An unchanged refresh wakes no watcher.
+    /// Sets or removes the entry for a name. An unchanged refresh wakes no watcher.
     pub(crate) fn set(&self, space: SpaceId, name: &DocumentName, entry: Option<Entry>) {
         let key = (space, name.to_string());
         let changed = match entry.map(Arc::new) {
@@ -85,12 +85,12 @@ impl LiveEntries {
             .collect()
     }
 
-    /// The names that change from now on.
+    /// Subscribes to the names of changed entries.
     pub(crate) fn changes(&self) -> broadcast::Receiver<(SpaceId, String)> {
         self.changes.subscribe()
     }
 
-    /// How much longer entries may be missing because the node has just started. It can grow until it is zero.
+    /// Remaining time during which entries may be missing after startup. It can grow until it reaches zero.
     pub(crate) fn first_sync_remaining(&self) -> Duration {
         self.first_sync().end.saturating_sub(self.clock.uptime())
     }
@@ -108,7 +108,7 @@ impl LiveEntries {
     }
 }
 
-/// Whether a watcher sees no difference between the two.
+/// Returns true if the two entries look the same to a watcher.
 pub(crate) fn is_refresh(old: &Entry, new: &Entry) -> bool {
     (old.author, &old.value) == (new.author, &new.value)
 }

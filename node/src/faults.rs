@@ -1,7 +1,7 @@
-//! Which values of a configuration cannot work, as the parts of the node that would use them say.
+//! Configuration validation, using the parsers of the components that consume each value.
 //!
-//! Promises: a fault names the place of the value to change, and holds no secret. Leaves out what only a start can
-//! find out, such as a port that is taken.
+//! Each fault names the origin of the value and contains no secret. Errors that only appear at startup, such as a port
+//! in use, are not detected.
 
 use crate::bootstrap::Bootstrap;
 use crate::config::{ConfigFault, Explained};
@@ -11,7 +11,7 @@ use crate::node::join_is_readable;
 use crate::telemetry;
 
 impl Explained {
-    /// What of it cannot work, as far as can be told without starting.
+    /// Returns the invalid settings that can be detected without starting the node.
     #[must_use]
     pub fn faults(&self) -> Vec<ConfigFault> {
         let config = &self.config;
@@ -28,7 +28,7 @@ impl Explained {
             fault("advertise", wrong.map(|error| format!("cannot advertise {text:?}: {error}")));
         }
         for text in &config.join {
-            // The text may be a ticket, which is a secret, so only the reason is said.
+            // The text may be a ticket, which is a secret, so report only the reason.
             fault("join", join_is_readable(text).err());
         }
         let group = config.api_socket_group.as_deref();

@@ -1,4 +1,4 @@
-//! How the rest of the process asks the replica.
+//! The handle through which the rest of the process sends requests to the replica.
 
 use std::sync::Arc;
 
@@ -13,24 +13,24 @@ use crate::entries::LiveEntries;
 use crate::metrics::Metrics;
 use crate::network::{PeerBytes, TrafficByPeer};
 
-/// Changes a watcher may lag behind before it has to read on from the store.
+/// Maximum commits a watcher may lag behind before it must catch up from the store.
 const CHANGES_BUFFERED: usize = 128;
 
-/// Why a request got no reply of the replica.
+/// Error from a request to the replica.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AskError {
-    /// The replica refused it.
+    /// The replica rejected the request.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// Too many requests wait already. Nothing was done.
+    /// The request queue is full. The request had no effect.
     #[error("request queue is full; try again")]
     Busy,
-    /// The node is stopping. Whether a write was done is unknown.
+    /// The node is stopping. A write may or may not have been committed.
     #[error("the node is stopping")]
     Stopped,
 }
 
-/// Somebody waits for a reply, until this is dropped.
+/// Drop guard that notifies the replica when the caller stops waiting for a reply.
 struct Wanted<'a> {
     inbox: &'a Inbox,
     ticket: RequestTicket,
@@ -43,7 +43,7 @@ impl Drop for Wanted<'_> {
     }
 }
 
-/// Asks the replica, reads beside it, and hears of changes. Clones lead to the same node.
+/// A cloneable handle for sending requests to the replica, reading documents and subscribing to changes.
 #[derive(Clone)]
 pub struct NodeHandle {
     key: AuthorKey,
@@ -86,8 +86,8 @@ impl NodeHandle {
         self.key
     }
 
-    /// Hands a request to the replica and waits for its reply. A write's reply comes once it is
-    /// durable. Dropping the future takes no write back, but ends what only waits for other nodes.
+    /// Sends a request to the replica and waits for the reply. A write is acknowledged once it is durable. Dropping the
+    /// future does not undo a write, but cancels any wait for other nodes.
     ///
     /// # Errors
     /// [`AskError`].
@@ -98,18 +98,17 @@ impl NodeHandle {
         replied.await.map_err(|_| AskError::Stopped)?.map_err(AskError::Refused)
     }
 
-    /// Hands a command to the replica and waits for its reply.
+    /// Sends a command to the replica and waits for the reply.
     pub(crate) async fn command(&self, space: SpaceId, command: Command) -> Result<Reply, AskError> {
         let (reply, replied) = oneshot::channel();
         self.inbox.command(space, command, reply)?;
         replied.await.map_err(|_| AskError::Stopped)?.map_err(AskError::Refused)
     }
 
-    /// Hands a request to the replica; its reply comes through the receiver, which errors when the
-    /// node stops before.
+    /// Queues a request and returns a receiver for the reply. The receiver fails if the node stops first.
     ///
     /// # Errors
-    /// [`AskError::Busy`] and [`AskError::Stopped`]: nothing was handed over then.
+    /// [`AskError::Busy`] or [`AskError::Stopped`]. The request was not queued.
     pub fn submit(
         &self,
         request: LocalRequest,
@@ -119,17 +118,17 @@ impl NodeHandle {
         Ok(replied)
     }
 
-    /// How many inputs wait for the replica now.
+    /// Number of inputs queued for the replica.
     pub(crate) fn inbox_depth(&self) -> usize {
         self.inbox.depth()
     }
 
-    /// The libp2p addresses the node listens on now, those other hosts can reach first.
+    /// The current libp2p listen addresses, with loopback addresses last.
     pub fn listening(&self) -> Vec<String> {
         self.shared.listening()
     }
 
-    /// Bytes over the connections that stand with a peer; nothing while there is none.
+    /// Bytes transferred over the open connections to a peer, or `None` if it is not connected.
     pub fn bytes_of(&self, peer: AuthorKey) -> Option<PeerBytes> {
         self.traffic.read(peer)
     }
@@ -139,7 +138,7 @@ impl NodeHandle {
         self.shared.unchanged_for(space)
     }
 
-    /// Where the network counts them.
+    /// The per-peer byte counters, which the network updates.
     pub(crate) fn traffic(&self) -> &TrafficByPeer {
         &self.traffic
     }
@@ -149,8 +148,10 @@ impl NodeHandle {
         &self.reader
     }
 
-    /// Document changes from now on, those of one commit together. A receiver that lags reads on
-    /// from the store, and so does each that hears of none: a commit that failed may have happened.
+    /// Subscribes to document changes, one batch per commit.
+    ///
+    /// A receiver must catch up from the store if it lags or receives an empty batch. An empty batch means that the
+    /// store may have changed, for example through a failed commit that became durable.
     pub fn changes(&self) -> broadcast::Receiver<Arc<Vec<DocumentChange>>> {
         self.changes.subscribe()
     }
@@ -159,7 +160,7 @@ impl NodeHandle {
         &self.entries
     }
 
-    /// The node's figures.
+    /// The node's metrics.
     pub fn metrics(&self) -> &Metrics {
         &self.metrics
     }
@@ -170,7 +171,7 @@ impl NodeHandle {
     }
 
     pub(crate) fn announce_changes(&self, changes: Vec<DocumentChange>) {
-        // Nobody may be listening.
+        // There may be no receiver.
         self.changes.send(Arc::new(changes)).ok();
     }
 }

@@ -1,9 +1,9 @@
-//! The node's identity: one ed25519 key in `<data-dir>/identity.pem`, made on the first start.
+//! The node's identity: one ed25519 key in `<data-dir>/identity.pem`, created at the first start.
 //!
-//! It promises that a key is on disk, synced, before anybody may use it, that an existing file is never
-//! replaced, that a file others could read is refused, and that a damaged one is never taken for the key of
-//! another node. It leaves out rotation. The file is PKCS#8 in PEM, so that other tools read it, below one line
-//! with the public key.
+//! A key is synced to disk before it is used, and an existing file is never replaced. A file that other users can
+//! access is rejected. A damaged file is never mistaken for a different key. Key rotation is not handled here.
+//!
+//! The file has one line with the public key, followed by PKCS#8 in PEM so that other tools can read it.
 
 use std::{
     fs::{self, File, OpenOptions, Permissions},
@@ -15,32 +15,32 @@ use std::{
 use starling_crdt::identity::Identity;
 use zeroize::Zeroizing;
 
-/// Name of the identity's file in a data directory.
+/// Name of the identity file in a data directory.
 pub const IDENTITY_FILE: &str = "identity.pem";
 
-/// What a key that is being made is called until it is safely on disk.
+/// Temporary name of a new key file until it is synced.
 const UNFINISHED_FILE: &str = "identity.pem.new";
 
-/// Longest identity file that is read; a real one has about 120 bytes.
+/// Maximum number of bytes read from an identity file. The PEM key takes about 120.
 const FILE_BYTES_MAX: u64 = 16 * 1024;
 
-/// Bits of a file's mode that let its group or others do anything.
+/// The permission bits for group and others.
 const OTHERS_MODE: u32 = 0o077;
 
-/// Why there is no identity to start with.
+/// Error from loading or creating the identity.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     /// The file or its directory could not be read or written.
     #[error("cannot {action} {}", path.display())]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         action: &'static str,
-        /// On which file.
+        /// The file or directory.
         path: PathBuf,
-        /// What the operating system said.
+        /// The I/O error.
         source: io::Error,
     },
-    /// The file is readable by others, so the key may be known to them.
+    /// Other users can access the file, so the key may be compromised.
     #[error(
         "{} is accessible to other users (mode {mode:04o}), who could use it to write as this node; run \
          `chmod 600 {}`",
@@ -60,15 +60,15 @@ pub enum IdentityError {
     Damaged {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// A description of the damage.
         what: String,
     },
-    /// The operating system has no randomness to give.
+    /// The operating system's random source failed.
     #[error("cannot get random bytes from the operating system")]
     NoRandomness(#[source] io::Error),
 }
 
-/// The identity of that data directory; nothing where none was made yet.
+/// Loads the identity from a data directory. Returns `None` if there is none.
 ///
 /// # Errors
 /// See [`IdentityError`].
@@ -76,7 +76,7 @@ pub fn load(data_dir: &Path) -> Result<Option<Identity>, IdentityError> {
     load_file(data_dir.join(IDENTITY_FILE))
 }
 
-/// The key in a file of the same format; nothing if there is no such file.
+/// Loads a key file in the identity format. Returns `None` if the file does not exist.
 ///
 /// # Errors
 /// See [`IdentityError`].
@@ -104,7 +104,7 @@ pub fn load_file(path: PathBuf) -> Result<Option<Identity>, IdentityError> {
     }
 }
 
-/// The identity of that data directory; both are made where they do not exist.
+/// Loads the identity from a data directory, creating the directory and the key if needed.
 ///
 /// # Errors
 /// See [`IdentityError`].
@@ -114,12 +114,12 @@ pub fn load_or_make(data_dir: &Path) -> Result<Identity, IdentityError> {
     }
     crate::data_dir::create(data_dir).map_err(failed("create the data directory", data_dir))?;
     make(data_dir)?;
-    // Whoever made the file, what stands in it counts: a later start finds nothing else.
+    // Another process may have written the key, so use the file's contents, as later starts will.
     load(data_dir)?
         .ok_or_else(|| failed("open", &data_dir.join(IDENTITY_FILE))(io::ErrorKind::NotFound.into()))
 }
 
-/// A new identity, from the operating system's randomness; written nowhere.
+/// Generates an identity from the operating system's random source, without saving it.
 ///
 /// # Errors
 /// [`IdentityError::NoRandomness`].
@@ -129,12 +129,13 @@ pub fn generate() -> Result<Identity, IdentityError> {
     Ok(Identity::from_seed(&seed))
 }
 
-/// Writes a new key, unless another process has done so by the time it is this one's turn.
+/// Writes a new key, unless another process writes one first.
 fn make(data_dir: &Path) -> Result<(), IdentityError> {
     let path = data_dir.join(IDENTITY_FILE);
     let unfinished = data_dir.join(UNFINISHED_FILE);
-    // All who make a key here lock this one file, which keeps its name until it is the identity: one of them
-    // writes, and the others find its key when their turn comes. What an interrupted start left is written over.
+    // Concurrent starts all lock the temporary file, which keeps its name until it becomes the identity. The first
+    // writes the key, and the others find it once they hold the lock. Leftovers from an interrupted start are
+    // overwritten.
     let mut file = OpenOptions::new()
         .write(true)
         .create(true)
@@ -169,7 +170,7 @@ mod tests {
 
     use super::*;
 
-    /// Processes that find no key at the same moment, and how often they are let loose.
+    /// Number of concurrent first starts, and number of test rounds.
     const STARTS_AT_ONCE: usize = 8;
     const ROUNDS: usize = 50;
 

@@ -1,4 +1,4 @@
-//! A node of Starling: the shell round the core. libp2p, HTTP, metrics, configuration.
+//! A Starling node: the asynchronous shell around the core, with libp2p, HTTP, metrics and configuration.
 
 pub mod aside;
 pub mod bootstrap;

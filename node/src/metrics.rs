@@ -1,7 +1,7 @@
-//! The node's figures, in the Prometheus text form. The only place that knows the registry.
+//! The node's metrics, in Prometheus text format. This is the only module that imports the registry crate.
 //!
-//! Labels are bounded by type: a kind, code or route is a `&'static str` that the program contains.
-//! What each figure means stands in [`table`].
+//! Label cardinality is bounded by type: each kind, code or route is a `&'static str`. [`table`] describes every
+//! metric.
 
 mod collected;
 mod fleet;
@@ -30,7 +30,7 @@ pub use prometheus_client::registry::Registry;
 use shortage::Shortage;
 use starling_crdt::{id::AuthorKey, view::Built};
 
-/// Media type of what [`Metrics::render`] writes.
+/// Media type of the output of [`Metrics::render`].
 pub const METRICS_MEDIA_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -54,7 +54,7 @@ struct Served {
     status: u16,
 }
 
-/// Which way bytes or messages went.
+/// The direction of network traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Traffic {
     /// From a peer to this node.
@@ -74,7 +74,7 @@ impl Traffic {
     }
 }
 
-/// Every figure this node counts. Clones share the figures.
+/// All of the node's metrics. Clones share the same values.
 #[derive(Clone)]
 pub struct Metrics(Arc<Figures>);
 
@@ -128,10 +128,10 @@ struct Figures {
     slow_peer: Lately<AuthorKey>,
 }
 
-/// Least time between two lines of the log about faults of the store; `starling_store_faults` counts them all.
+/// Minimum interval between log lines about store faults. `starling_store_faults` counts every fault.
 const STORE_FAULT_TOLD_EVERY: Duration = Duration::from_secs(1);
 
-/// 100 µs to about 3 s in steps of two: from an idle disk's sync to a stall worth an alarm.
+/// A latency histogram with doubling buckets from 100 µs (an fsync on an idle disk) to about 3 s (a serious stall).
 fn durations() -> Histogram {
     Histogram::new(exponential_buckets(0.000_1, 2.0, 16))
 }
@@ -143,7 +143,7 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// All figures at zero.
+    /// Creates and registers all metrics, starting at zero.
     #[must_use]
     pub fn new() -> Self {
         let mut all = Registry::default();
@@ -202,14 +202,14 @@ impl Metrics {
             turned_away: Lately::default(),
             slow_watch: Lately::default(),
             slow_peer: Lately::default(),
-            // The last, since every other figure is entered in it.
+            // Must be last, because the other fields register themselves in it.
             registry: Mutex::new(all),
         }))
     }
 
-    /// Lets another part of the node, such as the network, register figures of its own.
+    /// Lets another component, such as the network, register its own metrics.
     pub fn register<T>(&self, with: impl FnOnce(&mut Registry) -> T) -> T {
-        // Registering only appends, so a poisoned lock is still good.
+        // Registration only appends, so the registry is consistent even if the lock is poisoned.
         with(&mut self.0.registry.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -218,100 +218,100 @@ impl Metrics {
         self.0.mdns_enabled.set(enabled.into());
     }
 
-    /// One step of the replica was done.
+    /// Records a replica step and its duration.
     pub fn step(&self, took: Duration) {
         self.0.steps.inc();
         self.0.step_seconds.observe(took.as_secs_f64());
     }
 
-    /// So many inputs of that kind were handled.
+    /// Counts processed inputs of one kind.
     pub fn inputs(&self, kind: &'static str, count: u64) {
         self.0.inputs.get_or_create(&Kind { kind }).inc_by(count);
     }
 
-    /// One durable commit was done.
+    /// Records a durable commit and its duration.
     pub fn commit(&self, took: Duration) {
         self.0.commits.inc();
         self.0.commit_seconds.observe(took.as_secs_f64());
     }
 
-    /// So many local writes were acknowledged.
+    /// Counts acknowledged local writes.
     pub fn writes(&self, count: u64) {
         self.0.writes.inc_by(count);
     }
 
-    /// So many changes of others were taken into history.
+    /// Counts remote changes admitted to history.
     pub fn deltas_admitted(&self, count: u64) {
         self.0.deltas_admitted.inc_by(count);
     }
 
-    /// A delta of somebody else was refused for that reason.
+    /// Counts a rejected remote delta, by reason.
     pub fn delta_refused(&self, code: &'static str) {
         self.0.deltas_refused.get_or_create(&Code { code }).inc();
     }
 
-    /// A peer did something wrong.
+    /// Counts a protocol violation by a peer.
     pub fn offence(&self, kind: &'static str) {
         self.0.offences.get_or_create(&Kind { kind }).inc();
     }
 
-    /// So many deltas wait for something they need.
+    /// Counts deltas that arrived before their dependencies.
     pub fn orphans(&self, count: u64) {
         self.0.orphans.inc_by(count);
     }
 
-    /// So many that waited were dropped for room; repair brings them again.
+    /// Counts orphans dropped from a full buffer. Anti-entropy fetches them again.
     pub fn orphans_dropped(&self, count: u64) {
         self.0.orphans_dropped.inc_by(count);
     }
 
-    /// So many forks were found.
+    /// Counts detected forks.
     pub fn forks(&self, count: u64) {
         self.0.forks.inc_by(count);
     }
 
-    /// So many changes are kept out of their documents from now on.
+    /// Counts newly quarantined changes.
     pub fn quarantined(&self, count: u64) {
         self.0.quarantined.inc_by(count);
     }
 
-    /// So many repair exchanges were begun.
+    /// Counts started anti-entropy sessions.
     pub fn exchanges(&self, count: u64) {
         self.0.exchanges.inc_by(count);
     }
 
-    /// Checking a message failed by a defect of this program.
+    /// Counts a panic during message validation.
     pub fn screening_panicked(&self) {
         self.0.screening_panics.inc();
     }
 
-    /// Bytes of a repair exchange passed.
+    /// Counts bytes of anti-entropy traffic.
     pub fn exchange_bytes(&self, way: Traffic, bytes: u64) {
         self.0.exchange_bytes.get_or_create(&way.label()).inc_by(bytes);
     }
 
-    /// A gossip message passed.
+    /// Counts a gossip message.
     pub fn gossip_message(&self, way: Traffic) {
         self.0.gossip_messages.get_or_create(&way.label()).inc();
     }
 
-    /// So many peers are connected now.
+    /// Sets the number of connected peers.
     pub fn peers_connected(&self, count: usize) {
         self.0.peers_connected.set(gauge(count as u64));
     }
 
-    /// So many documents and changes are held now.
+    /// Sets the numbers of stored documents and changes.
     pub fn held(&self, documents: u64, changes: u64) {
         self.0.documents.set(gauge(documents));
         self.0.changes.set(gauge(changes));
     }
 
-    /// So many inputs wait now.
+    /// Sets the number of queued inputs.
     pub fn inbox_depth(&self, count: usize) {
         self.0.inbox_depth.set(gauge(count as u64));
     }
 
-    /// The store's file has that size, and its file system that much room, where that is known.
+    /// Sets the size of the store file and, if known, the free space on its file system.
     pub fn store_room(&self, bytes: u64, room: Option<u64>) {
         self.0.store_bytes.set(gauge(bytes));
         if let Some(room) = room {
@@ -319,14 +319,15 @@ impl Metrics {
         }
     }
 
-    /// A watch opened; it counts until the guard is dropped.
+    /// Counts an open watch until the guard is dropped.
     #[must_use]
     pub fn watcher(&self) -> WatcherGuard {
         self.0.watchers.inc();
         WatcherGuard(self.0.watchers.clone())
     }
 
-    /// The store failed. Says whether that is worth a line in the log: on a full disk whatever arrives fails.
+    /// Counts a store fault. Returns true if it should be logged. Logging is rate-limited because every write fails on
+    /// a full disk.
     pub fn store_fault(&self) -> bool {
         self.0.store_faults.inc();
         self.0.store_faulted.note(());
@@ -337,7 +338,7 @@ impl Metrics {
         !told
     }
 
-    /// How long ago the store failed last; nothing if it never did.
+    /// Time since the last store fault, if any.
     #[must_use]
     pub fn store_fault_age(&self) -> Option<Duration> {
         self.0.store_faulted.last().map(|(ago, ())| ago)
@@ -347,32 +348,32 @@ impl Metrics {
         self.0.conflicted.set(gauge(count as u64));
     }
 
-    /// So much is built now.
+    /// Updates the document cache metrics.
     pub fn built(&self, built: Built) {
         self.0.built_bytes.set(gauge(built.bytes as u64));
-        // Totals that only grow, told by several who look at once.
+        // These totals are monotonic, and several threads may report them concurrently.
         self.0.dropped.inner().fetch_max(built.dropped, Ordering::Relaxed);
         self.0.built_again.inner().fetch_max(built.again, Ordering::Relaxed);
         self.0.shortage.look(built.again);
     }
 
-    /// How long ago the memory for built documents was too small for those in use; nothing if it never was.
+    /// Time since the document cache was last too small for the working set, if ever.
     #[must_use]
     pub fn documents_short(&self) -> Option<Duration> {
         self.0.shortage.last()
     }
 
-    /// So many warnings of that kind stand.
+    /// Sets the number of active warnings with this code.
     pub fn warning(&self, code: &'static str, count: u64) {
         self.0.warnings.get_or_create(&Code { code }).set(gauge(count));
     }
 
-    /// A request was answered. The route is the router's pattern, never the path asked for.
+    /// Counts an HTTP response. `route` is the router's pattern, never the request path.
     pub fn http_request(&self, route: &'static str, status: u16) {
         self.0.http_requests.get_or_create(&Served { route, status }).inc();
     }
 
-    /// Every figure, as OpenMetrics text.
+    /// Renders all metrics as OpenMetrics text.
     #[must_use]
     pub fn render(&self) -> String {
         self.0.log_lines_dropped.inner().fetch_max(crate::telemetry::dropped_lines(), Ordering::Relaxed);
@@ -383,7 +384,7 @@ impl Metrics {
     }
 }
 
-/// Counts one watch while it lives.
+/// Guard that counts one open watch.
 pub struct WatcherGuard(Gauge);
 
 impl Drop for WatcherGuard {

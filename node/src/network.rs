@@ -1,18 +1,16 @@
-//! The network as the driver sees it: commands in, events out, and nothing of libp2p in between.
+//! The network layer: commands in, events out. Its interface has no libp2p types.
 //!
-//! One task owns the libp2p swarm. The driver sends it [`Command`]s through a [`NetworkHandle`],
-//! which never blocks, and receives [`Event`]s through the function it gave to [`start`].
+//! One task owns the libp2p swarm. The driver sends it [`Command`]s through a [`NetworkHandle`], which never blocks,
+//! and receives [`Event`]s through the callback passed to [`start`].
 //!
-//! Promises:
-//! - A peer is its [`AuthorKey`]: whoever a [`Event::PeerUp`] names has proved that key.
-//! - Every queue is bounded (`network/limits.rs`). When the driver is behind, gossip is ignored and
-//!   requests are dropped, both of which repair makes good; events that must arrive wait in order,
-//!   and if too many wait, the swarm rests.
-//! - No gossip travels on before the driver's [`Verdict`].
-//! - A publish is on its way to every subscribed neighbour as soon as the task has read it; no
-//!   timer and no batching stand in between.
+//! - A peer is identified by its [`AuthorKey`]. The key in an [`Event::PeerUp`] is authenticated.
+//! - Every queue is bounded (`network/limits.rs`). When the driver falls behind, gossip and requests are dropped, and
+//!   anti-entropy recovers them. Events that must be delivered are queued in order. If too many are queued, the swarm
+//!   pauses.
+//! - Gossip is forwarded only after the driver's [`Verdict`].
+//! - A publish goes to every subscribed neighbour as soon as the task reads it, with no timer or batching.
 //!
-//! Leaves out: every decision. Whom to dial, keep or drop, and what a message means, the core says.
+//! The core decides which peers to dial, keep or drop, and interprets messages.
 
 pub mod address;
 mod behaviour;
@@ -66,19 +64,19 @@ pub use traffic::{PeerBytes, TrafficByPeer};
 
 use crate::metrics::Registry;
 
-/// How many connections a node holds.
+/// Connection limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConnectionLimits {
-    /// In all. Too few and the node is easily cut off; each costs some ten kilobytes.
+    /// Maximum total connections. With too few the node is easily cut off. Each costs tens of kilobytes.
     pub total: u32,
-    /// Opened by others. Below `total`, so that strangers cannot take every place.
+    /// Maximum inbound connections. Lower than `total`, so that unknown peers cannot take every slot.
     pub inbound: u32,
-    /// With one peer. Two, because both sides may dial at once.
+    /// Maximum connections per peer. Two, because both sides may dial at once.
     pub per_peer: u32,
 }
 
 impl ConnectionLimits {
-    /// Limits for `total` connections, of which others may open three quarters.
+    /// Limits for `total` connections, of which three quarters may be inbound.
     pub fn with_total(total: u32) -> Self {
         Self { total, inbound: total - total / 4, ..Self::default() }
     }
@@ -94,29 +92,29 @@ impl Default for ConnectionLimits {
     }
 }
 
-/// What [`start`] needs to know.
+/// Configuration for [`start`].
 #[derive(Debug, Clone)]
 pub struct NetworkConfig {
     /// Secret half of the node's ed25519 key.
     pub identity_seed: Zeroizing<[u8; 32]>,
-    /// Multiaddrs to listen on; port 0 lets the system choose. None: this node only dials.
+    /// Multiaddrs to listen on. Port 0 picks a free port. If empty, the node only dials.
     pub listen: Vec<String>,
-    /// Addresses told to peers instead of the ones listened on, for a node behind a NAT or a proxy.
+    /// Addresses announced to peers instead of the listen addresses, for a node behind NAT or a proxy.
     pub advertise: Vec<String>,
-    /// Whether to find and be found by nodes on the local network.
+    /// Enables discovery on the local network.
     pub mdns: bool,
-    /// How many connections to hold.
+    /// Connection limits.
     pub connections: ConnectionLimits,
-    /// When a connection that no longer answers is given up.
+    /// Timeouts for unresponsive connections.
     pub patience: Patience,
     /// Name and version shown to peers, such as `starling/0.1.0`.
     pub agent: String,
-    /// Where bytes to and from each peer are counted: who keeps a clone can read them.
+    /// Per-peer byte counters. Keep a clone to read them.
     pub traffic: TrafficByPeer,
 }
 
 impl NetworkConfig {
-    /// The configuration of a node that listens nowhere yet and does not use mDNS.
+    /// A configuration with no listen addresses and mDNS off.
     pub fn new(identity_seed: Zeroizing<[u8; 32]>) -> Self {
         Self {
             identity_seed,
@@ -131,47 +129,47 @@ impl NetworkConfig {
     }
 }
 
-/// Why the network did not start. Nothing runs afterwards.
+/// Error from starting the network. Nothing is left running.
 #[derive(Debug, thiserror::Error)]
 pub enum NetworkError {
-    /// A configured address is none.
+    /// A configured address is invalid.
     #[error("cannot use the {purpose} address {text:?}")]
     Address {
-        /// Which setting it is from: `listen` or `advertise`.
+        /// The setting: `listen` or `advertise`.
         purpose: &'static str,
-        /// What was configured.
+        /// The configured text.
         text: String,
-        /// What is wrong with it.
+        /// The parse error.
         source: address::AddressError,
     },
     /// An advertised address names another node.
     #[error("the advertised address {0:?} names another node's key")]
     AdvertisesAnother(String),
-    /// Not one of the configured addresses could be listened on.
+    /// Listening failed on every configured address.
     #[error("cannot listen on any address: {}", .0.join("; "))]
     NothingListens(Vec<String>),
-    /// The seed is no ed25519 secret key.
+    /// The seed is not a valid ed25519 secret key.
     #[error("the identity is not an ed25519 key: {0}")]
     Identity(String),
-    /// A part of the protocol stack refused its configuration.
+    /// A component of the protocol stack rejected its configuration.
     #[error("cannot set up {part}: {reason}")]
     Build {
-        /// Which part.
+        /// The component.
         part: &'static str,
-        /// Its reason.
+        /// The error message.
         reason: String,
     },
 }
 
 /// Starts the network on `runtime`.
 ///
-/// `deliver` is called on the network's task for every event, so it must only hand the event over,
-/// never wait: its time is added to every message's. It gives an event back when the driver has no
-/// room; the network then does what the module's promises say.
+/// `deliver` runs on the network task for every event. It must not block, because it delays every message. It returns
+/// the event if the driver's queue is full, and the network then drops or queues it as the module documentation
+/// describes.
 ///
 /// # Errors
-/// [`NetworkError`]; above all when nothing could be listened on although something was asked for.
-/// What could not be listened on besides something that could is an [`Event::ListenFailed`].
+/// [`NetworkError`], in particular if addresses are configured and listening fails on all of them. If only some fail,
+/// each is reported as an [`Event::ListenFailed`].
 pub fn start<F>(
     runtime: &Handle,
     config: &NetworkConfig,
@@ -187,7 +185,7 @@ where
     Ok(handle)
 }
 
-/// The author key whose secret half is `identity_seed`.
+/// Derives the author key from `identity_seed`.
 ///
 /// # Errors
 /// [`NetworkError::Identity`].

@@ -1,4 +1,4 @@
-//! One node, put together: identity, store, replica, network, HTTP, and their end.
+//! Node startup and shutdown: assembles the identity, store, replica, network and HTTP server.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -31,23 +31,23 @@ use crate::telemetry::LogLevel;
 
 pub use crate::data_dir::{STORE_FILE, bytes_on_disk};
 
-/// How long the replica's thread may take to end: with the network's second it stays within five.
+/// Timeout for the replica thread to exit. With one second for the network, shutdown stays within five.
 const DRIVER_STOP: Duration = Duration::from_secs(3);
 
-/// How long a start waits for its listeners; the node works without those that do not come up.
+/// Maximum wait for listeners at startup. The node runs without those that do not come up.
 const ADDRESSES_WAIT_MAX: Duration = Duration::from_secs(1);
-/// Between two looks at the addresses.
+/// Poll interval while waiting for listeners.
 const ADDRESSES_LOOK_PAUSE: Duration = Duration::from_millis(2);
 
-/// Why a node does not start. Nothing runs afterwards.
+/// Error from starting a node. Nothing is left running.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The data directory cannot be made.
+    /// The data directory cannot be created.
     #[error("cannot create the data directory {path}: {source}; choose another with --data-dir", path = .path.display())]
     DataDir {
-        /// Which.
+        /// The directory.
         path: PathBuf,
-        /// Why.
+        /// The I/O error.
         source: std::io::Error,
     },
     /// The identity file cannot be used.
@@ -56,7 +56,7 @@ pub enum StartError {
     /// The store cannot be opened.
     #[error(transparent)]
     Store(#[from] OpenError),
-    /// What is in the store cannot be read.
+    /// The store's contents cannot be read.
     #[error("cannot read part of the store: {0}")]
     Unreadable(#[from] StoreError),
     /// The network cannot start.
@@ -65,31 +65,31 @@ pub enum StartError {
     /// The API's sockets cannot be opened.
     #[error(transparent)]
     Http(#[from] ListenError),
-    /// A ticket given to join is none.
+    /// A ticket in `join` is invalid.
     #[error(transparent)]
     Ticket(#[from] TicketError),
-    /// An address given to join is none.
+    /// An address in `join` is invalid, or the bootstrap secret cannot be used.
     #[error("cannot join {text:?}: {reason}")]
     Seed {
-        /// What was given.
+        /// The configured text.
         text: String,
-        /// What is wrong with it.
+        /// A description of the error.
         reason: String,
     },
-    /// The operating system refused something every process gets.
+    /// The operating system could not provide a basic resource, such as a thread or randomness.
     #[error("cannot get {what} from the operating system: {source}")]
     System {
-        /// What.
+        /// The resource.
         what: &'static str,
-        /// Why.
+        /// The I/O error.
         source: std::io::Error,
     },
-    /// A request at start was refused.
+    /// The replica rejected a request during startup.
     #[error("cannot join: {0}")]
     Join(#[from] AskError),
 }
 
-/// The node ended although nobody asked it to, or not in order; its log says why.
+/// The node stopped unexpectedly or failed to shut down cleanly. The log has the cause.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the node stopped after an internal error; acknowledged writes are durable; see the log")]
 pub struct NodeDied;
@@ -106,8 +106,8 @@ pub struct Node {
     stop_service: ShutdownTrigger,
 }
 
-/// The inbox of a node that lives. It is closed when the node is dropped, however that comes: only then does
-/// the replica's thread end, and a runtime that is dropped waits for whoever joins that thread.
+/// Closes the inbox when the node is dropped. The replica thread exits only after that, and dropping the runtime waits
+/// for the task that joins the thread.
 struct OpenInbox(Arc<Inbox>);
 
 impl Drop for OpenInbox {
@@ -127,7 +127,7 @@ fn make_data_dir(path: &Path) -> Result<(), StartError> {
     crate::data_dir::create(path).map_err(|source| StartError::DataDir { path: path.to_owned(), source })
 }
 
-/// What `--join` names: tickets to join with, and addresses to dial.
+/// Splits the `--join` values into tickets and seed addresses.
 fn seeds(join: &[String]) -> Result<(Vec<Ticket>, Vec<Address>), StartError> {
     let (mut tickets, mut addresses) = (Vec::new(), Vec::new());
     for text in join {
@@ -142,10 +142,10 @@ fn seeds(join: &[String]) -> Result<(Vec<Ticket>, Vec<Address>), StartError> {
     Ok((tickets, addresses))
 }
 
-/// Whether one entry of `join` is a ticket or an address.
+/// Checks that a `join` entry is a valid ticket or address.
 ///
 /// # Errors
-/// What is wrong with it, without its text, which may be a secret.
+/// The reason, without the entry's text, which may be a secret.
 pub(crate) fn join_is_readable(text: &str) -> Result<(), String> {
     seeds(std::slice::from_ref(&text.to_owned())).map(drop).map_err(|error| match error {
         StartError::Seed { reason, .. } => reason,
@@ -153,7 +153,7 @@ pub(crate) fn join_is_readable(text: &str) -> Result<(), String> {
     })
 }
 
-/// Starts a node inside another program. Made by [`Node::builder`].
+/// Starts a node inside another program. Created by [`Node::builder`].
 #[must_use]
 pub struct NodeBuilder {
     config: Config,
@@ -191,11 +191,12 @@ impl NodeBuilder {
         if self.raise_file_limit {
             open_files_as_allowed();
         }
-        // Whatever can be wrong with the configuration fails before anything is written.
+        // Detect configuration errors before writing anything.
         let mut http = Http::bind_tcp(config, &self.extras).await?;
         let unusable = |reason| StartError::Seed { text: "bootstrap".to_owned(), reason };
         let secret = self.extras.bootstrap.as_deref().map(Bootstrap::read).transpose().map_err(unusable)?;
-        // With an existing store, a second node on the same directory should hear about that, not about its ports.
+        // Skip the probe if the store exists, so that a second node on the directory reports the lock, not a port
+        // conflict.
         if !config.data_dir.join(STORE_FILE).exists() {
             network::probe_listeners(&config.listen)?;
         }
@@ -230,7 +231,7 @@ impl NodeBuilder {
             seeds: addresses,
             space_bytes_max: config.space_quota.map(ByteSize::bytes),
         };
-        // A node without randomness from the system could repeat an actor: it had better stop.
+        // Panic if the random source fails, since the node could otherwise reuse an actor ID.
         let nonces = Box::new(|| {
             let mut nonce = [0; 16];
             getrandom::fill(&mut nonce).expect("the system gave randomness at the start");
@@ -297,14 +298,14 @@ impl Node {
         self.service.clone()
     }
 
-    /// Lets the log's filter be read and changed over the API.
+    /// Lets the API read and change the log filter.
     #[must_use]
     pub fn with_log_level(self, level: LogLevel) -> Self {
         self.service.expose_log_level(level);
         self
     }
 
-    /// Lets the listeners come up, so that what is announced first is complete.
+    /// Waits for the listeners, so that the first announcement has every address.
     async fn await_addresses(&self, wanted: usize) {
         let give_up = tokio::time::Instant::now() + ADDRESSES_WAIT_MAX;
         while self.listening().len() < wanted && tokio::time::Instant::now() < give_up {
@@ -312,7 +313,7 @@ impl Node {
         }
     }
 
-    /// Asks this node.
+    /// The handle for sending requests to this node.
     pub fn handle(&self) -> &NodeHandle {
         &self.handle
     }
@@ -322,7 +323,7 @@ impl Node {
         self.handle.key()
     }
 
-    /// The libp2p addresses it listens on now, those other hosts can reach first.
+    /// The current libp2p listen addresses, with loopback addresses last.
     pub fn listening(&self) -> Vec<String> {
         self.handle.listening()
     }
@@ -332,10 +333,10 @@ impl Node {
         self.http.tcp_address()
     }
 
-    /// Serves until somebody asks to stop; then says farewell and closes everything, within five seconds.
+    /// Serves until shutdown is requested. Then sends a leave announcement and closes everything, within five seconds.
     ///
     /// # Errors
-    /// [`NodeDied`] when the node ended by itself: a service manager starts it anew.
+    /// [`NodeDied`] if a component failed. A service manager should restart the node.
     pub async fn run(self, mut shutdown: Shutdown) -> Result<(), NodeDied> {
         let metrics = self.handle.metrics().clone();
         let mut serving = tokio::spawn(self.http.run(self.service, metrics, shutdown.clone()));
@@ -351,7 +352,7 @@ impl Node {
             serving.abort();
             self.inbox.0.close();
             if end == End::Network {
-                // The replica is well: it does what waits, and is not cut off in the middle.
+                // The replica is healthy, so let it finish its queued inputs.
                 tokio::time::timeout(DRIVER_STOP, &mut replica).await.ok();
             }
             self.inbox.0.fail_waiting();
@@ -359,7 +360,7 @@ impl Node {
             return Err(NodeDied);
         }
         tracing::info!(event = "stopping", "stopping");
-        // Requests in progress are answered, then the replica says farewell, then the network closes.
+        // Finish requests in progress, then let the replica announce its departure, then close the network.
         let served = match end {
             End::Asked => (&mut serving).await.is_ok(),
             end => matches!(end, End::Served),
@@ -388,7 +389,7 @@ impl Node {
     }
 }
 
-/// Looks behind the seed names for hosts that are not known members of `space`, until the node stops.
+/// Dials hosts behind the seed names that are not known members of `space`, until the node stops.
 async fn meet_seeds(service: Service, network: NetworkHandle, seeds: Vec<String>, space: SpaceId) {
     let known = || async {
         let members = service.members(&space.to_string()).await.unwrap_or_default();
@@ -401,22 +402,22 @@ async fn meet_seeds(service: Service, network: NetworkHandle, seeds: Vec<String>
     }
 }
 
-/// What ended first.
+/// The event that started the shutdown.
 #[derive(Debug, PartialEq, Eq)]
 enum End {
-    /// Nothing: somebody asked the node to stop.
+    /// Shutdown was requested.
     Asked,
-    /// The API in order, since somebody asked: this task only saw that first.
+    /// The API stopped cleanly after a shutdown request, and this task saw that first.
     Served,
-    /// The API by itself. A node that nobody can ask any more had better start anew.
+    /// The API stopped unexpectedly. A node without its API should restart.
     Api,
-    /// The replica's thread.
+    /// The replica thread exited.
     Replica,
-    /// The network's task. A node that nobody hears any more had better start anew, too.
+    /// The network task exited. A node without its network should restart.
     Network,
 }
 
-/// Waits for the first end. What ends because it was asked to does not count.
+/// Waits for a shutdown request or for a component to stop. A requested stop is not a failure.
 async fn first_end<A, R>(
     shutdown: &mut Shutdown,
     serving: &mut tokio::task::JoinHandle<A>,
@@ -434,7 +435,7 @@ async fn first_end<A, R>(
     }
 }
 
-/// A label of text that configuration has checked, or of this program's own.
+/// Converts already validated or built-in text to a label.
 fn label(text: &str) -> Label {
     Label::new(text).or_else(|_| Label::new("node")).expect("`node` is a label")
 }

@@ -1,4 +1,4 @@
-//! What a node takes of the system: the threads that serve the network and the API, and open files.
+//! Process resources: the async runtime for the network and API, and the open file limit.
 
 use std::io;
 use std::thread::available_parallelism;
@@ -6,23 +6,24 @@ use std::thread::available_parallelism;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::runtime::{Builder, Runtime};
 
-/// Stack of each thread that may build a document, in bytes. Automerge goes one call deeper for every 33 changes in a row of
-/// which it has kept no clock, and a hostile history can consist of such. By an estimate of 300 to 500 bytes a call, not measured,
-/// the usual 2 MiB end with about 200,000 of them, and 32 times that hold more than a document has room for. Until a stack is
-/// used it takes addresses, and no memory.
+/// Stack size in bytes for threads that may build a document.
+///
+/// Automerge recurses once per 33 consecutive changes without a cached clock, and a hostile history can consist
+/// entirely of those. At an estimated (not measured) 300 to 500 bytes per frame, the default 2 MiB overflows at about
+/// 200,000 changes. 32 times that exceeds the document size limit. Unused stack takes address space but no memory.
 pub(crate) const BUILDING_STACK_BYTES: usize = 64 * 1024 * 1024;
 
-/// After how many turns of tasks a worker looks for what came from outside: from the system, and from the replica's thread.
-/// Of a large batch a turn takes up to 0.5 ms, and with tokio's usual 61 a small request beside it lay unread for 10 to
-/// 20 ms.
+/// Number of task polls after which a worker checks for I/O events and wake-ups from the replica thread. One poll of a
+/// large batch takes up to 0.5 ms, so tokio's default of 61 delays a concurrent small request by 10 to 20 ms.
 const TURNS_BETWEEN_LOOKS: u32 = 2;
 
-/// The runtime of a node: a worker for each core but one, which is the replica's. With a worker more, each
-/// request wakes a second one that finds nothing to do, and it runs in the way of whoever has something.
-/// Reads that may take long run on threads of their own and hold no worker.
+/// Builds the node's async runtime, with one worker per core except for the replica's core.
+///
+/// With one more worker, each request would wake a second, idle worker that competes with the busy threads. Reads that
+/// may be slow run on separate threads and do not block a worker.
 ///
 /// # Errors
-/// When the system gives no threads.
+/// If the threads cannot be spawned.
 pub fn runtime() -> io::Result<Runtime> {
     let cores = available_parallelism().map_or(1, usize::from);
     let mut builder = Builder::new_multi_thread();
@@ -31,15 +32,15 @@ pub fn runtime() -> io::Result<Runtime> {
     builder.enable_all().build()
 }
 
-/// Lets this process open as many files as its hard limit allows. Where the soft one is the usual 1,024, clients
-/// and peers would use it up long before they reach the node's own bounds.
+/// Raises the open file limit to the hard limit. Clients and peers would exhaust the usual soft limit of 1,024 long
+/// before reaching the node's own limits.
 pub(crate) fn open_files_as_allowed() {
     let limit = getrlimit(Resource::Nofile);
-    // Some systems allow less than they say; then the limit stays as it is.
+    // Some systems allow less than the reported hard limit. The limit then stays unchanged.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
 }
 
-/// Tells systemd that the node has started (`Type=notify`). Does nothing unless `NOTIFY_SOCKET` is set.
+/// Notifies systemd that the node has started (`Type=notify`). Does nothing unless `NOTIFY_SOCKET` is set.
 pub fn notify_started() {
     if let Err(error) = sd_notify::notify(false, &[sd_notify::NotifyState::Ready]) {
         tracing::warn!(event = "notify_failed", %error, "cannot notify the service manager");

@@ -1,8 +1,7 @@
-//! How everything in the process learns that it should end.
+//! The process-wide shutdown signal.
 //!
-//! One [`ShutdownTrigger`] and any number of [`Shutdown`]s. A request to stop cannot be taken back, and
-//! whoever asks late hears of it at once. A trigger that is dropped counts as a request, so that no task
-//! outlives the one who could stop it.
+//! One [`ShutdownTrigger`] notifies any number of [`Shutdown`]s. A request cannot be withdrawn, and late listeners see
+//! it immediately. Dropping the trigger counts as a request, so that no task is left that cannot be stopped.
 
 use std::io;
 use std::time::Duration;
@@ -26,15 +25,15 @@ pub fn exit_soon(code: i32) {
     });
 }
 
-/// Asks everybody to stop.
+/// The sender of the shutdown signal.
 #[derive(Clone, Debug)]
 pub struct ShutdownTrigger(watch::Sender<bool>);
 
-/// Hears the request to stop.
+/// A receiver of the shutdown signal.
 #[derive(Clone, Debug)]
 pub struct Shutdown(watch::Receiver<bool>);
 
-/// A trigger and what listens to it.
+/// Creates a trigger and its receiver.
 #[must_use]
 pub fn channel() -> (ShutdownTrigger, Shutdown) {
     let (sender, receiver) = watch::channel(false);
@@ -42,16 +41,16 @@ pub fn channel() -> (ShutdownTrigger, Shutdown) {
 }
 
 impl ShutdownTrigger {
-    /// Asks everybody to stop.
+    /// Requests shutdown.
     pub fn request(&self) {
         self.0.send_replace(true);
     }
 
-    /// Asks everybody to stop at the first SIGTERM or SIGINT (Ctrl-C). The handlers stand when this
-    /// returns; the task it gives back ends with the first of these. SIGHUP is logged and ignored.
+    /// Requests shutdown at the first SIGTERM or SIGINT (Ctrl-C). The handlers are installed before this returns, and
+    /// the returned task ends at that signal. SIGHUP is logged and ignored.
     ///
     /// # Errors
-    /// When the operating system takes no handler.
+    /// If a signal handler cannot be installed.
     pub fn on_signals(self) -> io::Result<JoinHandle<()>> {
         let mut terminate = signal(SignalKind::terminate())?;
         let mut interrupt = signal(SignalKind::interrupt())?;
@@ -74,13 +73,13 @@ impl ShutdownTrigger {
 }
 
 impl Shutdown {
-    /// Waits until somebody asks to stop.
+    /// Waits until shutdown is requested.
     pub async fn requested(&mut self) {
-        // An error means that the trigger is gone, and then nobody could ask any more.
+        // An error means that the trigger was dropped, which counts as a request.
         let _ = self.0.wait_for(|stop| *stop).await;
     }
 
-    /// Whether somebody asked to stop.
+    /// Returns true if shutdown has been requested.
     #[must_use]
     pub fn is_requested(&self) -> bool {
         *self.0.borrow() || self.0.has_changed().is_err()

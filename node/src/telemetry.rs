@@ -1,4 +1,4 @@
-//! Log lines: one subscriber for the process, on standard error, whose filter can change at run time.
+//! Logging: one process-wide subscriber that writes to standard error, with a filter that can change at run time.
 
 mod queue;
 
@@ -16,13 +16,13 @@ use crate::config::LogFormat;
 use queue::LogQueue;
 pub(crate) use queue::dropped_lines;
 
-/// How long a process that is ending waits for its log reader.
+/// Maximum wait at exit for queued log lines to be written.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Why the log is not as asked; the filter in force stays.
+/// Error from configuring the log. The current filter stays in effect.
 #[derive(Debug, thiserror::Error)]
 pub enum TelemetryError {
-    /// The filter cannot be read.
+    /// The filter cannot be parsed.
     #[error(
         "invalid log filter {filter:?}: expected a level (error, warn, info, debug, trace) or \
          comma-separated TARGET=LEVEL pairs"
@@ -30,20 +30,19 @@ pub enum TelemetryError {
     BadFilter {
         /// The filter.
         filter: String,
-        /// What is wrong with it.
+        /// The parse error.
         source: tracing_subscriber::filter::ParseError,
     },
-    /// A word stands alone and is no level. `EnvFilter` would take it for a part of the program, and be silent
-    /// about all others.
+    /// A bare word is not a log level. `EnvFilter` would treat it as a target and silence all other targets.
     #[error("invalid log level {word:?}: expected error, warn, info, debug, trace, off or TARGET=LEVEL")]
     NoLevel {
         /// The word.
         word: String,
     },
-    /// This process already logs in another way.
+    /// The process already has a subscriber.
     #[error("this process already has a log subscriber")]
     AlreadyInstalled,
-    /// The subscriber this handle belongs to is gone.
+    /// This handle's subscriber has been dropped.
     #[error("the log subscriber is gone")]
     Gone,
 }
@@ -53,7 +52,7 @@ pub enum TelemetryError {
 pub struct LogLevel(reload::Handle<EnvFilter, Registry>);
 
 impl LogLevel {
-    /// Logs by another filter from now on.
+    /// Replaces the filter.
     ///
     /// # Errors
     /// See [`TelemetryError`].
@@ -61,7 +60,7 @@ impl LogLevel {
         self.0.reload(parse(filter)?).map_err(|_| TelemetryError::Gone)
     }
 
-    /// The filter in force, as text.
+    /// The current filter, as text.
     #[must_use]
     pub fn current(&self) -> String {
         self.0.with_current(ToString::to_string).unwrap_or_default()
@@ -114,7 +113,7 @@ where
     Ok(LogLevel(handle))
 }
 
-/// Whether a filter can be read.
+/// Validates a filter.
 ///
 /// # Errors
 /// [`TelemetryError::BadFilter`] and [`TelemetryError::NoLevel`].
@@ -139,9 +138,9 @@ fn parse(filter: &str) -> Result<EnvFilter, TelemetryError> {
         .map_err(|source| TelemetryError::BadFilter { filter: filter.to_owned(), source })
 }
 
-/// A part of a filter; where it is one word, that is a level, by the name `EnvFilter` knows.
+/// Checks one filter directive. A bare word must be a level, and is normalised to `EnvFilter`'s name for it.
 fn level(part: &str) -> Result<&str, TelemetryError> {
-    // The rest is TARGET=LEVEL, or (a piece of) a span with its fields in brackets.
+    // These characters mark TARGET=LEVEL, or part of a span with its fields in brackets.
     if part.contains(['=', '[', ']', '{', '}']) || part.parse::<LevelFilter>().is_ok() {
         return Ok(part);
     }

@@ -1,8 +1,7 @@
-//! `starlingd`: the node alone, for service managers and small images.
+//! `starlingd`: the node without the CLI, for service managers and small images.
 //!
-//! It takes its configuration from `starling.toml` and the `STARLING_…` environment, runs until SIGTERM
-//! or Ctrl-C, and logs to stderr. It leaves out flags and what `starling up` tells a person: that binary
-//! holds the same node.
+//! It reads `starling.toml` and the `STARLING_…` environment variables, logs to stderr and runs until SIGTERM or
+//! Ctrl-C. `starling up` runs the same node, and adds flags and interactive output.
 
 use std::process::ExitCode;
 
@@ -11,11 +10,11 @@ use starling_node::config::{Config, ConfigError, ConfigOverrides, Explained, Ext
 use starling_node::node::Node;
 use starling_node::{shutdown, telemetry};
 
-/// As in `starling`, so that what is measured of that holds for this one.
+/// The same allocator as in `starling`, so that measurements apply to both binaries.
 #[global_allocator]
 static GLOBAL: MiMalloc = MiMalloc;
 
-/// What other exit codes mean is said in SURFACE: 1 failed, 2 wrong usage or configuration.
+/// Exit code for a usage or configuration error. Any other failure exits with 1.
 const USAGE: u8 = 2;
 const FAILED: u8 = 1;
 
@@ -82,7 +81,7 @@ fn run(config: &Config, extras: Extras) -> ExitCode {
             Err(error) => fail(&error, FAILED),
         }
     });
-    // The node has ended in order; what may still hang, such as a disk, is not waited for.
+    // The node has shut down. Do not wait for tasks that may be stuck, for example on a hung disk.
     runtime.shutdown_background();
     ended
 }

@@ -44,7 +44,7 @@ impl<'a> Issuer<'a> {
         Ok(issuer)
     }
 
-    /// Continues from what a node knows of a space.
+    /// Loads a charter exported by a node.
     pub fn from_export(export: &CharterExport, admin: &'a Identity) -> Result<Self, ServiceError> {
         let template = Ticket::parse(&export.template).map_err(internal)?;
         let charter = decode_charter(&template, export.statements.iter().map(String::as_str))
@@ -83,7 +83,7 @@ impl<'a> Issuer<'a> {
         ))
     }
 
-    /// Issues a bootstrap secret. It has no addresses, which it would outlive.
+    /// Issues a bootstrap secret. It contains no addresses, because they would go stale.
     pub fn bootstrap(&mut self) -> Result<Bootstrap, ServiceError> {
         let mut ticket =
             self.invite(&CreateInvite { role: Role::Writer, prefix: None, uses: None, expires_in_s: None })?;

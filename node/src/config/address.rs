@@ -1,4 +1,4 @@
-//! The address of the API on TCP.
+//! The API's TCP address.
 
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
@@ -12,13 +12,13 @@ use serde::Deserialize;
 #[serde(try_from = "String")]
 pub struct HttpAddress(SocketAddr);
 
-/// Why an address cannot serve the API.
+/// Error for an unusable API address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HttpAddressError {
     /// Not an address and a port.
     #[error("invalid address {0:?}: expected IP:PORT, such as 127.0.0.1:4711 or [::1]:4711")]
     NotAnAddress(String),
-    /// Other hosts could reach it.
+    /// The address is reachable from other hosts.
     #[error(
         "{0} is not loopback, so it needs TLS; set tls_cert and tls_key, or behind_proxy if a proxy terminates TLS"
     )]
@@ -47,7 +47,7 @@ impl HttpAddress {
         Self::parse_any(&String::deserialize(from)?).map(Some).map_err(serde::de::Error::custom)
     }
 
-    /// The address itself.
+    /// The socket address.
     #[must_use]
     pub const fn socket_addr(self) -> SocketAddr {
         self.0

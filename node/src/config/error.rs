@@ -1,8 +1,8 @@
-//! What can be wrong with a configuration.
+//! Configuration errors.
 
 use std::{io, path::PathBuf};
 
-/// Why a node cannot start with what it was told.
+/// Error from loading the configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     /// The file could not be read.
@@ -10,10 +10,10 @@ pub enum ConfigError {
     Unreadable {
         /// The file.
         path: PathBuf,
-        /// What the operating system said.
+        /// The I/O error.
         source: io::Error,
     },
-    /// The file is far longer than any configuration.
+    /// The file exceeds the size limit.
     #[error("the configuration file {} is longer than {bytes_max} bytes", path.display())]
     TooLong {
         /// The file.
@@ -21,14 +21,14 @@ pub enum ConfigError {
         /// The limit.
         bytes_max: u64,
     },
-    /// Something in the file is wrong: an unknown key, a value of the wrong kind, no TOML at all.
+    /// The file has an unknown key, an invalid value or invalid TOML.
     #[error("{}:{line}: {message}", path.display())]
     Wrong {
         /// The file.
         path: PathBuf,
         /// The line, counted from 1.
         line: usize,
-        /// What is wrong there.
+        /// A description of the error.
         message: String,
     },
     /// The file in a data directory names another data directory.
@@ -37,18 +37,18 @@ pub enum ConfigError {
         /// The file.
         path: PathBuf,
     },
-    /// A variable of the environment has a value that cannot be used.
+    /// An environment variable has an invalid value.
     #[error("{name}: {message}")]
     Variable {
         /// The variable.
         name: &'static str,
-        /// What is wrong with it.
+        /// A description of the error.
         message: String,
     },
-    /// There is no place for files.
+    /// No data directory is set and there is no default.
     #[error("cannot determine the data directory: set HOME or XDG_DATA_HOME, or pass --data-dir")]
     NoDataDirectory,
-    /// The kernel takes no socket path of that length.
+    /// The socket path exceeds the kernel's length limit.
     #[error(
         "the API socket path is too long ({bytes} bytes, maximum {max}): {}; pass a shorter one with \
          --api-socket",
@@ -57,7 +57,7 @@ pub enum ConfigError {
     SocketPathTooLong {
         /// The path.
         path: PathBuf,
-        /// Its length.
+        /// The path's length in bytes.
         bytes: usize,
     },
 }

@@ -12,7 +12,7 @@ use toml::de::{DeTable, DeValue};
 
 use super::{ByteSize, ConfigError, Extras, HttpAddress, LogFormat, NodeName, Profile};
 
-/// Longest configuration file that is read; a real one has a few hundred bytes.
+/// Maximum size of the configuration file. A typical one has a few hundred bytes.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// Every key a file may hold.
@@ -38,10 +38,10 @@ const KEYS: [&str; 14] = [
     "log_format",
 ];
 
-/// Edits by which a key may be missed and still be taken for a slip.
+/// Maximum edit distance at which an unknown key is treated as a typo.
 const SLIP_EDITS_MAX: usize = 3;
 
-/// What a file says. The keys are the flags' names with `_` for `-`.
+/// The parsed configuration file. Keys are the flag names with `_` for `-`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ConfigFile {
@@ -63,7 +63,7 @@ pub(super) struct ConfigFile {
     /// The values of extra keys, as text.
     #[serde(skip)]
     pub(super) extras: BTreeMap<&'static str, String>,
-    /// The line of each key that is there.
+    /// The line number of each key in the file.
     #[serde(skip)]
     pub(super) lines: BTreeMap<&'static str, usize>,
 }
@@ -111,7 +111,7 @@ impl ConfigFile {
     }
 }
 
-/// What is said of a key that no configuration has, with the key that was probably meant.
+/// The error message for an unknown key, with a suggestion if a known key is close.
 fn unknown(name: &str) -> String {
     let nearest = keys().map(|key| (edits(name, key), key)).min();
     match nearest {
@@ -122,8 +122,7 @@ fn unknown(name: &str) -> String {
     }
 }
 
-/// Insertions, removals and exchanges of characters between two words (Levenshtein 1965), by the
-/// usual table of which one row is kept.
+/// Edit distance between two words (Levenshtein 1965), computed with a single row of the table.
 fn edits(from: &str, to: &str) -> usize {
     let to: Vec<char> = to.chars().collect();
     let mut row: Vec<usize> = (0..=to.len()).collect();

@@ -1,6 +1,6 @@
-//! Where each value of a configuration came from.
+//! The origin of each configuration value.
 //!
-//! Promises: nothing that is printed of it holds a secret.
+//! Printed settings never contain a secret.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -10,15 +10,15 @@ use std::path::PathBuf;
 use super::file::keys;
 use super::{CONFIG_FILE, Config, ConfigError, ConfigOverrides, Extras, LogFormat, file_and_directory};
 
-/// What a ticket is shown as: whoever has one can join.
+/// Placeholder for a ticket, which is a secret: any holder can join.
 const HIDDEN_TICKET: &str = "starling-ticket… (hidden)";
 
-/// Where a value came from.
+/// The source of a configuration value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
     /// The command line.
     Flag(String),
-    /// A variable of the environment.
+    /// An environment variable.
     Environment(String),
     /// A line of the configuration file.
     File {
@@ -27,7 +27,7 @@ pub enum Origin {
         /// The line, counted from 1.
         line: usize,
     },
-    /// Nobody said anything.
+    /// The built-in default.
     Default,
 }
 
@@ -42,30 +42,30 @@ impl fmt::Display for Origin {
     }
 }
 
-/// One value as it counts.
+/// The effective value of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Setting {
     /// The key, as in the file.
     pub key: &'static str,
-    /// The value in words, without secrets; absent where nothing is set.
+    /// The value as text, with secrets redacted. `None` if unset.
     pub value: Option<String>,
-    /// Where it came from.
+    /// The value's source.
     pub origin: Origin,
 }
 
-/// A value that cannot work.
+/// An invalid configuration value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{origin}: {key}: {message}")]
 pub struct ConfigFault {
     /// The key.
     pub key: &'static str,
-    /// Where the value came from.
+    /// The value's source.
     pub origin: Origin,
-    /// What is wrong with it.
+    /// A description of the error.
     pub message: String,
 }
 
-/// A configuration that knows where its values came from.
+/// A configuration with the origin of each value.
 #[derive(Clone, Debug)]
 pub struct Explained {
     /// The configuration.
@@ -98,11 +98,11 @@ impl ConfigOverrides {
 }
 
 impl Explained {
-    /// As [`Config::load`], keeping for each value where it came from; `said` tells where the value of
-    /// a key among the overrides came from.
+    /// Like [`Config::load`], but records the origin of each value. `said` returns the origin of a key that is set in
+    /// `overrides`.
     ///
     /// # Errors
-    /// As [`Config::load`].
+    /// The same as [`Config::load`].
     pub fn load(
         overrides: ConfigOverrides,
         said: impl Fn(&str) -> Origin,
@@ -149,7 +149,7 @@ impl Explained {
         extras
     }
 
-    /// Every value as it counts, in the order of the file's keys.
+    /// The effective value of every key, in the order of the file's keys.
     #[must_use]
     pub fn settings(&self) -> Vec<Setting> {
         let setting = |key| Setting { key, value: self.value(key), origin: self.origin(key) };
@@ -236,7 +236,7 @@ mod tests {
     #[test]
     fn a_ticket_is_never_shown() {
         let secret = "starling-ticket-abc";
-        // Some files of an environment keep the quotes around a value.
+        // Some environment files keep the quotes around a value.
         let text = format!("join = [\"{secret}\", '\"{secret}\"', \"b:1\"]");
         let (_directory, explained) = explained(&text, ConfigOverrides::default(), &[]);
         let shown = format!("{:?}", explained.settings());

@@ -1,4 +1,4 @@
-//! What kind of network a node lives in, and what follows from it where nothing else is said.
+//! Network profiles and the defaults that they set.
 
 use std::str::FromStr;
 
@@ -7,7 +7,7 @@ use serde::Deserialize;
 use super::UnknownWord;
 use crate::network::Patience;
 
-/// Where a node listens for other nodes unless told otherwise.
+/// Default listen addresses for peer connections.
 pub const LISTEN_DEFAULT: [&str; 4] = [
     "/ip4/0.0.0.0/tcp/4710",
     "/ip6/::/tcp/4710",
@@ -15,20 +15,19 @@ pub const LISTEN_DEFAULT: [&str; 4] = [
     "/ip6/::/udp/4710/quic-v1",
 ];
 
-/// Where a node of the profile `local` listens: loopback, at free ports.
+/// Listen addresses of the `local` profile: loopback, on free ports.
 pub const LISTEN_LOCAL: [&str; 2] = ["/ip4/127.0.0.1/tcp/0", "/ip4/127.0.0.1/udp/0/quic-v1"];
 
-/// What kind of network the node lives in: where it listens, whether it looks for neighbours, and how long it
-/// bears silence.
+/// A network profile. It sets the default listen addresses, mDNS discovery and the liveness timeouts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Profile {
-    /// Hosts in one building: a host that vanishes is suspected within seconds.
+    /// Hosts in one building. A failed host is suspected within seconds.
     #[default]
     Lan,
-    /// Hosts far apart or behind slow links: half a minute of silence is borne.
+    /// Distant hosts or slow links. Tolerates half a minute of silence.
     Wan,
-    /// Processes on one machine, for tests and the demo: as quick as `lan`.
+    /// Processes on one machine, for tests and the demo. Uses the same timeouts as `lan`.
     Local,
 }
 
@@ -36,7 +35,7 @@ impl Profile {
     /// Every profile.
     pub const ALL: [Self; 3] = [Self::Lan, Self::Wan, Self::Local];
 
-    /// Its word in the configuration.
+    /// The profile's name in the configuration.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -46,7 +45,7 @@ impl Profile {
         }
     }
 
-    /// Where a node listens.
+    /// Default listen addresses.
     pub(super) fn listen(self) -> Vec<String> {
         match self {
             Self::Lan | Self::Wan => LISTEN_DEFAULT.map(str::to_owned).to_vec(),
@@ -54,12 +53,12 @@ impl Profile {
         }
     }
 
-    /// Whether it looks for nodes on the same link.
+    /// Returns true if mDNS is on by default.
     pub(super) fn mdns(self) -> bool {
         self == Self::Lan
     }
 
-    /// How long it bears silence.
+    /// The ping interval and connection timeout.
     pub(crate) fn patience(self) -> Patience {
         match self {
             Self::Lan | Self::Local => Patience::SHORT,
@@ -81,7 +80,7 @@ impl FromStr for Profile {
 mod tests {
     use super::*;
 
-    /// A row of the guide's table: what is set, and its value in each profile.
+    /// Formats a row of the guide's table: a setting and its value in each profile.
     fn row(what: &str, value: impl Fn(Profile) -> String) -> String {
         format!("| {what} | {} |\n", Profile::ALL.map(value).join(" | "))
     }

@@ -1,31 +1,30 @@
-//! A number of bytes as people write it.
+//! Human-readable byte sizes.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::Deserialize;
 
-/// Units and the bytes in each, the largest first.
+/// Units and their sizes in bytes, largest first.
 const UNITS: [(&str, u64); 5] =
     [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
 
-/// A number of bytes, one at least: `500MiB`, `10 GiB`, `4096`.
+/// A non-zero size in bytes, such as `500MiB`, `10 GiB` or `4096`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
 pub struct ByteSize(u64);
 
-/// Why a text is no number of bytes.
+/// Error for an invalid size.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid size {0:?}: expected a whole number followed by KiB, MiB, GiB or TiB, such as 500MiB")]
 pub struct ByteSizeError(String);
 
 impl ByteSize {
-    /// So many bytes.
     pub(super) const fn of(bytes: u64) -> Self {
         Self(bytes)
     }
 
-    /// The number.
+    /// The size in bytes.
     #[must_use]
     pub const fn bytes(self) -> u64 {
         self.0

@@ -1,4 +1,4 @@
-//! Both directions between the core and the network: effects out, events in.
+//! Translates the core's effects into network commands, and network events into inputs.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -20,7 +20,7 @@ use crate::metrics::{Metrics, Traffic};
 use crate::network::{self, Command, DialFailure, Discovery, Event, NetworkHandle};
 use crate::runtime::BUILDING_STACK_BYTES;
 
-/// What both directions remember: the network's names for what the core calls by number.
+/// Mappings between the core's and the network's identifiers, and other state used in both directions.
 #[derive(Default)]
 struct Names {
     messages: BTreeMap<u64, network::MessageToken>,
@@ -28,7 +28,7 @@ struct Names {
     dials: BTreeMap<DialTarget, Vec<String>>,
     listening: Vec<String>,
     relayed: Vec<String>,
-    /// When a document of each space last changed.
+    /// The time of the last document change in each space.
     changed: BTreeMap<SpaceId, Instant>,
 }
 
@@ -42,18 +42,18 @@ impl Names {
     }
 }
 
-/// What both directions share.
+/// State shared by `Outlet` and `Intake`.
 #[derive(Clone, Default)]
 pub(crate) struct Shared(Arc<Mutex<Names>>);
 
 impl Shared {
     fn names(&self) -> MutexGuard<'_, Names> {
-        // Maps are changed by single inserts and removals, so a poisoned lock is still good.
+        // Every update is a single insert or removal, so the state is consistent even if the lock is poisoned.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Hands the core's effects to the world.
+/// Executes the core's effects.
 pub(crate) struct Outlet {
     pub(crate) network: NetworkHandle,
     pub(crate) shared: Shared,
@@ -70,7 +70,7 @@ impl Outlet {
                 Action::Members(members) => self.network.set_members(&members),
                 Action::Entry { space, name, entry } => self.handle.entries().set(space, &name, entry),
                 Action::Reach { peer, addresses } => {
-                    // The core asks again if the queue is full.
+                    // The core retries if the queue is full.
                     self.network.reach(peer, addresses.iter().map(ToString::to_string).collect()).ok();
                 }
                 action => effects.extend(action.into_effect()),
@@ -79,9 +79,11 @@ impl Outlet {
         self.release(effects);
     }
 
-    /// Releases the effects of a step: replies and the documents' changes first, since somebody here waits for
-    /// them, then the others in order. Before the changes come none where there may be some that only the
-    /// store tells: whoever heard of later ones first would pass over them.
+    /// Releases a step's effects. Replies and document changes go first, because local clients wait for them. The rest
+    /// follow in order.
+    ///
+    /// If the store may hold unreported changes, watchers first get an empty batch, which makes them read the store.
+    /// Otherwise they would see the later changes and skip the unreported ones.
     pub(crate) fn release(&self, effects: Vec<Effect>) {
         let (mut replies, mut others, mut changes) = (Vec::new(), Vec::new(), Vec::new());
         let in_doubt = effects.iter().any(leaves_doubt);
@@ -151,7 +153,7 @@ impl Outlet {
 
     fn send(&self, command: Command) {
         if let Err(error) = self.network.send(command) {
-            // Gossip and answers that are lost are repaired; the rest is asked for again by the core.
+            // Anti-entropy recovers lost gossip and responses. The core reissues the other commands.
             tracing::warn!(event = "network_refused", %error, "cannot queue a network command");
         }
     }
@@ -166,7 +168,7 @@ impl Outlet {
         self.send(Command::Verdict { message, verdict });
     }
 
-    /// Runs a load on a thread of its own, or here if the system gives none.
+    /// Runs a load on a new thread, or inline if spawning fails.
     pub(super) fn load(&self, load: Load) {
         let (reader, inbox) = (self.handle.reader().clone(), self.inbox.clone());
         let run = move || inbox.put(load.run(reader.store()));
@@ -180,12 +182,12 @@ impl Outlet {
         }
     }
 
-    /// Builds a document on a thread of its own. Whatever comes of it, the replica hears that it has ended.
+    /// Builds a document on a new thread. The replica always receives `Input::Built`, even if the build fails.
     fn build(&self, space: SpaceId, document: DocumentName) {
         let (reader, inbox, name) = (self.handle.reader().clone(), self.inbox.clone(), document.clone());
         let thread = thread::Builder::new().name("check".into()).stack_size(BUILDING_STACK_BYTES);
         let building = thread.spawn(move || {
-            // What cannot be read is told to whoever asks for it.
+            // Ignore read errors here. A client that reads the document will get them.
             let built =
                 catch_unwind(AssertUnwindSafe(|| reader.recent(space, &name, |_, _| (), |()| true).ok()));
             let poison = built.ok().flatten().map(|((), poison)| poison).unwrap_or_default();
@@ -206,27 +208,28 @@ impl Outlet {
     }
 }
 
-/// Whether the store may have changed in a way that no effect tells: by a commit that failed and happened all the same,
-/// which may show only when the replica reads the store again, and then it follows all topics anew; or because a space
-/// was left.
+/// Returns true if the store may have changed without a corresponding effect.
+///
+/// A failed commit may still have become durable. That may show only when the replica reloads the store, at which point
+/// it resubscribes to all topics. Leaving a space also changes the store in this way.
 fn leaves_doubt(effect: &Effect) -> bool {
     matches!(effect, Effect::Note(Note::StoreFault { .. }) | Effect::Subscribe(_) | Effect::Unsubscribe(_))
 }
 
-/// Takes the network's events in.
+/// Feeds network events to the replica.
 pub(crate) struct Intake {
     pub(crate) shared: Shared,
     pub(crate) inbox: Arc<Inbox>,
     pub(crate) screening: Screening,
     pub(crate) metrics: Metrics,
-    /// What is announced instead of the addresses listened on, if anything.
+    /// Addresses to announce instead of the listen addresses, if not empty.
     pub(crate) advertise: Vec<String>,
     pub(crate) own: AuthorKey,
     pub(crate) connected: usize,
 }
 
 impl Intake {
-    /// Takes one event, or gives it back when there is no room.
+    /// Accepts an event, or returns it if the queue is full.
     pub(crate) fn take(&mut self, event: Event) -> Result<(), Box<Event>> {
         match &event {
             Event::Gossip { .. } | Event::Request { .. } | Event::Response { result: Ok(_), .. } => {
@@ -242,7 +245,7 @@ impl Intake {
         }
     }
 
-    /// Queues an event that must be opened and checked first.
+    /// Queues an event for decryption and validation.
     fn check(&self, event: Event) -> Result<(), Box<Event>> {
         let mut number = 0;
         match &event {
@@ -264,7 +267,7 @@ impl Intake {
         })
     }
 
-    /// What a small event means to the core; nothing when it only means something to the log.
+    /// Converts an event that needs no validation into an input. Returns `None` if the core does not need it.
     fn input(&mut self, event: &Event) -> Option<Input> {
         match event {
             Event::PeerUp { peer, address, inbound } => {
@@ -330,7 +333,7 @@ impl Intake {
                     offence: Offence::OversizedFrame,
                     code: "oversized_frame",
                 }),
-                // It was disconnected already: it is merely something else than a Starling node.
+                // Not a violation: the peer is not a Starling node, and is already disconnected.
                 network::Offence::ForeignProtocol { protocol } => {
                     tracing::debug!(event = "foreign_protocol", %peer, protocol, "not a Starling node");
                     None
@@ -357,7 +360,7 @@ impl Intake {
         }
     }
 
-    /// What made no connection may still have found out who is there.
+    /// Handles a failed dial, which may still reveal the identity of the node at the address.
     fn dial_failed(
         &self,
         peer: Option<AuthorKey>,
@@ -373,7 +376,7 @@ impl Intake {
         }
         let found = match (reason, &target) {
             (DialFailure::AlreadyConnected, _) => peer,
-            // Where a peer should be, its address is merely out of date.
+            // Only a seed can be this node. A peer's address that leads here is just stale.
             (DialFailure::ToSelf, DialTarget::Seed(_)) => Some(self.own),
             _ => None,
         };
@@ -397,7 +400,7 @@ impl Shared {
         self.names().changed.get(&space).map_or(Duration::MAX, Instant::elapsed)
     }
 
-    /// The addresses listened on, those that other hosts can reach first.
+    /// The listen addresses, with loopback addresses last.
     pub(crate) fn listening(&self) -> Vec<String> {
         let mut listening = self.names().listening.clone();
         listening.sort_by_key(|address| is_loopback(address));
@@ -413,8 +416,8 @@ fn is_loopback(address: &str) -> bool {
     address.starts_with("/ip4/127.") || address.starts_with("/ip6/::1/")
 }
 
-/// Without those that lead nobody here: loopback only where there is nothing else, link-local never,
-/// since it means nothing without the asker's interface.
+/// Removes addresses that other hosts cannot use. Loopback addresses stay only if there are no others. Link-local
+/// addresses are always removed, because they need the dialler's interface.
 pub(crate) fn reachable(mut listening: Vec<String>) -> Vec<String> {
     listening.retain(|address| !address.starts_with("/ip6/fe80:"));
     if listening.iter().any(|address| !is_loopback(address)) {
@@ -423,7 +426,7 @@ pub(crate) fn reachable(mut listening: Vec<String>) -> Vec<String> {
     listening
 }
 
-/// Those of the addresses that the core takes: none that a peer made too long or odd.
+/// Converts addresses to the core's type, dropping oversized or malformed ones.
 fn core_addresses(addresses: &[String]) -> Vec<Address> {
     addresses.iter().filter_map(|address| Address::new(address.clone()).ok()).collect()
 }

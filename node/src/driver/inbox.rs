@@ -1,9 +1,8 @@
-//! What waits for the replica, within bounds.
+//! The replica's bounded input queue.
 //!
-//! Local requests and what comes from the network wait apart and are taken in turns, so that neither
-//! keeps the other out, and so do the spaces on each side. A full inbox refuses local requests with
-//! "try again"; whoever brings remote inputs waits, and the network in front of it drops what repair
-//! brings again.
+//! Local requests and remote inputs have separate queues, served alternately so that neither starves the other. Within
+//! each queue, spaces are served round-robin. When the inbox is full, local requests fail with "try again" and
+//! producers of remote inputs block. The network then drops messages, which anti-entropy recovers.
 
 use std::collections::BTreeMap;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
@@ -37,9 +36,9 @@ struct State {
     /// Unanswered writes that were not part of a flood. Each gives its space precedence if it succeeds.
     single_writes: BTreeMap<RequestTicket, SpaceId>,
     tickets: u64,
-    /// How many wait for room.
+    /// Number of producers blocked on a full queue.
     crowd: usize,
-    /// Whether the replica waits for something to come. To wake a thread that is awake is a system call for nothing.
+    /// Set while the replica waits for input. Avoids a system call to wake a running thread.
     rests: bool,
     closed: bool,
 }
@@ -89,7 +88,7 @@ impl State {
         }
     }
 
-    /// Up to `most` inputs whose turn it is at `now`, from both sides in turns.
+    /// Takes up to `most` inputs that are due at `now`, alternating between local and remote.
     fn due(&mut self, most: usize, now: Instant) -> Vec<Event> {
         let Self { local, remote, precedence, .. } = self;
         precedence.advance(now);
@@ -113,11 +112,11 @@ impl State {
 
 impl Inbox {
     fn state(&self) -> MutexGuard<'_, State> {
-        // Nothing in here panics between two changes that belong together.
+        // No panic can interrupt an update, so the state is consistent even if the lock is poisoned.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Puts a local request in.
+    /// Queues a local request.
     pub(crate) fn ask(&self, request: LocalRequest, reply: ReplySender) -> Result<RequestTicket, AskError> {
         let mut state = self.state();
         if state.closed {
@@ -132,7 +131,7 @@ impl Inbox {
         Ok(ticket)
     }
 
-    /// Puts a command in. The service bounds its size.
+    /// Queues a command. The service bounds its size.
     pub(crate) fn command(
         &self,
         space: SpaceId,
@@ -152,17 +151,17 @@ impl Inbox {
         Ok(())
     }
 
-    /// Nobody waits for the reply to a request any more; nothing happens if it was given.
+    /// Notifies the replica that the caller has stopped waiting. Does nothing if the reply was already sent.
     pub(crate) fn give_up(&self, ticket: RequestTicket, space: Option<SpaceId>) {
         let mut state = self.state();
-        // Where there is no room to say so, the request goes on until its time is over.
+        // If the queue is full, the request runs until it times out.
         if state.replies.remove(&ticket).is_some() && !state.closed && state.local.has_room(space, 0) {
             state.local.push(space, Input::GivenUp { ticket, space }, 0, Instant::now());
             self.wake(state);
         }
     }
 
-    /// Puts in what came from the network, waiting for room. Once the inbox is closed it is dropped.
+    /// Queues a remote input, blocking while the queue is full. Drops the input if the inbox is closed.
     pub(crate) fn bring(&self, input: impl Into<Event>, bytes: usize) {
         let input = input.into();
         let mut state = self.state();
@@ -178,7 +177,7 @@ impl Inbox {
         }
     }
 
-    /// Wakes the replica if it rests, once the lock is free: woken before, it would only wait again.
+    /// Wakes the replica if it is waiting. Unlocks first, so that it does not immediately block on the lock.
     fn wake(&self, mut state: MutexGuard<'_, State>) {
         let rests = std::mem::take(&mut state.rests);
         drop(state);
@@ -187,13 +186,13 @@ impl Inbox {
         }
     }
 
-    /// Whether something small from the network still has room.
+    /// Returns true if a small remote input fits.
     pub(crate) fn has_room(&self) -> bool {
         self.state().remote.has_room(None, 0)
     }
 
-    /// Puts in something small: what came from the network after [`Inbox::has_room`], or what the
-    /// release of an effect brought about, which is at most one input for each.
+    /// Queues a small input without a capacity check. Use it for network events after [`Inbox::has_room`], and for
+    /// results of effects, which produce at most one input each.
     pub(crate) fn put(&self, input: impl Into<Event>) {
         let input = input.into();
         let space = input.space();
@@ -202,8 +201,8 @@ impl Inbox {
         self.wake(state);
     }
 
-    /// Waits until something is due, the time is up or the inbox is closed; then takes up to `most`
-    /// inputs, from both sides in turns. The flag tells whether the inbox is closed.
+    /// Blocks until an input is due, `wait` elapses or the inbox closes. Returns up to `most` inputs, alternating
+    /// between local and remote, and true if the inbox is closed.
     pub(crate) fn take(&self, most: usize, wait: Duration) -> (Vec<Event>, bool) {
         let until = Instant::now() + wait;
         let mut state = self.state();
@@ -226,7 +225,7 @@ impl Inbox {
         (inputs, closed)
     }
 
-    /// Gives each reply to whoever waits for it; nobody may.
+    /// Delivers each reply to its caller, if the caller is still waiting.
     pub(crate) fn reply(&self, replies: Vec<(RequestTicket, Result<Reply, Refusal>)>) {
         if replies.is_empty() {
             return;
@@ -244,34 +243,32 @@ impl Inbox {
         }
     }
 
-    /// Tells everybody who waits that no reply will come.
+    /// Fails all pending requests by dropping their reply channels.
     pub(crate) fn fail_waiting(&self) {
         let mut state = self.state();
         state.replies.clear();
         state.single_writes.clear();
     }
 
-    /// Takes nothing in any more.
+    /// Stops accepting inputs.
     pub(crate) fn close(&self) {
         let mut state = self.state();
-        // No client comes any more for whom what is left should rest.
+        // No more clients can arrive, so the remaining inputs need no throttling.
         (state.closed, state.precedence) = (true, Precedence::default());
         drop(state);
         self.filled.notify_all();
         self.drained.notify_all();
     }
 
-    /// Whether it takes nothing in any more.
     pub(crate) fn is_closed(&self) -> bool {
         self.state().closed
     }
 
-    /// Whether nothing waits.
     pub(crate) fn is_empty(&self) -> bool {
         self.state().is_empty()
     }
 
-    /// How many inputs wait.
+    /// Number of queued inputs.
     pub(crate) fn depth(&self) -> usize {
         let state = self.state();
         state.local.len() + state.remote.len()
@@ -311,7 +308,7 @@ mod tests {
         state.remote.push(Some(space), input, 0, now);
     }
 
-    /// How many inputs of each space a step takes.
+    /// Takes one step's inputs and counts them by space.
     fn step(state: &mut State, now: Instant) -> [usize; 2] {
         let inputs = state.due(usize::MAX, now);
         [FLOODED, OTHER].map(|space| inputs.iter().filter(|input| input.space() == Some(space)).count())

@@ -1,10 +1,12 @@
-//! A queue with a lane for each space, taken in turns.
+//! A fair queue with one lane per space, served round-robin.
 //!
-//! Promises: within a lane the order is kept; what belongs to no space (connections, answers of peers,
-//! questions about the node) comes first in each round, up to [`COMMON_BYTES`]; while several spaces have
-//! something waiting, or had a moment ago, one step takes only [`SHARE`] inputs of each, so that nobody's
-//! step becomes long through the flood of another; and the last eighth of the room is for spaces that hold
-//! little of it. A flood that [`Precedence`] holds back has its share too, and nothing while it rests.
+//! - Each lane is FIFO.
+//! - Inputs without a space (connection events, peers' responses, node-level requests) go first in each step, up to
+//!   [`COMMON_BYTES`].
+//! - While several spaces have queued or recent inputs, a step takes at most [`SHARE`] inputs from each, so that a
+//!   flood in one space does not lengthen the steps of another.
+//! - The last eighth of the capacity is reserved for spaces with short queues.
+//! - A flood that [`Precedence`] throttles gets the same share, and nothing during a pause.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
@@ -15,16 +17,16 @@ use starling_crdt::replica::Event;
 
 use super::precedence::{ACTIVE, Precedence, Restraint};
 
-/// Inputs of one space in a step while others wait too: few enough that the step takes about as long as
-/// two or three single writes do, and enough that a flood still shares its commits.
+/// Maximum inputs per space in a step while other spaces are active. Such a step takes about as long as two or three
+/// single writes, and a flood still benefits from group commit.
 pub(super) const SHARE: usize = 16;
-/// Bytes of what belongs to no space in a step, the last input not counted: one large answer of repair. Each holds up to a
-/// thousand documents, and after a heal several wait.
+/// Maximum bytes of inputs without a space in one step, excluding the last input. This admits one large sync response.
+/// Each holds up to a thousand documents, and several queue up after a partition heals.
 const COMMON_BYTES: usize = 64 * 1024;
-/// Room that only spaces with little waiting may take.
+/// Capacity reserved for spaces with short queues.
 const RESERVED_INPUTS: usize = INBOX_INPUTS_MAX / 8;
 const RESERVED_BYTES: usize = INBOX_BYTES_MAX / 8;
-/// What is little.
+/// Thresholds for a short queue.
 const LITTLE_INPUTS: usize = 64;
 const LITTLE_BYTES: usize = 1024 * 1024;
 
@@ -32,35 +34,34 @@ const LITTLE_BYTES: usize = 1024 * 1024;
 struct Lane {
     waiting: VecDeque<(Event, usize)>,
     bytes: usize,
-    /// More than its share has waited since it was last empty.
+    /// Set if more than `SHARE` inputs have been queued at once since the lane was last empty.
     floods: bool,
 }
 
-/// See the module.
+/// The per-space queues.
 #[derive(Default)]
 pub(super) struct Lanes {
-    /// None is empty.
+    /// Holds only non-empty lanes.
     lanes: BTreeMap<Option<SpaceId>, Lane>,
     inputs: usize,
     bytes: usize,
-    /// Whose turn was last.
+    /// The space served last.
     served: Option<SpaceId>,
-    /// When a space last put something in.
+    /// The time of each space's last input.
     active: BTreeMap<SpaceId, Instant>,
 }
 
 impl Lanes {
-    /// Inputs waiting.
+    /// Number of queued inputs.
     pub(super) fn len(&self) -> usize {
         self.inputs
     }
 
-    /// Whether nothing waits.
     pub(super) fn is_empty(&self) -> bool {
         self.inputs == 0
     }
 
-    /// Whether an input of so many bytes may be put in.
+    /// Returns true if an input of `bytes` fits.
     pub(super) fn has_room(&self, space: Option<SpaceId>, bytes: usize) -> bool {
         let fits = |inputs: usize, all: usize| self.inputs < inputs && self.bytes + bytes <= all;
         let little = self
@@ -74,7 +75,7 @@ impl Lanes {
         }
     }
 
-    /// Puts an input in, whether or not there is room.
+    /// Queues an input without a capacity check.
     pub(super) fn push(
         &mut self,
         space: Option<SpaceId>,
@@ -93,7 +94,7 @@ impl Lanes {
         }
     }
 
-    /// Whether more of the space came than one step takes beside others, and some of it still waits.
+    /// Returns true if the space's lane exceeded its share and has not drained since.
     pub(super) fn floods(&self, space: SpaceId) -> bool {
         self.lanes.get(&Some(space)).is_some_and(|lane| lane.floods)
     }
@@ -114,7 +115,7 @@ impl Lanes {
         Round { now, restraint, share, taken: BTreeMap::new(), common: 0 }
     }
 
-    /// The next input in turn, with its bytes; none when nothing waits whose share is not used up.
+    /// Pops the next input and its size. Returns `None` if every lane is empty or has used its share.
     pub(super) fn pop(&mut self, round: &mut Round, precedence: &mut Precedence) -> Option<(Event, usize)> {
         let is_held_back = |space| self.floods(space) && precedence.holds_back(space);
         let may_rest = round.restraint == Restraint::Rests;
@@ -150,13 +151,13 @@ impl Lanes {
     }
 }
 
-/// What one step has taken.
+/// Accounting for one step.
 pub(super) struct Round {
     now: Instant,
     restraint: Restraint,
     share: usize,
     taken: BTreeMap<SpaceId, usize>,
-    /// Bytes of what belongs to no space.
+    /// Bytes taken of inputs without a space.
     common: usize,
 }
 
@@ -202,7 +203,7 @@ mod tests {
         assert_eq!(taken.len(), SHARE + 1);
         let flooded: Vec<u64> = taken.into_iter().filter(|number| *number != quiet).collect();
         assert_eq!(flooded, (0..SHARE as u64).collect::<Vec<_>>(), "in order");
-        // The next step stays short, too, since the quiet one may come again.
+        // The next step is short too, because the quiet space is still active.
         assert_eq!(step(&mut lanes, 1_024, now + ACTIVE / 2).len(), SHARE);
         assert_eq!(step(&mut lanes, 1_024, now + ACTIVE * 2).len(), 1_024, "alone it takes all");
     }

@@ -1,52 +1,55 @@
-//! A client that writes now and then goes before a flood in another space.
+//! Priority for occasional writers over floods in other spaces.
 //!
-//! Turns alone do not protect it: while a flood keeps replica, disk and cores busy, each of its writes waits for a step
-//! under way, and now and then for all that the flood set going. So while there is such a client, floods of other
-//! spaces have short steps, and those of clients rest after each. Without one nothing is held back.
+//! Round-robin alone does not protect their latency. While a flood keeps the replica, disk and CPUs busy, each write
+//! waits for the current step, and sometimes for background work that the flood caused. So while an occasional writer
+//! is active, floods in other spaces get short steps, and floods from clients also pause after each step. Otherwise
+//! nothing is throttled.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use starling_crdt::id::SpaceId;
 
-/// For how long after its last input a space counts as one that others must leave room for.
+/// Time for which a space counts as active after its last input.
 pub(super) const ACTIVE: Duration = Duration::from_secs(1);
-/// How many times as long as its step a flood rests. Larger, and it gets less done; smaller, and more writes meet it.
+/// Ratio of a flood's pause to its step time. A larger value lowers the flood's throughput; a smaller one delays more
+/// writes.
 const REST_PER_STEP: u32 = 3;
-/// Longest rest. A disk that hung for once is no reason to wait as long again.
+/// Maximum pause, so that one disk stall does not cause a long pause as well.
 pub(super) const REST_MAX: Duration = Duration::from_millis(10);
 
-/// How a flood is held back.
+/// The method of throttling a flood.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Restraint {
-    /// By short steps alone. For peers: they do not slow down, and their beacons and questions wait behind their deltas.
+    /// Short steps only. Used for peers: they do not slow down, and their heartbeats and requests queue behind their
+    /// deltas.
     ShortSteps,
-    /// By a rest after each as well. For clients, who wait for their answers.
+    /// Short steps with a pause after each. Used for clients, which wait for their responses.
     Rests,
 }
 
-/// See the module.
+/// Tracks occasional writers and the pauses of floods.
 #[derive(Default)]
 pub(super) struct Precedence {
-    /// Spaces that clients write without flooding them, and when they last did.
+    /// Spaces with occasional writers, and the time of the last write.
     quiet: BTreeMap<SpaceId, Instant>,
-    /// When the step under way began, if it serves a flood that is to rest.
+    /// Start of the current step, if it serves a flood that must pause afterwards.
     flood_step: Option<Instant>,
     rest_ends: Option<Instant>,
 }
 
 impl Precedence {
-    /// A client wrote, and little else of its space waits.
+    /// Records a write to a space that is not flooded.
     pub(super) fn wrote(&mut self, space: SpaceId, now: Instant) {
         self.quiet.insert(space, now);
     }
 
-    /// Clients flood the space, so it goes before nobody.
+    /// Revokes the priority of a space that clients are flooding.
     pub(super) fn flooded(&mut self, space: SpaceId) {
         self.quiet.remove(&space);
     }
 
-    /// The replica is between two steps at `now`.
+    /// Updates the state between two steps.
     pub(super) fn advance(&mut self, now: Instant) {
         self.quiet.retain(|_, last| now.saturating_duration_since(*last) < ACTIVE);
         if let Some(began) = self.flood_step.take() {
@@ -55,17 +58,17 @@ impl Precedence {
         self.rest_ends.take_if(|end| *end <= now);
     }
 
-    /// Whether a flood of this space is in the way of another.
+    /// Returns true if another space has priority over a flood in `space`.
     pub(super) fn holds_back(&self, space: SpaceId) -> bool {
         self.quiet.keys().any(|quiet| *quiet != space)
     }
 
-    /// The step that begins at `now` serves a flood that is to rest.
+    /// Records that the step starting at `now` serves a flood that must pause afterwards.
     pub(super) fn serves_flood(&mut self, now: Instant) {
         self.flood_step = Some(now);
     }
 
-    /// Until when such floods rest, if they do.
+    /// The end of the current pause, if any.
     pub(super) fn rest_ends(&self) -> Option<Instant> {
         self.rest_ends
     }

@@ -1,10 +1,10 @@
-//! Opening and checking what the network brings, before the replica sees it.
+//! Validation threads: decrypt and check network messages before they reach the replica.
 //!
-//! A few threads, each with its own bounded queue; what one peer sends is handled by one thread, so
-//! its order stays. When a queue is full the network gets the event back and drops or retries it.
+//! Each thread has its own bounded queue. All messages from a peer go to one thread, which preserves their order. If a
+//! queue is full, the event is returned to the network, which drops or retries it.
 //!
-//! A panic while one event is checked is a defect of this program: it is counted and logged, the event
-//! is given up as if it had not come, and the thread goes on with the next.
+//! A panic during validation is a bug in this program. It is counted and logged, the event is discarded, and the thread
+//! continues.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -21,22 +21,22 @@ use super::Inbox;
 use crate::metrics::Metrics;
 use crate::network::Event;
 
-/// Threads that check signatures: more than cores would only take turns with the replica.
+/// Maximum number of validation threads. There is at most one per core, since more would only compete with the replica.
 const THREADS_MAX: usize = 4;
-/// Items that wait for one thread: more than the network lets one peer have waiting, so that whoever floods one
-/// space is still heard in another.
+/// Queue capacity per thread. It exceeds the network's per-peer limit, so that a peer that floods one space can still
+/// deliver messages in another.
 const QUEUED_MAX: usize = INBOX_INPUTS_MAX / 8 * 5;
-/// Bytes that wait for all threads.
+/// Maximum queued bytes across all threads.
 const QUEUED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// An event to open and check, with the number of its gossip message if it is one.
+/// An event awaiting validation. `token` is meaningful only for gossip.
 pub(crate) struct Raw {
     pub(crate) event: Event,
     pub(crate) token: MessageToken,
 }
 
 impl Raw {
-    /// Whose it is, and how long; nothing for an event that needs no checking.
+    /// The sender and payload size, or `None` if the event needs no validation.
     fn origin(&self) -> Option<(AuthorKey, usize)> {
         match &self.event {
             Event::Gossip { from: peer, payload: body, .. }
@@ -47,7 +47,7 @@ impl Raw {
     }
 }
 
-/// The threads that check. They end when this is dropped.
+/// The validation threads. They exit when this is dropped.
 pub(crate) struct Screening {
     queues: Vec<SyncSender<Raw>>,
     waiting: Arc<AtomicUsize>,
@@ -57,7 +57,7 @@ impl Screening {
     /// Starts the threads.
     ///
     /// # Errors
-    /// When the system gives no thread.
+    /// If a thread cannot be spawned.
     pub(crate) fn start(
         screener: &Screener,
         inbox: &Arc<Inbox>,
@@ -95,7 +95,7 @@ impl Screening {
         Ok((Self { queues, waiting }, threads))
     }
 
-    /// Queues an event; gives it back when there is no room, or when it needs no checking.
+    /// Queues an event. Returns it if the queue is full or it needs no validation.
     pub(crate) fn queue(&self, raw: Raw) -> Result<(), Box<Raw>> {
         let Some((peer, bytes)) = raw.origin() else { return Err(Box::new(raw)) };
         let full = self.waiting.load(Ordering::Relaxed) + bytes > QUEUED_BYTES_MAX;
@@ -114,7 +114,7 @@ impl Screening {
     }
 }
 
-/// What one thread works with.
+/// The state of one validation thread.
 struct Screen<C> {
     inbox: Arc<Inbox>,
     waiting: Arc<AtomicUsize>,
@@ -123,7 +123,7 @@ struct Screen<C> {
 }
 
 impl<C: Fn(Raw) -> Option<replica::Event>> Screen<C> {
-    /// Checks what is queued until nobody can queue any more.
+    /// Validates queued events until the channel closes.
     fn all(&self, queued: &Receiver<Raw>) {
         for raw in queued {
             let bytes = raw.origin().map_or(0, |(_, bytes)| bytes);
@@ -136,7 +136,7 @@ impl<C: Fn(Raw) -> Option<replica::Event>> Screen<C> {
 
     fn one(&self, raw: Raw) -> Option<replica::Event> {
         let given_up = given_up(&raw).map(Into::into);
-        // The screener's maps change by single inserts, and everything else belongs to the one event.
+        // Unwind safe: the screener's maps change by single inserts, and all other state belongs to this event.
         catch_unwind(AssertUnwindSafe(|| (self.check)(raw))).unwrap_or_else(|_| {
             self.metrics.screening_panicked();
             tracing::error!(
@@ -148,8 +148,8 @@ impl<C: Fn(Raw) -> Option<replica::Event>> Screen<C> {
     }
 }
 
-/// What stands for an event that could not be checked: gossip gets its verdict and a question of this
-/// node its answer. A peer's question runs into its own time limit.
+/// The fallback input for an event whose validation panicked. Gossip still gets a verdict, and an outbound request
+/// fails. An inbound request is left to time out.
 fn given_up(Raw { event, token }: &Raw) -> Option<Input> {
     match event {
         Event::Gossip { from, .. } => Some(Input::Gossip {
@@ -209,7 +209,7 @@ mod tests {
     fn all_that_one_peer_may_have_waiting_finds_room_in_its_queue() {
         let (release, held) = channel::<()>();
         let held = Arc::new(Mutex::new(held));
-        // Checks nothing before the test lets go.
+        // Blocks until the test releases it.
         let check = move |_: Raw| -> Option<replica::Event> {
             held.lock().expect("nobody panics").recv().ok();
             None

@@ -1,10 +1,10 @@
-//! What the replica tells the operator: log lines with stable event names, and figures that move.
+//! Reports the replica's effects as metrics and as log lines with stable event names.
 
 use starling_crdt::replica::{Counted, Effect, Note};
 
 use crate::metrics::Metrics;
 
-/// Logs and counts what an effect tells; nothing for an effect that does something.
+/// Logs and counts an informational effect. Ignores all other effects.
 pub(super) fn tell(metrics: &Metrics, effect: &Effect) {
     match effect {
         Effect::Offence { peer, offence, code } => {
@@ -46,7 +46,7 @@ fn count(metrics: &Metrics, what: Counted, by: u64) {
         Counted::Forks => metrics.forks(by),
         Counted::Quarantined => metrics.quarantined(by),
         Counted::Exchanges => metrics.exchanges(by),
-        // Part of the bytes of exchanges, which are counted whole where they leave and arrive.
+        // Already included in the sync byte counters, which are updated when bodies are sent and received.
         Counted::ServedBytes | Counted::FetchedBytes => {}
     }
 }
@@ -85,7 +85,7 @@ mod tests {
 
     use super::*;
 
-    /// Log lines, gathered.
+    /// Captured log output.
     #[derive(Clone, Default)]
     struct Lines(Arc<Mutex<Vec<u8>>>);
 
@@ -100,7 +100,7 @@ mod tests {
         }
     }
 
-    /// The log lines and figures that telling an effect to a fresh node gives.
+    /// Reports an effect to fresh metrics, and returns the log output and the rendered metrics.
     fn told(effect: &Effect) -> (String, String) {
         let (lines, metrics) = (Lines::default(), Metrics::new());
         let writer = lines.clone();
@@ -132,7 +132,7 @@ mod tests {
 
     #[test]
     fn every_refusal_by_code_is_one_line_and_one_more_in_the_figures() {
-        // Codes of what the core's tests of hostile peers see refused.
+        // The rejection codes that occur in the core's hostile-peer tests.
         for code in
             ["bad_signature", "foreign_actor", "broken_chain", "sequence", "start_op", "fork", "not_allowed"]
         {

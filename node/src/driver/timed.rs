@@ -1,5 +1,4 @@
-//! A store that tells how long its commits take: the commit lies inside the replica's step, where
-//! nobody has a clock.
+//! A store wrapper that measures commit latency. Commits happen inside the replica's step, which has no clock.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -9,7 +8,7 @@ use starling_crdt::store::{KeyRange, Row, Store, StoreError, StoreRead, Table, W
 
 use crate::metrics::Metrics;
 
-/// `S`, with its durable commits counted and timed.
+/// Wraps a store to count and time its successful commits.
 pub(crate) struct TimedStore<S> {
     store: S,
     metrics: Metrics,
@@ -51,7 +50,7 @@ impl<S: Store> Store for TimedStore<S> {
     fn commit(&mut self, batch: &WriteBatch) -> Result<(), StoreError> {
         let began = Instant::now();
         let outcome = self.store.commit(batch);
-        // A failed one is no commit; its time would hide among the good ones.
+        // Exclude failed commits, which would distort the latency histogram.
         if outcome.is_ok() {
             self.metrics.commit(began.elapsed());
         }

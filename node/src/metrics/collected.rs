@@ -1,4 +1,4 @@
-//! Figures that another part of the node counts by itself, read when they are told.
+//! Metrics that another component counts, collected at scrape time.
 
 use std::fmt;
 
@@ -9,10 +9,10 @@ use prometheus_client::metrics::counter::ConstCounter;
 
 use super::{Registry, table};
 
-/// Name of the figure, one label value for each event.
+/// The metric's name. It has one label value per event.
 const NETWORK_EVENTS: &str = "network_events";
 
-/// Lets `read` say, whenever figures are told, how often each event of the network has happened.
+/// Registers a collector that calls `read` at each scrape to get the count of each network event.
 pub(crate) fn register_network_events(
     registry: &mut Registry,
     read: impl Fn() -> Vec<(&'static str, u64)> + Send + Sync + 'static,

@@ -1,4 +1,4 @@
-//! What happened last, and when: what an operator is warned of for a while.
+//! The most recent occurrence of each event that raises a temporary warning.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -7,7 +7,7 @@ use starling_crdt::id::AuthorKey;
 
 use super::Metrics;
 
-/// The last of its kind. Clones share it.
+/// The time and details of an event's last occurrence. Clones share it.
 #[derive(Clone, Debug)]
 pub(super) struct Lately<T>(Arc<Mutex<Option<(Instant, T)>>>);
 
@@ -18,12 +18,12 @@ impl<T> Default for Lately<T> {
 }
 
 impl<T: Clone> Lately<T> {
-    /// It happened now.
+    /// Records an occurrence at the current time.
     pub(super) fn note(&self, what: T) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((Instant::now(), what));
     }
 
-    /// How long ago it happened, and what it was; nothing if it never did.
+    /// The age and details of the last occurrence, if any.
     pub(super) fn last(&self) -> Option<(Duration, T)> {
         let last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         last.as_ref().map(|(at, what)| (at.elapsed(), what.clone()))
@@ -31,57 +31,57 @@ impl<T: Clone> Lately<T> {
 }
 
 impl Metrics {
-    /// Somebody was told to come back because a bound of this node was reached: which, in words.
+    /// Records that a request was rejected as busy. `bound` describes the limit that was reached.
     pub fn busy(&self, bound: &str) {
         self.0.busy.note(bound.to_owned());
     }
 
-    /// How long ago that happened last, and which bound it was; nothing if it never did.
+    /// The age of the last busy rejection and its limit, if any.
     #[must_use]
     pub fn last_busy(&self) -> Option<(Duration, String)> {
         self.0.busy.last()
     }
 
-    /// A peer is connected, and another process with its key dials from that address.
+    /// Records a duplicate identity: a second process with a connected peer's key is dialling from `address`.
     pub fn doubled(&self, peer: AuthorKey, address: &str) {
         self.0.doubled.note((peer, address.to_owned()));
     }
 
-    /// How long ago that was seen last, of which peer, and the address; nothing if it never was.
+    /// The age, peer and address of the last duplicate identity, if any.
     #[must_use]
     pub fn last_doubled(&self) -> Option<(Duration, (AuthorKey, String))> {
         self.0.doubled.last()
     }
 
-    /// A peer goes on ending every connection with this node at once.
+    /// Records that a peer keeps closing this node's connections immediately.
     pub fn turned_away(&self, peer: AuthorKey) {
         self.0.turned_away.note(peer);
     }
 
-    /// How long ago that was seen last, and of which peer; nothing if it never was.
+    /// The age and peer of the last such rejection, if any.
     #[must_use]
     pub fn last_turned_away(&self) -> Option<(Duration, AuthorKey)> {
         self.0.turned_away.last()
     }
 
-    /// A watch fell behind what is kept in memory, and reads on from the store.
+    /// Records that a watch fell behind the in-memory buffer and resumed from the store.
     pub fn watch_behind(&self) {
         self.0.watches_behind.inc();
         self.0.slow_watch.note(());
     }
 
-    /// How long ago that happened last; nothing if it never did.
+    /// Time since a watch last fell behind, if ever.
     #[must_use]
     pub fn last_watch_behind(&self) -> Option<Duration> {
         self.0.slow_watch.last().map(|(ago, ())| ago)
     }
 
-    /// Gossip to a peer was dropped because it reads too slowly.
+    /// Records that gossip to a slow peer was dropped.
     pub fn slow_peer(&self, peer: AuthorKey) {
         self.0.slow_peer.note(peer);
     }
 
-    /// How long ago that happened last, and to which peer; nothing if it never did.
+    /// The age and peer of the last such drop, if any.
     #[must_use]
     pub fn last_slow_peer(&self) -> Option<(Duration, AuthorKey)> {
         self.0.slow_peer.last()

@@ -1,28 +1,28 @@
-//! Whether the memory for built documents is too small for those in use.
+//! Detects a document cache that is too small for the working set.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Documents built again within [`SPAN`], although they had been dropped for room, from which memory counts as too
-/// small. A few are the end of a long reading meeting its beginning.
+/// Number of evicted documents rebuilt within [`SPAN`] at which the cache counts as too small. A few rebuilds are
+/// normal when a long scan wraps around.
 const AGAIN_MANY: u64 = 16;
 
-/// See [`AGAIN_MANY`].
+/// The window for [`AGAIN_MANY`].
 const SPAN: Duration = Duration::from_secs(60);
 
-/// See the module. Clones share it.
+/// The cache thrashing detector. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Shortage(Arc<Mutex<Seen>>);
 
 #[derive(Debug, Default)]
 struct Seen {
-    /// When the present span began, and how many had been built again then.
+    /// The start of the current window, and the rebuild total at that time.
     span: Option<(Instant, u64)>,
     last: Option<Instant>,
 }
 
 impl Shortage {
-    /// So many documents have been built again so far.
+    /// Samples the total number of rebuilds.
     pub(super) fn look(&self, again: u64) {
         self.look_at(again, Instant::now());
     }
@@ -39,7 +39,7 @@ impl Shortage {
         }
     }
 
-    /// How long ago memory was too small; nothing if it never was.
+    /// Time since the cache was last too small, if ever.
     pub(super) fn last(&self) -> Option<Duration> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).last.map(|at| at.elapsed())
     }

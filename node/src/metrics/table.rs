@@ -1,19 +1,18 @@
-//! Every figure a node counts: the one list behind `/metrics` and `docs/metrics.md`.
+//! The table of all metrics, from which `/metrics` help texts and `docs/metrics.md` are generated.
 //!
-//! Promises: a figure that is registered stands here and the other way round; each has labels of a
-//! bounded set of values, which the program contains. `docs/metrics.md` is [`reference()`], and a test
-//! compares the two.
+//! The table lists exactly the registered metrics. Every label has a bounded set of values that is fixed in the
+//! program. A test checks that `docs/metrics.md` equals [`reference()`].
 
 use std::fmt::Write as _;
 
-/// What a figure is.
+/// The metric type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Only rises, from zero at each start.
+    /// A monotonic total that resets at each start.
     Counter,
-    /// Goes up and down.
+    /// A value that can rise and fall.
     Gauge,
-    /// How often which size was met.
+    /// A distribution of observed values.
     Histogram,
 }
 
@@ -27,26 +26,26 @@ impl Kind {
     }
 }
 
-/// One figure.
+/// The description of one metric.
 #[derive(Clone, Copy, Debug)]
 pub struct Figure {
-    /// Its name, without the ending that its kind adds.
+    /// The name, without the suffix that its type adds.
     pub name: &'static str,
-    /// What it is.
+    /// The metric type.
     pub kind: Kind,
-    /// What it counts, in which unit.
+    /// The unit.
     pub unit: &'static str,
-    /// Its labels.
+    /// The label names.
     pub labels: &'static [&'static str],
-    /// What it says.
+    /// The help text.
     pub meaning: &'static str,
-    /// When to look closer.
+    /// The condition that calls for investigation.
     pub worry: &'static str,
 }
 
 macro_rules! figures {
     ($( $name:literal $kind:ident $unit:literal [$($label:literal),*] $meaning:literal, $worry:literal; )+) => {
-        /// Every figure, in the order of the document.
+        /// All metrics, in documentation order.
         pub const FIGURES: &[Figure] = &[
             $( Figure {
                 name: $name,
@@ -186,17 +185,17 @@ figures! {
         "-";
 }
 
-/// What a figure says, for its help text in `/metrics`.
+/// Returns a metric's help text for `/metrics`.
 ///
 /// # Panics
-/// When no figure has that name: a defect that any start shows.
+/// If no metric has this name. Such a bug shows at every start.
 #[must_use]
 pub fn meaning(name: &str) -> &'static str {
     let figure = FIGURES.iter().find(|figure| figure.name.strip_prefix("starling_") == Some(name));
     figure.expect("every figure that is registered stands in the table").meaning
 }
 
-/// The document: `docs/metrics.md`.
+/// Generates `docs/metrics.md`.
 #[must_use]
 pub fn reference() -> String {
     let mut text = String::from(

@@ -81,7 +81,7 @@ fn every_figure_that_moved_shows_and_nothing_else_does() {
     assert!(metrics.render().contains("starling_watchers 0\n"));
 }
 
-/// The families of an OpenMetrics text, each with its kind.
+/// The name and type of each metric family in an OpenMetrics text.
 fn families(text: &str) -> std::collections::BTreeSet<(String, String)> {
     let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
     types.filter_map(|line| line.split_once(' ')).map(|(name, kind)| (name.into(), kind.into())).collect()
@@ -99,7 +99,7 @@ fn every_figure_stands_in_the_table_and_the_other_way_round() {
     metrics.http_request("/v1/status", 200);
     metrics.warning("no-peers", 0);
     metrics.members(&[]);
-    // The network registers its own (`network/counters.rs`), and libp2p its own.
+    // The network (`network/counters.rs`) and libp2p register their own metrics.
     let own = table::FIGURES.iter().filter(|figure| figure.name.starts_with("starling_"));
     let own = own.filter(|figure| figure.name != "starling_network_events");
     let listed = own.map(|figure| (figure.name.to_owned(), figure.kind.name().to_owned()));

@@ -1,9 +1,9 @@
-//! Addresses as people write them, and the one form the network understands.
+//! Parsing of user-supplied addresses into canonical multiaddrs.
 //!
-//! A person writes a multiaddr (`/ip4/192.0.2.7/tcp/4710`, with or without `/p2p/PEERID`),
-//! `host:port`, or `host`; without a transport both TCP and QUIC are meant, without a port 4710.
-//! Promises: what parses can be dialled, and its text form parses to the same again. Leaves out:
-//! whether anyone is there.
+//! The accepted forms are a multiaddr (`/ip4/192.0.2.7/tcp/4710`, with or without `/p2p/PEERID`), `host:port` and
+//! `host`. An address without a transport means both TCP and QUIC. The default port is 4710.
+//!
+//! Every parsed address can be dialled, and its text form parses to the same address. Reachability is not checked.
 
 mod host;
 
@@ -16,75 +16,75 @@ use starling_crdt::id::AuthorKey;
 use self::host::{both_transports, split_host};
 use super::peer;
 
-/// The port a node listens on unless told otherwise.
+/// The default port for peer connections.
 pub const DEFAULT_PORT: u16 = 4710;
-/// Longest address in text; longer ones are refused unread.
+/// Maximum length of an address. Longer text is rejected without parsing.
 const ADDRESS_CHARACTERS_MAX: usize = 1_024;
 
-/// Why a text is no address.
+/// Error from parsing an address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
-    /// There is nothing in it.
+    /// The address is empty.
     #[error("address is empty; use a multiaddr, HOST:PORT or HOST")]
     Empty,
-    /// It is too long to be one.
+    /// The address exceeds the length limit.
     #[error("address is longer than {ADDRESS_CHARACTERS_MAX} characters")]
     TooLong,
-    /// The part before the port names no host.
+    /// The host part is invalid.
     #[error("{host:?} is neither an IP address nor a host name")]
     BadHost {
-        /// What was found.
+        /// The invalid host.
         host: String,
     },
-    /// The part after the colon is no port.
+    /// The port is invalid.
     #[error("{port:?} is not a valid port; use a number from 1 to 65535")]
     BadPort {
-        /// What was found.
+        /// The invalid port.
         port: String,
     },
-    /// It begins like a multiaddr but is none.
+    /// The text starts with `/` but is not a valid multiaddr.
     #[error(
         "{address:?} is not a valid multiaddr ({reason}); expected a form such as /ip4/192.0.2.7/tcp/4710"
     )]
     BadMultiaddr {
-        /// What was found.
+        /// The invalid address.
         address: String,
-        /// What is wrong with it.
+        /// The parse error.
         reason: String,
     },
-    /// It is a multiaddr this node cannot use.
+    /// The multiaddr uses an unsupported form or transport.
     #[error(
         "{address} is not supported; use /ip4, /ip6, /dns, /dns4 or /dns6, then /tcp/PORT or \
          /udp/PORT/quic-v1, then optionally /p2p/PEERID"
     )]
     Unsupported {
-        /// What was found.
+        /// The address.
         address: String,
     },
-    /// The peer in it has no ed25519 key.
+    /// The address's peer ID is not an ed25519 key.
     #[error("the peer in {address} has no ed25519 key, so it is not a Starling node")]
     ForeignPeer {
-        /// What was found.
+        /// The address.
         address: String,
     },
-    /// It names every host, so it names none.
+    /// The address is a wildcard and cannot be dialled.
     #[error("{address} is a wildcard address and cannot be dialled; use the host's own address")]
     Unspecified {
-        /// What was found.
+        /// The address.
         address: String,
     },
-    /// A node can listen only on an IP address of its own.
+    /// The address is not an IP address with a supported transport, so the node cannot listen on it.
     #[error("cannot listen on {address}; use /ip4 or /ip6 with /tcp/PORT or /udp/PORT/quic-v1")]
     NotListenable {
-        /// What was found.
+        /// The address.
         address: String,
     },
 }
 
-/// One way to reach a node.
+/// A dialable address of a node.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PeerAddress {
-    /// Whom the address claims to find there.
+    /// The peer named in the `/p2p` part, if any.
     pub peer: Option<AuthorKey>,
     /// The multiaddr without its `/p2p` part.
     pub address: String,
@@ -100,20 +100,20 @@ impl fmt::Display for PeerAddress {
     }
 }
 
-/// The libp2p PeerId of `author`, in the text form other tools show.
+/// The libp2p PeerId of `author`, in the usual base58 form.
 pub fn peer_id_text(author: &AuthorKey) -> String {
     peer::peer_id(author).to_base58()
 }
 
-/// The author key in a PeerId's text form, if it is one of an ed25519 key.
+/// Extracts the author key from a textual PeerId. Returns `None` unless it holds an ed25519 key.
 pub fn author_of_peer_id(text: &str) -> Option<AuthorKey> {
     text.parse().ok().as_ref().and_then(peer::author_key)
 }
 
-/// Every way to reach the node that `text` names, the one to try first in front.
+/// Parses `text` into addresses, in the order in which to dial them.
 ///
 /// # Errors
-/// [`AddressError`] says what is wrong and what to write instead.
+/// An [`AddressError`] that describes the problem and the expected form.
 pub fn parse(text: &str) -> Result<Vec<PeerAddress>, AddressError> {
     Ok(dialable(text)?
         .into_iter()
@@ -121,10 +121,10 @@ pub fn parse(text: &str) -> Result<Vec<PeerAddress>, AddressError> {
         .collect())
 }
 
-/// The canonical multiaddrs that `text` stands for, each with its `/p2p` part if it had one.
+/// Converts `text` to canonical multiaddrs, keeping any `/p2p` part.
 ///
 /// # Errors
-/// As [`parse`].
+/// The same as [`parse`].
 pub fn normalise(text: &str) -> Result<Vec<String>, AddressError> {
     Ok(parse(text)?.iter().map(ToString::to_string).collect())
 }
@@ -136,7 +136,7 @@ pub(super) struct Target {
     pub(super) address: Multiaddr,
 }
 
-/// As [`parse`], for use within the network.
+/// Like [`parse`], but returns libp2p types.
 pub(super) fn dialable(text: &str) -> Result<Vec<Target>, AddressError> {
     let text = bounded(text)?;
     if text.starts_with('/') {
@@ -147,7 +147,7 @@ pub(super) fn dialable(text: &str) -> Result<Vec<Target>, AddressError> {
     addresses.into_iter().map(|address| named(&address).map(|()| Target { peer: None, address })).collect()
 }
 
-/// The address to listen on that `text` names. Port 0 lets the system choose one.
+/// Parses a listen address. Port 0 picks a free port.
 pub(super) fn listenable(text: &str) -> Result<Multiaddr, AddressError> {
     let address = read_multiaddr(bounded(text)?)?;
     match shape(&address) {
@@ -156,13 +156,13 @@ pub(super) fn listenable(text: &str) -> Result<Multiaddr, AddressError> {
     }
 }
 
-/// Why nobody could listen at `text`; nothing where somebody could.
+/// Returns an error message if `text` is not a valid listen address.
 pub(crate) fn listen_fault(text: &str) -> Option<String> {
     listenable(text).err().map(|error| format!("invalid listen address {text:?}: {error}"))
 }
 
-/// What a multiaddr a peer told us about itself is good for: none unless it can be dialled from
-/// another host's point of view. Zone-less link-local addresses cannot.
+/// Converts a multiaddr that a peer announced. Returns `None` if another host cannot dial it, as with a link-local
+/// address that has no zone.
 pub(super) fn usable(address: &Multiaddr) -> Option<PeerAddress> {
     let shape = shape(address)?;
     named(address).ok()?;
@@ -176,7 +176,7 @@ pub(super) fn usable(address: &Multiaddr) -> Option<PeerAddress> {
     Some(PeerAddress { peer, address: without_peer(address).to_string() })
 }
 
-/// How far away an address is likely to work, widest first.
+/// The likely reach of an address, widest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Scope {
     Public,
@@ -201,7 +201,7 @@ pub(super) fn best<'a>(addresses: impl IntoIterator<Item = &'a Multiaddr>) -> Ve
     best
 }
 
-/// Whether an address leads through a relay.
+/// Returns true if the address goes through a relay.
 pub(super) fn is_relayed(address: &Multiaddr) -> bool {
     address.iter().any(|part| part == Protocol::P2pCircuit)
 }
@@ -217,7 +217,6 @@ pub(super) fn without_peer(address: &Multiaddr) -> Multiaddr {
     address.iter().filter(|part| !matches!(part, Protocol::P2p(_))).collect()
 }
 
-/// Whether an address leads nowhere but to the host that dials it.
 pub(super) fn is_loopback(address: &Multiaddr) -> bool {
     match address.iter().next() {
         Some(Protocol::Ip4(ip)) => ip.is_loopback(),
@@ -226,7 +225,7 @@ pub(super) fn is_loopback(address: &Multiaddr) -> bool {
     }
 }
 
-/// The TCP socket that a listen address means, if it is one of TCP.
+/// The socket address of a TCP listen address. Returns `None` for other transports.
 pub(super) fn tcp_socket(address: &Multiaddr) -> Option<SocketAddr> {
     match shape(address)? {
         Shape { host: Protocol::Ip4(ip), tcp: true, port, .. } => Some((ip, port).into()),
@@ -235,7 +234,7 @@ pub(super) fn tcp_socket(address: &Multiaddr) -> Option<SocketAddr> {
     }
 }
 
-/// The text without space around it, if it may be an address at all.
+/// Trims the text and checks its length.
 fn bounded(text: &str) -> Result<&str, AddressError> {
     let text = text.trim();
     match text.len() {
@@ -265,7 +264,7 @@ fn dialable_multiaddr(text: &str) -> Result<Target, AddressError> {
     Ok(Target { peer, address: without_peer(&address) })
 }
 
-/// The parts of the only multiaddrs a node uses.
+/// The components of a supported multiaddr.
 struct Shape<'a> {
     host: Protocol<'a>,
     tcp: bool,
@@ -292,7 +291,7 @@ fn shape(address: &Multiaddr) -> Option<Shape<'_>> {
     parts.next().is_none().then_some(Shape { host, tcp, port, peer })
 }
 
-/// Refuses an address that names every host.
+/// Rejects a wildcard address.
 fn named(address: &Multiaddr) -> Result<(), AddressError> {
     let unspecified = match address.iter().next() {
         Some(Protocol::Ip4(ip)) => ip.is_unspecified(),

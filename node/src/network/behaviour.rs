@@ -1,4 +1,4 @@
-//! The protocols every connection speaks, and who may connect.
+//! The node's libp2p protocols and connection gates.
 
 use libp2p::allow_block_list::{self, BlockedPeers};
 use libp2p::identity::Keypair;
@@ -17,10 +17,10 @@ use super::nat::Nat;
 use super::places::Places;
 use super::{NetworkConfig, NetworkError};
 
-/// What identify says this is; a peer that says something else is no Starling node.
+/// The protocol version sent in identify. A peer that sends another is not a Starling node.
 pub(super) const PROTOCOL: &str = "/starling/0";
 
-/// Everything the swarm does by itself. The two gates stand first: what they deny, nobody sees.
+/// The swarm's behaviours. The two gates come first, so that no other behaviour sees a denied connection.
 #[derive(NetworkBehaviour)]
 pub(super) struct Protocols {
     pub(super) blocked: allow_block_list::Behaviour<BlockedPeers>,
@@ -35,7 +35,6 @@ pub(super) struct Protocols {
 }
 
 impl Protocols {
-    /// The protocols of a node with this key.
     pub(super) fn new(
         keypair: &Keypair,
         config: &NetworkConfig,
@@ -70,8 +69,8 @@ impl Protocols {
     }
 }
 
-/// mDNS where it is wanted and possible. A network without multicast is a reason to say so, none to
-/// stop: nodes still find each other by address.
+/// Starts mDNS if it is enabled. A failure, such as a network without multicast, is only logged, because nodes can
+/// still connect by address.
 fn local_discovery(wanted: bool, local: PeerId) -> Option<mdns::tokio::Behaviour> {
     if !wanted {
         return None;

@@ -1,19 +1,19 @@
-//! What the driver can ask of the network.
+//! Commands from the driver to the network.
 
 use starling_crdt::id::{AuthorKey, Topic};
 
-/// What the core thinks of a gossip message.
+/// The core's validation result for a gossip message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// Valid: it travels on.
+    /// The message is valid and is forwarded.
     Accept,
-    /// Not for us to judge, or not now: it does not travel on, and nobody is blamed.
+    /// The message cannot be validated here or now. It is not forwarded, and the sender is not penalised.
     Ignore,
-    /// Wrong in itself: it does not travel on.
+    /// The message is invalid and is not forwarded.
     Reject,
 }
 
-/// Names one gossip message in a [`Command::Verdict`]; every one delivered wants exactly one.
+/// Identifies a gossip message in a [`Command::Verdict`]. Every delivered message needs exactly one verdict.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MessageToken {
     pub(super) from: AuthorKey,
@@ -23,86 +23,86 @@ pub struct MessageToken {
 
 #[cfg(test)]
 impl MessageToken {
-    /// A token of no message, for tests of those who only pass tokens on.
+    /// A dummy token, for tests of code that only passes tokens on.
     pub(crate) fn of(from: AuthorKey, id: Vec<u8>) -> Self {
         Self { from, topic: Topic([0; 32]), id }
     }
 }
 
-/// Something for the network to do.
+/// A command for the network task.
 #[derive(Debug)]
 pub enum Command {
-    /// Follow a topic. At most 100 at once; one more is logged and not followed.
+    /// Subscribes to a topic. Beyond 100 topics, the command is logged and ignored.
     Subscribe {
-        /// Which.
+        /// The topic.
         topic: Topic,
     },
-    /// Follow a topic no longer.
+    /// Unsubscribes from a topic.
     Unsubscribe {
-        /// Which.
+        /// The topic.
         topic: Topic,
     },
-    /// Send a payload to everybody who follows a topic. That nobody does, or that it was sent
-    /// before, is no failure; a full queue shows as [`super::Event::SlowPeer`].
+    /// Publishes a payload to a topic's subscribers. A duplicate payload or a topic without subscribers is not an
+    /// error. A full send queue is reported as [`super::Event::SlowPeer`].
     Publish {
-        /// Where.
+        /// The topic.
         topic: Topic,
         /// At most `GOSSIP_BYTES_MAX` bytes.
         payload: Vec<u8>,
     },
-    /// Say what to do with a message. Later than about five seconds it has no effect.
+    /// Reports a message's validation result. It has no effect after about five seconds.
     Verdict {
         /// The message.
         message: MessageToken,
-        /// What to do with it.
+        /// The validation result.
         verdict: Verdict,
     },
-    /// Ask a connected peer; exactly one [`super::Event::Response`] with this `id` follows, within
-    /// about twenty seconds.
+    /// Sends a request to a connected peer. Exactly one [`super::Event::Response`] with this `id` follows within about
+    /// twenty seconds.
     Request {
-        /// Whom.
+        /// The recipient.
         peer: AuthorKey,
-        /// The caller's name for the request, given back with the response.
+        /// A caller-chosen ID, returned with the response.
         id: u64,
         /// At most `EXCHANGE_FRAME_BYTES_MAX` bytes.
         body: Vec<u8>,
     },
-    /// Answer a request. Without effect when its asker is gone or has given up.
+    /// Responds to a request. It has no effect if the requester has disconnected or timed out.
     Respond {
-        /// Who asked.
+        /// The requester.
         peer: AuthorKey,
         /// From [`super::Event::Request`].
         id: u64,
         /// At most `EXCHANGE_FRAME_BYTES_MAX` bytes.
         body: Vec<u8>,
     },
-    /// Drop a request unanswered; its asker learns at once that no answer comes.
+    /// Drops a request without a response. The request fails immediately at the requester.
     Decline {
-        /// Who asked.
+        /// The requester.
         peer: AuthorKey,
         /// From [`super::Event::Request`].
         id: u64,
     },
-    /// Connect. Exactly one [`super::Event::Dialed`] or [`super::Event::DialFailed`] follows.
+    /// Dials a peer. Exactly one [`super::Event::Dialed`] or [`super::Event::DialFailed`] follows.
     Dial {
-        /// Who must be there; anyone if absent and no address says.
+        /// The expected peer. If neither this nor an address names one, any peer is accepted.
         peer: Option<AuthorKey>,
-        /// Addresses in any form that [`super::address::parse`] takes, the best first.
+        /// Addresses in any form that [`super::address::parse`] accepts, best first.
         addresses: Vec<String>,
     },
-    /// Close every connection with a peer.
+    /// Closes all connections to a peer.
     Disconnect {
-        /// Which.
+        /// The peer.
         peer: AuthorKey,
     },
-    /// Close every connection with a peer and accept none until [`Command::Unblock`].
+    /// Closes all connections to a peer and refuses new ones until [`Command::Unblock`].
     Block {
-        /// Which.
+        /// The peer.
         peer: AuthorKey,
     },
-    /// Allow connections with a peer again.
+    /// Allows connections to a peer again.
     Unblock {
-        /// Which.
+        /// The peer.
         peer: AuthorKey,
     },
 }

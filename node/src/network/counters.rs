@@ -1,21 +1,19 @@
-//! What the network counts, besides the bytes that the transport counts itself.
+//! Network event counters. The transport counts bytes separately.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::metrics::{Registry, register_network_events};
 
-/// One figure, written by the network's task and read by anyone.
+/// A counter that the network task writes and any thread reads.
 #[derive(Debug, Default)]
 pub(super) struct Count(AtomicU64);
 
 impl Count {
-    /// One more.
     pub(super) fn increment(&self) {
         self.0.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The total now.
     pub(super) fn read(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
@@ -29,19 +27,19 @@ macro_rules! counts {
             $($(#[$doc])* pub $name: u64,)*
         }
 
-        /// The live figures behind [`NetworkCounts`].
+        /// The live counters behind [`NetworkCounts`].
         #[derive(Debug, Default)]
         pub(super) struct Counters {
             $(pub(super) $name: Count,)*
         }
 
         impl Counters {
-            /// All figures now.
+            /// Returns a snapshot of all counters.
             pub(super) fn read(&self) -> NetworkCounts {
                 NetworkCounts { $($name: self.$name.read(),)* }
             }
 
-            /// All figures now, with their names.
+            /// Returns each counter's name and value.
             fn named(&self) -> impl Iterator<Item = (&'static str, u64)> {
                 [$((stringify!($name), self.$name.read()),)*].into_iter()
             }
@@ -52,42 +50,42 @@ macro_rules! counts {
 counts! {
     /// Payloads published to at least one neighbour.
     published,
-    /// Payloads nobody followed the topic of.
+    /// Payloads published to a topic without subscribers.
     published_to_nobody,
     /// Payloads that had been published or received before.
     published_again,
-    /// Payloads no neighbour had room for.
+    /// Payloads dropped because every neighbour's send queue was full.
     publish_no_room,
-    /// Gossip messages given to the driver.
+    /// Gossip messages delivered to the driver.
     gossip_delivered,
-    /// Gossip messages ignored because the driver, or the sender's share of it, was full.
+    /// Gossip messages ignored because the driver's queue, or the sender's share of it, was full.
     gossip_no_room,
     /// Verdicts that came too late to have an effect.
     verdicts_late,
-    /// Requests given to the driver.
+    /// Requests delivered to the driver.
     requests_delivered,
-    /// Requests dropped because the driver, or the asker's share of it, was full.
+    /// Requests dropped because the driver's queue, or the requester's share of it, was full.
     requests_no_room,
-    /// Frames longer than one may be.
+    /// Frames over the size limit.
     frames_oversized,
     /// Connections refused: blocked, over a limit, or without a usable key.
     connections_refused,
-    /// Times a listener could not accept a connection, for want of file descriptors or the like.
+    /// Failures to accept a connection, for example for lack of file descriptors.
     accept_failures,
-    /// Questions put to the directory: who else follows a topic.
+    /// Directory lookups for other subscribers of a topic.
     directory_searches,
-    /// Peers whose addresses the directory told, counted once for each answer.
+    /// Peers with addresses returned by the directory, counted once per response.
     directory_found,
     /// Times that gossip to a peer was dropped because it reads too slowly.
     slow_peers,
-    /// Events without consequence dropped because the driver was full.
+    /// Non-essential events dropped because the driver's queue was full.
     events_dropped,
 }
 
 /// Shared by the task and every handle.
 pub(super) type SharedCounters = Arc<Counters>;
 
-/// Figures that nobody has read yet, told from now on with all others of the node.
+/// Creates the counters and registers them with the node's metrics.
 pub(super) fn counted(registry: &mut Registry) -> SharedCounters {
     let counters = SharedCounters::default();
     let told = counters.clone();

@@ -1,7 +1,7 @@
-//! Dials under way, each from its command to its one event.
+//! Tracks each dial from its command to its single result event.
 //!
-//! A dial to a known peer tries all addresses at once. A dial to whoever is there tries them one by
-//! one, so that one node reachable by TCP and QUIC is not connected twice.
+//! A dial to a known peer tries all addresses at once. A dial to an unknown peer tries them in sequence, so that a node
+//! reachable by both TCP and QUIC is not connected twice.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -20,7 +20,7 @@ use super::listen::explain;
 use super::peer;
 use super::places::NoPlace;
 
-/// The dials under way by their connection.
+/// Dials in progress, by connection ID.
 #[derive(Default)]
 pub(super) struct Dials {
     attempts: BTreeMap<ConnectionId, Attempt>,
@@ -28,15 +28,16 @@ pub(super) struct Dials {
 
 #[derive(Default)]
 struct Attempt {
-    /// No event follows, relays may be used, and other dials or connections to the peer are no obstacle.
+    /// Set for a dial that emits no result event. It may use relays, and proceeds even if the peer is connected or
+    /// being dialled.
     unreported: bool,
     peer: Option<AuthorKey>,
     given: Vec<String>,
-    /// What is still to be tried; for a known peer all that has not answered with a wrong key.
+    /// Addresses still to try. For a known peer, all that have not answered with the wrong key.
     ahead: VecDeque<Multiaddr>,
     /// One reason per address that failed.
     failures: Vec<String>,
-    /// Who answered instead of the peer.
+    /// The failure to report if a different peer answered.
     wrong: Option<DialFailure>,
 }
 
@@ -51,7 +52,7 @@ impl Attempt {
 }
 
 impl Dials {
-    /// Begins a dial; the event is its failure if it ends at once.
+    /// Starts a dial. Returns the failure event if it fails immediately.
     pub(super) fn begin(
         &mut self,
         swarm: &mut Swarm<Protocols>,
@@ -61,7 +62,7 @@ impl Dials {
         self.start(swarm, Attempt { peer, given, ..Attempt::default() })
     }
 
-    /// Begins a dial whose only result is the connection, if there is one.
+    /// Starts a dial that emits no result event.
     pub(super) fn begin_unreported(
         &mut self,
         swarm: &mut Swarm<Protocols>,
@@ -71,7 +72,7 @@ impl Dials {
         self.start(swarm, Attempt { peer: Some(peer), given, unreported: true, ..Attempt::default() });
     }
 
-    /// The peers of such dials under way.
+    /// The peers of unreported dials in progress.
     pub(super) fn unreported(&self) -> impl Iterator<Item = AuthorKey> {
         self.attempts.values().filter(|attempt| attempt.unreported).filter_map(|attempt| attempt.peer)
     }
@@ -89,12 +90,12 @@ impl Dials {
         self.advance(swarm, attempt)
     }
 
-    /// A dial led to a connection: the addresses it was given.
+    /// Completes a successful dial. Returns the addresses from its command, unless it is unreported.
     pub(super) fn succeeded(&mut self, connection: ConnectionId) -> Option<Vec<String>> {
         self.attempts.remove(&connection).filter(|attempt| !attempt.unreported).map(|attempt| attempt.given)
     }
 
-    /// A dial's connection failed; the event says so unless other addresses are left.
+    /// Handles a connection error. Tries the next address if there is one, and otherwise returns the failure event.
     pub(super) fn failed(
         &mut self,
         swarm: &mut Swarm<Protocols>,
@@ -108,7 +109,7 @@ impl Dials {
         }
     }
 
-    /// The failures of all dials under way, for the end.
+    /// Fails all dials in progress, at shutdown.
     pub(super) fn abandon(&mut self) -> impl Iterator<Item = Event> + use<> {
         let attempts = std::mem::take(&mut self.attempts);
         attempts.into_values().filter_map(|attempt| attempt.failed(DialFailure::Stopping))
@@ -132,7 +133,7 @@ impl Dials {
     }
 }
 
-/// Reads the addresses of a dial and settles whom they must lead to.
+/// Parses a dial's addresses and determines the expected peer.
 fn read(attempt: &mut Attempt) -> Result<(), DialFailure> {
     let mut bad: Option<AddressError> = None;
     for text in attempt.given.iter().take(DIAL_ADDRESSES_MAX) {
@@ -163,9 +164,11 @@ fn read(attempt: &mut Attempt) -> Result<(), DialFailure> {
     }
 }
 
-/// What to dial next. A fresh local port each time: with the listening port, two nodes that dial
-/// each other at the same moment would meet in one TCP connection that has two dialers, and a peer
-/// that just went away could not be dialled again before its old connection has timed out.
+/// The options for the next connection attempt.
+///
+/// Each attempt uses a new local port. With the listening port, two nodes that dial each other simultaneously would
+/// share one TCP connection with two dialers. A peer that just went away also could not be redialled until the old
+/// connection timed out.
 fn next(attempt: &mut Attempt) -> Option<DialOpts> {
     match attempt.peer {
         Some(author) if !attempt.ahead.is_empty() => Some(
@@ -187,10 +190,10 @@ fn next(attempt: &mut Attempt) -> Option<DialOpts> {
     }
 }
 
-/// Whether `error` ends the dial, and as what; none when other addresses are to be tried.
+/// Classifies `error`. Returns the dial's final failure, or `None` if other addresses should be tried.
 fn judge(attempt: &mut Attempt, swarm: &Swarm<Protocols>, error: DialError) -> Option<DialFailure> {
     match error {
-        // The swarm strikes out the addresses that it listens on itself, and some were given.
+        // The swarm removes its own listen addresses, so `NoAddresses` means that all given addresses were local.
         DialError::LocalPeerId { .. } | DialError::NoAddresses => Some(DialFailure::ToSelf),
         DialError::DialPeerConditionFalse(_) => {
             let connected = attempt.peer.is_some_and(|author| swarm.is_connected(&peer::peer_id(&author)));
@@ -209,7 +212,7 @@ fn judge(attempt: &mut Attempt, swarm: &Swarm<Protocols>, error: DialError) -> O
     }
 }
 
-/// Someone else answered at `address`: the other addresses may still be right.
+/// Handles a different peer answering at `address`. The other addresses may still be correct.
 fn wrong_peer(attempt: &mut Attempt, obtained: &PeerId, address: &Multiaddr) -> Option<DialFailure> {
     let wrong = DialFailure::WrongPeer { found: peer::author_key(obtained) };
     attempt.failures.push(format!("{address}: {wrong}"));
@@ -237,7 +240,7 @@ fn denied(attempt: &mut Attempt, cause: &ConnectionDenied) -> DialFailure {
     }
 }
 
-/// That someone else answered tells more than that the remaining addresses did not.
+/// The final failure. A wrong peer is more informative than unreachable addresses, so it takes priority.
 fn unreachable(attempt: &mut Attempt) -> DialFailure {
     let failures = std::mem::take(&mut attempt.failures);
     attempt.wrong.take().unwrap_or(DialFailure::Unreachable(failures))

@@ -1,13 +1,11 @@
-//! Where members find each other through any node both can reach, member of their space or not.
+//! The peer directory, through which members find each other via any node that both can reach, even a non-member.
 //!
-//! A Kademlia directory of its own protocol name: a node registers under a hash of each topic it
-//! follows, which is itself keyed by the space, and asks for the others registered there while few of
-//! them are neighbours. What is found are addresses to try; whoever answers there still has to prove
-//! its key, and membership is judged as ever.
+//! It is a Kademlia DHT with its own protocol name. A node registers under a hash of each subscribed topic (the topic
+//! itself is keyed by the space). It looks up the other subscribers while few of them are neighbours. Results are only
+//! candidate addresses: the peer still has to authenticate, and membership is checked as usual.
 //!
-//! Promises: nothing but registrations is kept, a bounded number of each peer's, for a bounded time;
-//! only neighbours are asked; with neighbours enough, only a registration now and then is sent. Leaves
-//! out: whom to dial, which the core says.
+//! The directory stores only registrations, with a per-peer limit and an expiry. It queries only neighbours. A node
+//! with enough neighbours sends only periodic registrations. The core decides which peers to dial.
 
 mod agenda;
 mod asking;
@@ -28,32 +26,33 @@ pub(super) use agenda::{Agenda, Errand};
 pub(super) use asking::{Asking, Found};
 use registrations::Registrations;
 
-/// Name of the protocol. Other Kademlia networks have others and never mix with this one.
+/// The protocol name, which keeps this DHT separate from other Kademlia networks.
 pub(super) const DIRECTORY_PROTOCOL: StreamProtocol = StreamProtocol::new("/starling/directory/0");
 
-/// The directory of the node `local`; one that listens nowhere only asks.
+/// Creates the directory for the node `local`. A node without listen addresses runs in client mode.
 pub(super) fn directory(local: PeerId, listens: bool) -> Asking {
     let mut config = Config::new(DIRECTORY_PROTOCOL);
     config
-        // As many as a node has neighbours, so that any node two members share knows of both.
+        // Enough to cover a node's neighbours, so that a neighbour shared by two members knows both.
         .set_replication_factor(K_VALUE)
         .set_substreams_timeout(DIRECTORY_STREAM_TIMEOUT)
         .set_max_packet_size(DIRECTORY_ANSWER_BYTES_MAX)
         .set_provider_record_ttl(Some(REGISTRATION_LIFETIME))
-        // The agenda says when to register; values are not kept at all.
+        // `Agenda` schedules registrations, and values are never stored.
         .set_provider_publication_interval(None)
         .set_publication_interval(None)
         .set_replication_interval(None)
         .set_periodic_bootstrap_interval(None)
         .set_caching(Caching::Disabled)
-        // What identify tells is added by hand: the far end of a connection is often no address to dial.
+        // Addresses are added manually from identify, because a connection's remote address is often not dialable.
         .set_kbucket_inserts(BucketInserts::Manual);
     let mut directory = Behaviour::with_config(local, Registrations::new(local), config);
     directory.set_mode(Some(if listens { Mode::Server } else { Mode::Client }));
     Asking(directory)
 }
 
-/// What followers of `topic` register under. Not the topic itself, though gossip shows that as well.
+/// The record key under which subscribers of `topic` register. It is a hash of the topic, although gossip reveals the
+/// topic anyway.
 pub(super) fn place(topic: &Topic) -> RecordKey {
     let mut hash = Sha256::new();
     hash.update(b"starling/directory");
@@ -61,7 +60,7 @@ pub(super) fn place(topic: &Topic) -> RecordKey {
     RecordKey::new(&hash.finalize().as_slice())
 }
 
-/// Keeps those of a peer's addresses that an answer has room for. Each is told with `more` bytes than it has here.
+/// Truncates a peer's addresses to fit in a response. `more` is the extra bytes that each address takes on the wire.
 fn keep_what_fits(addresses: &mut Vec<Multiaddr>, more: usize) {
     addresses.truncate(ADDRESSES_MAX);
     let mut bytes = 0;

@@ -1,4 +1,4 @@
-//! What the network tells the driver.
+//! Events from the network to the driver.
 
 use std::time::Duration;
 
@@ -7,112 +7,112 @@ use starling_crdt::id::{AuthorKey, Topic};
 use super::address::AddressError;
 use super::command::MessageToken;
 
-/// How an address of a peer became known.
+/// The source of a peer's addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Discovery {
-    /// It answered on the local network. Nothing is proved yet.
+    /// An mDNS response on the local network. The peer is not yet authenticated.
     Mdns,
-    /// A node both have met says so. Nothing is proved yet.
+    /// A directory response from a shared neighbour. The peer is not yet authenticated.
     Directory,
-    /// The connected peer itself says so.
+    /// An identify message from the connected peer.
     Identify {
         /// The peer's name and version, shortened and without control characters.
         agent: String,
     },
 }
 
-/// Why no answer came.
+/// The reason that a request got no response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RequestFailure {
     /// The peer was not connected when the request was to be sent.
     #[error("the peer is not connected")]
     NotConnected,
-    /// Too many requests are under way, to this peer or in all.
+    /// Too many requests are in flight, to this peer or in total.
     #[error("too many requests in progress")]
     Busy,
-    /// No answer in time. Whether the peer got the request is unknown.
+    /// The request timed out. The peer may or may not have received it.
     #[error("the request timed out")]
     Timeout,
-    /// The connection closed. Whether the peer got the request is unknown.
+    /// The connection closed. The peer may or may not have received the request.
     #[error("the connection closed before the response arrived")]
     Disconnected,
-    /// The peer does not speak this protocol.
+    /// The peer does not support the sync protocol.
     #[error("the peer does not support the exchange protocol")]
     Unsupported,
-    /// The peer dropped the request without an answer, as a busy one does.
+    /// The peer dropped the request without a response, for example because it is busy.
     #[error("the peer dropped the request")]
     Declined,
-    /// The answer was longer than a frame may be.
+    /// The response exceeds the frame size limit.
     #[error("the response of {0} bytes exceeds the frame size limit")]
     Oversized(usize),
-    /// This node had no room for the answer.
+    /// This node had no buffer space for the response.
     #[error("this node is overloaded and dropped the response")]
     Overloaded,
-    /// The stream broke.
+    /// The stream failed.
     #[error("stream error: {0}")]
     Stream(String),
 }
 
-/// Why a dial did not lead to a connection.
+/// The reason that a dial failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DialFailure {
     /// No address was given.
     #[error("no address is known")]
     NoAddress,
-    /// Not one of the addresses is one.
+    /// None of the addresses is valid.
     #[error(transparent)]
     BadAddress(#[from] AddressError),
     /// The addresses name different peers.
     #[error("the addresses name different peers")]
     SeveralPeers,
-    /// This node itself is there.
+    /// The address leads to this node.
     #[error("this is the node's own address")]
     ToSelf,
-    /// Someone else is there.
+    /// A different peer answered.
     #[error("another peer answered: {}", found.map_or("one without an ed25519 key".to_owned(), |key| key.to_string()))]
     WrongPeer {
-        /// Who answered, if it has an author key.
+        /// That peer's author key, if it has one.
         found: Option<AuthorKey>,
     },
-    /// There is a connection already, or as many as one peer may have.
+    /// The peer is already connected, or has reached its connection limit.
     #[error("the peer is already connected")]
     AlreadyConnected,
-    /// A dial to this peer is under way.
+    /// A dial to this peer is in progress.
     #[error("the peer is already being dialled")]
     AlreadyDialing,
     /// The peer is blocked here.
     #[error("the peer is blocked")]
     Blocked,
-    /// This node has enough connections.
+    /// This node has reached its connection limit.
     #[error("connection limit reached: {0}")]
     Limit(String),
-    /// Too many dials are under way.
+    /// Too many dials are in progress.
     #[error("too many dials in progress")]
     TooMany,
     /// The network stopped.
     #[error("the network is stopping")]
     Stopping,
-    /// Nobody could be reached; one reason per address.
+    /// No address was reachable. Holds one reason per address.
     #[error("{}", .0.join("; "))]
     Unreachable(Vec<String>),
 }
 
-/// What a peer did wrong at this level.
+/// A protocol violation at the network layer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Offence {
-    /// It sent an exchange frame longer than one may be.
+    /// The peer sent a sync frame over the size limit.
     OversizedFrame {
-        /// The length it announced.
+        /// The announced length.
         bytes: usize,
     },
-    /// It is no Starling node of this version; it has been disconnected.
+    /// The peer is not a compatible Starling node, and has been disconnected.
     ForeignProtocol {
-        /// What it says it is, shortened.
+        /// The protocol version that it announced, truncated.
         protocol: String,
     },
 }
 
-/// Something that happened.
+/// An event from the network task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
     /// The node can be reached at this address (one event per interface, with the real port).
@@ -125,129 +125,129 @@ pub enum Event {
         /// The multiaddr.
         address: String,
     },
-    /// An address could not be, or is no longer, listened on.
+    /// Listening on an address failed, at startup or later.
     ListenFailed {
         /// As configured, or the multiaddr.
         address: String,
-        /// Why.
+        /// The error message.
         reason: String,
     },
     /// The first connection with a peer is up.
     PeerUp {
-        /// Who.
+        /// The peer.
         peer: AuthorKey,
-        /// The multiaddr at the other end; of an inbound connection not one to dial.
+        /// The remote multiaddr. It is not dialable if the connection is inbound.
         address: String,
-        /// Whether the peer opened it.
+        /// True if the peer opened the connection.
         inbound: bool,
     },
     /// The last connection with a peer is gone.
     PeerDown {
-        /// Who.
+        /// The peer.
         peer: AuthorKey,
     },
-    /// A peer is connected, and yet somebody who proves its key goes on dialling this node: two processes
-    /// run with one identity. Told each time; may be dropped under load.
+    /// Duplicate identity: a second process with a connected peer's key keeps dialling this node. Reported on each
+    /// occurrence. May be dropped under load.
     Doubled {
-        /// Whose key it is.
+        /// The duplicated key.
         peer: AuthorKey,
-        /// The multiaddr from which the one dials that is refused.
+        /// The remote multiaddr of the second process.
         address: String,
     },
-    /// A peer goes on ending every connection with this node before anything passes over it. Told each time;
-    /// may be dropped under load.
+    /// A peer keeps closing this node's connections before they carry any data. Reported on each occurrence. May be
+    /// dropped under load.
     TurnedAway {
-        /// Who.
+        /// The peer.
         peer: AuthorKey,
     },
-    /// A message on a topic; it waits for a [`super::Command::Verdict`].
+    /// A gossip message that needs a [`super::Command::Verdict`].
     Gossip {
         /// The topic.
         topic: Topic,
-        /// The neighbour it came from, not its author.
+        /// The neighbour that forwarded the message, which need not be its author.
         from: AuthorKey,
-        /// For the verdict.
+        /// The token for the verdict.
         message: MessageToken,
         /// At most `GOSSIP_BYTES_MAX` bytes.
         payload: Vec<u8>,
     },
-    /// A peer asks; it waits for a [`super::Command::Respond`] or [`super::Command::Decline`].
+    /// A peer's request that needs a [`super::Command::Respond`] or [`super::Command::Decline`].
     Request {
-        /// Who.
+        /// The requester.
         peer: AuthorKey,
-        /// For the answer.
+        /// The ID for the response.
         id: u64,
         /// At most `EXCHANGE_FRAME_BYTES_MAX` bytes.
         body: Vec<u8>,
     },
-    /// What became of a [`super::Command::Request`]. May come after the peer's `PeerDown`.
+    /// The result of a [`super::Command::Request`]. May follow the peer's `PeerDown`.
     Response {
-        /// Who was asked.
+        /// The request's recipient.
         peer: AuthorKey,
-        /// The caller's name for it.
+        /// The ID from the command.
         id: u64,
-        /// The answer.
+        /// The response body, or the failure.
         result: Result<Vec<u8>, RequestFailure>,
     },
-    /// A dial led to a connection; its `PeerUp`, if it was the first, came before.
+    /// A dial succeeded. For a peer's first connection, `PeerUp` precedes this event.
     Dialed {
-        /// Who is there.
+        /// The peer that answered.
         peer: AuthorKey,
         /// The addresses as given in the command.
         addresses: Vec<String>,
     },
-    /// A dial led nowhere.
+    /// A dial failed.
     DialFailed {
-        /// The peer given in the command or named by its addresses; whoever is there if connected already.
+        /// The peer named in the command or its addresses, or the peer that answered if it was already connected.
         peer: Option<AuthorKey>,
         /// The addresses as given in the command.
         addresses: Vec<String>,
-        /// Why.
+        /// The cause.
         reason: DialFailure,
     },
-    /// Addresses at which a peer says it can be reached. May be dropped under load.
+    /// A peer's announced addresses. May be dropped under load.
     Discovered {
-        /// Who.
+        /// The peer.
         peer: AuthorKey,
         /// Multiaddrs, without `/p2p`; unspecified and link-local ones are left out.
         addresses: Vec<String>,
-        /// From where.
+        /// The source of the addresses.
         how: Discovery,
     },
-    /// A peer began to follow a topic: from now on what is published there reaches it. Told also of
-    /// topics this node does not follow. May be dropped under load.
+    /// A peer subscribed to a topic, so later publishes reach it. Also reported for topics to which this node is not
+    /// subscribed. May be dropped under load.
     Follows {
-        /// Who.
+        /// The peer.
         peer: AuthorKey,
-        /// Which topic.
+        /// The topic.
         topic: Topic,
     },
-    /// A peer follows a topic no longer. May be dropped under load.
+    /// A peer unsubscribed from a topic. May be dropped under load.
     Unfollows {
-        /// Who.
+        /// The peer.
         peer: AuthorKey,
-        /// Which topic.
+        /// The topic.
         topic: Topic,
     },
     /// Messages to a peer were dropped because it reads too slowly. May be dropped under load.
     SlowPeer {
-        /// Who.
+        /// The peer.
         peer: AuthorKey,
-        /// How many messages since the last such event.
+        /// The number of messages dropped since the last such event.
         messages: usize,
     },
-    /// A ping came back. May be dropped under load.
+    /// A ping succeeded. May be dropped under load.
     RoundTrip {
-        /// From whom.
+        /// The peer.
         peer: AuthorKey,
-        /// After how long.
+        /// The round-trip time.
         duration: Duration,
     },
-    /// A peer broke a rule. May be dropped under load.
+    /// A peer violated the protocol. May be dropped under load.
     Offence {
-        /// Who.
+        /// The peer.
         peer: AuthorKey,
-        /// Which rule.
+        /// The violation.
         offence: Offence,
     },
 }

@@ -1,9 +1,9 @@
-//! How one exchange message travels: a stream of its own, a length (u32, big endian), the bytes.
+//! Framing for anti-entropy messages. Each request uses its own stream. A frame is a length (u32, big endian) followed
+//! by the body.
 //!
-//! Promises: a frame longer than the protocol allows is reported, not read; bytes are taken from the
-//! node's budget as they arrive, never as announced, so a peer cannot make this node allocate what
-//! it does not send, nor keep from others what it does not use; requests over one connection have only a
-//! part of it. Leaves out: what the bytes mean, and who may ask how often.
+//! An oversized frame is reported without being read. The memory budget is charged as bytes arrive, not for the
+//! announced length, so a peer cannot allocate or reserve memory without sending data. Each connection's requests can
+//! use only part of the budget. Decoding and rate limits are handled elsewhere.
 
 use std::io;
 use std::sync::Arc;
@@ -16,24 +16,25 @@ use starling_crdt::limits::EXCHANGE_FRAME_BYTES_MAX;
 
 use super::limits::{REQUEST_BYTES_MAX, REQUEST_BYTES_PER_CONNECTION_MAX, RESPONSE_BYTES_MAX};
 
-/// The protocol of exchange streams.
+/// The protocol name of sync streams.
 pub(super) const EXCHANGE_PROTOCOL: StreamProtocol = StreamProtocol::new("/starling/exchange/0");
 
-/// The beginning of a frame takes nothing of the budget: a length alone costs its sender nothing.
+/// The first bytes of a frame are not charged to the budget. Otherwise a peer could reserve budget by sending only a
+/// length.
 const FREE_BYTES: usize = 4 * 1024;
-/// How much is read at most before more of the budget is asked for.
+/// Maximum bytes charged and read in one step.
 const READ_STEP_BYTES: usize = 64 * 1024;
-/// A body up to this size is sent in one piece with its length: one write, one packet.
+/// A body up to this size is written together with its length, in one write.
 const JOINED_BYTES_MAX: usize = 16 * 1024;
 
-/// What came of one frame.
+/// A frame to send, or the result of reading one.
 #[derive(Debug)]
 pub(super) enum Frame {
-    /// The whole body, and its share of the budget until it is taken out.
+    /// The complete body, and the budget that it holds until it is consumed.
     Whole(Vec<u8>, Share),
-    /// Its sender announced more bytes than a frame may have.
+    /// The announced length exceeds the frame size limit.
     Oversized(usize),
-    /// This node receives too much at once.
+    /// The receive budget is exhausted.
     NoRoom,
 }
 
@@ -44,12 +45,12 @@ impl Frame {
     }
 }
 
-/// Bytes that may be held at once, shared by all clones.
+/// A limit on buffered bytes, shared by all clones.
 #[derive(Debug, Clone)]
 struct Budget {
     used: Arc<AtomicUsize>,
     limit: usize,
-    /// What this is a part of.
+    /// The parent budget.
     whole: Option<Arc<Budget>>,
 }
 
@@ -58,12 +59,12 @@ impl Budget {
         Self { used: Arc::default(), limit, whole: None }
     }
 
-    /// A budget of its own whose bytes count here as well.
+    /// Creates a child budget, whose bytes also count against this one.
     fn part(&self, limit: usize) -> Self {
         Self { used: Arc::default(), limit, whole: Some(Arc::new(self.clone())) }
     }
 
-    /// Takes `more` bytes; false, and nothing taken, when there are not so many.
+    /// Reserves `more` bytes. Returns false and reserves nothing if they are not available.
     fn take(&self, more: usize) -> bool {
         let taken = self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |used| {
             used.checked_add(more).filter(|used| *used <= self.limit)
@@ -86,7 +87,7 @@ impl Budget {
     }
 }
 
-/// Bytes taken from a [`Budget`], given back when dropped.
+/// Bytes reserved from a [`Budget`] and released on drop.
 #[derive(Debug, Default)]
 pub(super) struct Share {
     budget: Option<Budget>,
@@ -98,7 +99,7 @@ impl Share {
         Self { budget: Some(budget.clone()), bytes: 0 }
     }
 
-    /// Takes `more` bytes; false, and nothing taken, when the budget does not have them.
+    /// Reserves `more` bytes. Returns false and reserves nothing if they are not available.
     fn grow(&mut self, more: usize) -> bool {
         let Some(budget) = &self.budget else {
             return true;
@@ -126,8 +127,8 @@ pub(super) struct FrameCodec {
     responses: Budget,
 }
 
-/// The behaviour clones its codec for each connection, and the connection that one for each stream. So the first
-/// clone has a part of the budget for requests, and its clones share that.
+/// The behaviour clones the codec for each connection, which clones it again for each stream. The first clone therefore
+/// gets a per-connection request budget, and its clones share that budget.
 impl Clone for FrameCodec {
     fn clone(&self) -> Self {
         let requests = match self.requests.whole {
@@ -158,7 +159,7 @@ where
     let mut body = Vec::new();
     while body.len() < length {
         let start = body.len();
-        // As much again as has arrived: what never comes takes little from others.
+        // Reserve at most as much as has already arrived, so that a stalled frame holds little budget.
         let step = (length - start).min(start.clamp(FREE_BYTES, READ_STEP_BYTES));
         if start > 0 && !share.grow(step) {
             return Ok(Frame::NoRoom);

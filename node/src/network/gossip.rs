@@ -1,8 +1,7 @@
-//! gossipsub as Starling uses it: anonymous, every message judged by the core before it travels on.
+//! The gossipsub configuration: messages are anonymous, and the core validates each one before it is forwarded.
 //!
-//! Promises: a message is identified by the hash of all its bytes; one on a topic this node does not
-//! follow, or longer than the protocol allows, is dropped before anything stores it. Leaves out:
-//! delivery. Gossip is best effort; repair completes it.
+//! A message's ID is the hash of its topic and payload. Oversized messages and messages on unsubscribed topics are
+//! dropped before they are stored. Delivery is best effort; anti-entropy recovers losses.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -24,28 +23,27 @@ use super::limits::{
 use super::members::Members;
 use super::{NetworkError, Patience};
 
-/// gossipsub compares this with its whole read buffer, which may hold the beginning of the next
-/// frame (up to 8 KiB) behind a complete one, so it lies above the largest payload by more than
-/// that and the frame's own fields.
+/// gossipsub applies this limit to its whole read buffer, which may hold up to 8 KiB of the next frame after a complete
+/// one. The margin above the largest payload covers that and the frame's own fields.
 const TRANSMIT_BYTES_MAX: usize = GOSSIP_BYTES_MAX + 16 * 1024;
-/// Size from which a message that arrived is declined at the other mesh peers at once, before its verdict,
-/// so that they do not send it again. The notice takes about 45 bytes, and the smallest message, a beacon,
-/// more than 300; without it each node of a small fleet gets every message from every neighbour.
+/// Minimum message size for which IDONTWANT is sent to the other mesh peers on arrival, before validation. IDONTWANT
+/// takes about 45 bytes, and the smallest message, a heartbeat, over 300. Without it, each node in a small fleet
+/// receives every message from every neighbour.
 const DECLINED_BYTES_MIN: usize = 128;
-/// How long a message is remembered, so that it is neither delivered nor sent twice. Ten times as
-/// long as a message is offered again (three heartbeats); longer only costs memory.
+/// Lifetime of the duplicate cache, which stops a message from being delivered or sent twice. It is ten times the
+/// period for which a message is advertised (three gossipsub heartbeats). A longer time only costs memory.
 const REMEMBERED: Duration = Duration::from_secs(30);
 
 /// gossipsub with the filters below.
 pub(super) type Gossip = Behaviour<FollowedOnly, MaxCountSubscriptionFilter<AllowAllSubscriptionFilter>>;
 
-/// gossipsub's name of `topic`.
+/// Converts `topic` to gossipsub's topic hash.
 pub(super) fn topic_hash(topic: &Topic) -> TopicHash {
     TopicHash::from_raw(topic.to_string())
 }
 
-/// SHA-256 over topic and payload. Never anything the sender claims: a message could then take the
-/// place of another in every cache.
+/// SHA-256 of the topic and payload. The ID must not come from a field that the sender chooses, or one message could
+/// displace another in every cache.
 fn message_id(message: &Message) -> MessageId {
     let mut hash = Sha256::new();
     hash.update(message.topic.as_str());
@@ -53,12 +51,12 @@ fn message_id(message: &Message) -> MessageId {
     MessageId::new(hash.finalize().as_slice())
 }
 
-/// The topics this node follows, as the gate below sees them.
+/// The subscribed topics, shared with the inbound filter.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Followed(Arc<RwLock<BTreeSet<TopicHash>>>);
 
 impl Followed {
-    /// Follows `topic`; false, and not followed, when there are too many already.
+    /// Adds `topic`. Returns false if the topic limit is reached.
     pub(super) fn insert(&self, topic: TopicHash) -> bool {
         let mut topics = self.0.write().unwrap_or_else(PoisonError::into_inner);
         if topics.len() >= TOPICS_MAX && !topics.contains(&topic) {
@@ -68,7 +66,6 @@ impl Followed {
         true
     }
 
-    /// Follows `topic` no longer.
     pub(super) fn remove(&self, topic: &TopicHash) {
         let mut topics = self.0.write().unwrap_or_else(PoisonError::into_inner);
         topics.remove(topic);
@@ -80,8 +77,8 @@ impl Followed {
     }
 }
 
-/// The gate every received message passes first. Without it gossipsub would keep what strangers
-/// send on topics nobody follows for some heartbeats, without asking for a verdict.
+/// The first filter for inbound messages. Without it, gossipsub would cache any peer's messages on unsubscribed topics
+/// for several heartbeats, without validation.
 #[derive(Debug)]
 pub(super) struct FollowedOnly(Followed);
 
@@ -106,12 +103,11 @@ impl DataTransform for FollowedOnly {
     }
 }
 
-/// gossipsub for this node.
+/// Builds the gossipsub behaviour.
 ///
-/// Mesh of 6 (5 to 12): two to seven nodes are all linked with each other, and 500 nodes are four
-/// hops apart. A peer that subscribes is taken into a mesh below its lower bound at once, so two
-/// fresh nodes need no heartbeat to hear each other, and a publisher sends to every subscribed
-/// neighbour, in the mesh or not. No timer stands in the way of a publish or a forward.
+/// The mesh size is 6 (5 to 12), so two to seven nodes form a full mesh and 500 nodes are four hops apart. A mesh below
+/// its lower bound grafts a new subscriber immediately, so two new nodes need not wait for a gossipsub heartbeat. A
+/// publisher sends to every subscribed neighbour, in the mesh or not. No timer delays a publish or a forward.
 pub(super) fn gossip(followed: Followed, patience: Patience) -> Result<Gossip, NetworkError> {
     let fail = |reason: String| NetworkError::Build { part: "gossipsub", reason };
     let config = ConfigBuilder::default()
@@ -127,7 +123,7 @@ pub(super) fn gossip(followed: Followed, patience: Patience) -> Result<Gossip, N
         .mesh_n_high(12)
         .mesh_outbound_min(2)
         .flood_publish(true)
-        // A message may wait for a slow peer for as long as that peer may be silent.
+        // A message stays queued for a slow peer for as long as the connection timeout.
         .forward_queue_duration(patience.silence_max)
         .publish_queue_duration(patience.silence_max)
         .idontwant_message_size_threshold(DECLINED_BYTES_MIN)
@@ -150,10 +146,11 @@ pub(super) fn gossip(followed: Followed, patience: Patience) -> Result<Gossip, N
     .map_err(|error| fail(error.to_owned()))
 }
 
-/// Accepts a message and forwards it to the mesh and to every connected member; false if it has expired.
+/// Accepts a message and forwards it to the mesh and to every connected member. Returns false if it has expired.
 ///
 /// The mesh alone would leave out most of a hub's leaves. Members are explicit peers only during this call, because
-/// gossipsub redials lasting ones, never offers them messages they missed, and logs a warning for each of their grafts.
+/// gossipsub redials permanent explicit peers, never offers them missed messages, and logs a warning for each of their
+/// grafts.
 pub(super) fn accept(gossip: &mut Gossip, members: &Members, id: &MessageId, from: &PeerId) -> bool {
     let connected = gossip.peer_protocol().map(|(peer, _)| *peer);
     let explicit: Vec<PeerId> = connected.filter(|peer| members.contains(peer)).collect();

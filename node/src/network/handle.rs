@@ -1,8 +1,7 @@
 //! The driver's end of the command queue.
 //!
-//! Promises: sending never blocks. Commands with data, and commands without, have each their own
-//! room. A verdict or an answer needs none: each uses up a token that the network handed out, and
-//! those are bounded.
+//! Sending never blocks. Data commands and control commands have separate quotas. Verdicts and responses need no quota,
+//! because each consumes one of a bounded number of tokens from the network.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,18 +15,18 @@ use super::counters::{NetworkCounts, SharedCounters};
 use super::limits::{CONTROL_COMMANDS_MAX, DATA_COMMANDS_BYTES_MAX, DATA_COMMANDS_MAX, STOP_TIMEOUT};
 use super::members::Members;
 
-/// Why a command was not taken. It had no effect.
+/// Error from queueing a command. The command had no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SendError {
-    /// Too many commands wait already; try again later.
+    /// The command queue is full. Try again later.
     #[error("the network is overloaded; try again")]
     Full,
     /// The payload or body is longer than the protocol allows.
     #[error("message of {bytes} bytes exceeds the limit of {limit}")]
     TooLong {
-        /// How long it is.
+        /// The actual size in bytes.
         bytes: usize,
-        /// How long it may be.
+        /// The maximum size in bytes.
         limit: usize,
     },
     /// The network has stopped.
@@ -35,7 +34,7 @@ pub enum SendError {
     Stopped,
 }
 
-/// Sends commands to the network; clones lead to the same one.
+/// A cloneable handle for sending commands to the network.
 #[derive(Debug, Clone)]
 pub struct NetworkHandle {
     local: AuthorKey,
@@ -48,23 +47,23 @@ pub struct NetworkHandle {
     members: Members,
 }
 
-/// The task's end.
+/// The network task's end of the queue.
 pub(super) struct CommandQueue {
     pub(super) commands: mpsc::UnboundedReceiver<Queued>,
     pub(super) stop: watch::Receiver<bool>,
     pub(super) members: Members,
-    /// Dropped when the task ends, whichever way.
+    /// Dropped when the task ends for any reason.
     pub(super) stopped: watch::Sender<bool>,
 }
 
-/// What the task is asked to do.
+/// A queued instruction for the task.
 #[derive(Debug)]
 pub(super) enum Order {
     Command(Command),
     Reach { peer: AuthorKey, addresses: Vec<String> },
 }
 
-/// A command in the queue, with its place in the room until it is taken out.
+/// A queued command, which holds its share of the quota until it is dequeued.
 #[derive(Debug)]
 pub(super) struct Queued {
     pub(super) order: Order,
@@ -94,11 +93,11 @@ impl NetworkHandle {
         self.local
     }
 
-    /// Gives `command` to the network.
+    /// Queues `command` for the network.
     ///
     /// # Errors
-    /// [`SendError`]; the command is dropped. [`Command::Verdict`], [`Command::Respond`] and
-    /// [`Command::Decline`] are never refused as [`SendError::Full`].
+    /// [`SendError`]; the command is dropped. [`Command::Verdict`], [`Command::Respond`] and [`Command::Decline`] never
+    /// fail with [`SendError::Full`].
     pub fn send(&self, command: Command) -> Result<(), SendError> {
         let place = match &command {
             Command::Publish { payload, .. } => {
@@ -123,7 +122,7 @@ impl NetworkHandle {
         self.commands.send(queued).map_err(|_| SendError::Stopped)
     }
 
-    /// Says who the members of this node's spaces are. They get all gossip and may use this node as a relay.
+    /// Sets the members of this node's spaces. They get all gossip and may use this node as a relay.
     pub fn set_members(&self, members: &[AuthorKey]) {
         self.members.replace(members);
     }
@@ -143,15 +142,15 @@ impl NetworkHandle {
         self.counters.read()
     }
 
-    /// Waits until the network has ended, whether it was asked to or not.
+    /// Waits until the network task has ended, for any reason.
     pub async fn ended(&self) {
         let mut stopped = self.stopped.clone();
-        // An error means that the task is gone, which is what is waited for.
+        // An error also means that the task has ended.
         let _ = stopped.wait_for(|stopped| *stopped).await;
     }
 
-    /// Closes listeners and connections; within one second nothing is left. Commands sent before
-    /// and not yet handled are dropped. A second call waits for the same end.
+    /// Closes all listeners and connections within one second. Queued commands are dropped. Repeated calls wait for the
+    /// same shutdown.
     pub async fn shutdown(&self) {
         self.stop.send_replace(true);
         if tokio::time::timeout(STOP_TIMEOUT * 2, self.ended()).await.is_err() {
@@ -170,7 +169,7 @@ fn within(bytes: usize, limit: usize) -> Result<usize, SendError> {
     Ok(bytes)
 }
 
-/// How much may wait.
+/// A limit on queued commands and bytes.
 #[derive(Debug)]
 struct Room {
     count: AtomicUsize,
@@ -179,7 +178,7 @@ struct Room {
     bytes_limit: usize,
 }
 
-/// A taken place in a [`Room`], free again when dropped.
+/// A reservation in a [`Room`], released on drop.
 #[derive(Debug)]
 struct Place {
     room: Arc<Room>,
@@ -193,7 +192,7 @@ impl Room {
 
     fn enter(room: &Arc<Self>, bytes: usize) -> Result<Place, SendError> {
         add(&room.count, 1, room.count_limit)?;
-        // From here the place gives back what it took, also on the way out by `?`.
+        // Create the guard first, so that the count is released if `?` returns early.
         let mut place = Place { room: Arc::clone(room), bytes: 0 };
         add(&room.bytes, bytes, room.bytes_limit)?;
         place.bytes = bytes;
@@ -267,7 +266,7 @@ mod tests {
     async fn a_stopped_network_says_so() {
         let (handle, queue) = queue();
         assert!(handle.ended().now_or_never().is_none(), "it runs");
-        // As a panic does.
+        // Simulates a panic of the task.
         drop(queue);
         handle.ended().await;
         assert_eq!(handle.send(Command::Subscribe { topic: TOPIC }), Err(SendError::Stopped));

@@ -33,7 +33,7 @@ struct Connection {
 }
 
 impl Connection {
-    /// Whether this is a later connection with the same key, to another process.
+    /// Returns true if this is a later connection with the same key, to another process.
     fn succeeds(&self, older: &Self) -> bool {
         self.peer == older.peer
             && self.instance.zip(older.instance).is_some_and(|(one, other)| one != other)

@@ -1,7 +1,7 @@
-//! How often the other end of each connection says who and where it is.
+//! A per-connection rate limit on identify messages.
 //!
-//! Promises: a host whose addresses change is heard at once, and one that never stops telling only so many times
-//! a minute, for what it says goes into the directory and to the driver. Leaves out what is said.
+//! Address changes are processed immediately, but only a limited number per minute, because each message updates the
+//! directory and notifies the driver. The contents are handled elsewhere.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,24 +9,24 @@ use std::time::Duration;
 use libp2p::swarm::ConnectionId;
 use tokio::time::Instant;
 
-/// Introductions heard within a minute: a host that starts tells of each of its addresses as it comes up. What is
-/// beyond them is lost until the next one, which peers ask for every five minutes.
+/// Maximum identify messages per window. A starting host sends one as each of its addresses comes up. Excess updates
+/// are lost until the next periodic identify, which runs every five minutes.
 const HEARD_MAX: u32 = 32;
-/// The minute.
+/// The rate limit window.
 const SPELL: Duration = Duration::from_secs(60);
 
-/// What an introduction is worth.
+/// The classification of an identify message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Introduction {
-    /// The connection's first.
+    /// The first on this connection.
     First,
-    /// One of a few.
+    /// A later one within the limit.
     Further,
-    /// One too many: not to be heard.
+    /// Over the limit; ignore it.
     TooMany,
 }
 
-/// The introductions on each connection that stands.
+/// Identify counts for each open connection.
 #[derive(Debug, Default)]
 pub(super) struct Introductions(BTreeMap<ConnectionId, Heard>);
 
@@ -37,17 +37,15 @@ struct Heard {
 }
 
 impl Introductions {
-    /// A connection was made.
     pub(super) fn connected(&mut self, connection: ConnectionId) {
         self.0.insert(connection, Heard::default());
     }
 
-    /// It was closed.
     pub(super) fn closed(&mut self, connection: ConnectionId) {
         self.0.remove(&connection);
     }
 
-    /// The other end says who it is.
+    /// Counts and classifies an identify message.
     pub(super) fn heard(&mut self, connection: ConnectionId, now: Instant) -> Introduction {
         let Some(heard) = self.0.get_mut(&connection) else {
             return Introduction::TooMany;

@@ -1,7 +1,7 @@
-//! What goes on with a peer although it should be over in a moment.
+//! Detects a per-peer condition that persists although it should be transient.
 //!
-//! Promises: nothing lasts that a restart, a power cut or a broken link explains, since each is over once a
-//! vanished host has lost its place. Leaves out what it means that something lasts.
+//! A restart, power cut or broken link never counts as persistent, because each clears once the dead connection times
+//! out. The caller decides what the condition means.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,14 +12,14 @@ use tokio::time::Instant;
 
 use super::liveness::Patience;
 
-/// How often it must have happened: two dials may meet one hiccup.
+/// Minimum number of occurrences. A single glitch can affect two dials.
 const TIMES_MIN: u32 = 3;
-/// After how long without it the next time counts as the first: dials that fail are a minute apart at most.
+/// A gap longer than this resets the count. Failing dials are at most a minute apart.
 const PAUSE_MAX: Duration = Duration::from_secs(150);
-/// Peers it is remembered of. Past it no further ones are, which only keeps a warning back.
+/// Maximum tracked peers. Further peers are not tracked, which only suppresses a warning.
 const PEERS_MAX: usize = CONNECTIONS_MAX;
 
-/// Since when one thing happens again and again, by peer.
+/// Tracks the repeated occurrences of one condition for each peer.
 #[derive(Debug)]
 pub(super) struct Lasting {
     time_min: Duration,
@@ -34,12 +34,12 @@ struct Spell {
 }
 
 impl Lasting {
-    /// Nothing yet; `patience` says how long a vanished host keeps its place.
+    /// Creates an empty tracker. A condition is persistent after twice the connection timeout.
     pub(super) fn new(patience: Patience) -> Self {
         Self { time_min: 2 * patience.silence_max, spells: BTreeMap::new() }
     }
 
-    /// It happened with `peer`; whether it lasts by now.
+    /// Records an occurrence. Returns true if the condition is persistent.
     pub(super) fn again(&mut self, peer: AuthorKey, now: Instant) -> bool {
         self.spells.retain(|_, spell| now.saturating_duration_since(spell.last) <= PAUSE_MAX);
         if self.spells.len() >= PEERS_MAX && !self.spells.contains_key(&peer) {
@@ -50,7 +50,7 @@ impl Lasting {
         spell.times >= TIMES_MIN && now.saturating_duration_since(spell.began) >= self.time_min
     }
 
-    /// It is over with `peer`.
+    /// Clears the condition for `peer`.
     pub(super) fn over(&mut self, peer: &AuthorKey) {
         self.spells.remove(peer);
     }

@@ -1,126 +1,127 @@
-//! Every bound of the network shell that is not a limit of the protocol, with its reason and what
-//! happens when it is reached.
+//! Limits of the network layer that are not protocol limits, each with its reason and its behaviour when reached.
 
 use std::num::NonZeroU8;
 use std::time::Duration;
 
 use starling_crdt::limits::{EXCHANGE_FRAME_BYTES_MAX, INBOX_INPUTS_MAX};
 
-/// Commands with data (publish, request) waiting for the swarm. Past it `send` says full; the
-/// swarm takes one in microseconds, so a full queue means the machine is overloaded.
+/// Maximum queued data commands (publish, request). Beyond it `send` fails as full. The swarm handles a command in
+/// microseconds, so a full queue means that the machine is overloaded.
 pub(super) const DATA_COMMANDS_MAX: usize = 4_096;
-/// Bytes in such commands.
+/// Maximum bytes in queued data commands.
 pub(super) const DATA_COMMANDS_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Commands without data (subscribe, dial, block and the like) waiting for the swarm, counted apart
-/// so that a flood of data cannot keep an operator from blocking a peer.
+/// Maximum queued control commands (subscribe, dial, block and so on). They have a separate quota, so that a flood of
+/// data cannot stop an operator from blocking a peer.
 pub(super) const CONTROL_COMMANDS_MAX: usize = 4_096;
-/// Events that must arrive, kept while the driver's inbox is full. Past it the swarm rests, and
-/// the peers feel it through flow control.
+/// Maximum essential events buffered while the driver's inbox is full. Beyond it the swarm pauses, and flow control
+/// slows the peers.
 pub(super) const BACKLOG_EVENTS_MAX: usize = 1_024;
-/// How soon a full driver is asked again.
+/// Retry interval for delivering events to a full driver.
 pub(super) const BACKLOG_RETRY: Duration = Duration::from_millis(5);
 
-/// Gossip of one peer that waits for a verdict. Past it more of that peer's gossip is ignored
-/// (repair fetches it), which leaves half of the driver's inbox to the others.
+/// Maximum gossip messages per peer awaiting validation. Further ones are ignored, and anti-entropy recovers them. This
+/// leaves half of the driver's inbox for other peers.
 pub(super) const GOSSIP_UNJUDGED_PER_PEER_MAX: usize = INBOX_INPUTS_MAX / 2;
-/// What may wait beyond that on topics of which the peer has little waiting.
+/// Additional per-peer quota, reserved for topics on which the peer has few pending messages.
 pub(super) const GOSSIP_UNJUDGED_RESERVED: usize = INBOX_INPUTS_MAX / 16;
-/// What is little: more than anybody writes by hand while a flood is worked off.
+/// Threshold for using the reserved quota. It exceeds what a person writes by hand while a flood drains.
 pub(super) const GOSSIP_UNJUDGED_LITTLE: usize = 64;
-/// Topics subscribed at once. Peers refuse a longer list: gossipsub's own default filter.
+/// Maximum subscribed topics. gossipsub's default filter makes peers reject a longer list.
 pub(super) const TOPICS_MAX: usize = 100;
-/// Messages waiting for one peer inside gossipsub: the burst of two full steps. Past it messages to
-/// that peer are dropped and it is reported as slow. gossipsub does not bound their bytes: they are a megabyte of
-/// usual writes, and 96 MiB if each is as long as gossip may be. A shorter queue would lose more of each burst towards
-/// peers that read well, too, and repair may take half a minute to notice.
+/// Maximum messages in gossipsub's send queue for one peer: the burst of two full steps. Beyond it messages are dropped
+/// and the peer is reported as slow.
+///
+/// gossipsub does not bound the queue's bytes. A full queue holds about 1 MB of typical writes, or 96 MiB of
+/// maximum-size messages. A shorter queue would also lose more of each burst to fast peers, and anti-entropy may take
+/// half a minute to notice.
 pub(super) const GOSSIP_QUEUE_MESSAGES_MAX: usize = 2_048;
-/// Message ids in one IHAVE or IWANT: fewer than gossipsub's own 5,000, which its receiver refuses.
+/// Maximum message IDs in one IHAVE or IWANT. gossipsub's default of 5,000 makes a frame that the receiver rejects.
 pub(super) const GOSSIP_CONTROL_IDS_MAX: usize = 400;
-/// Bytes of control data that a receiver takes in one frame; a longer one breaks the stream.
+/// Maximum bytes of control data in one received frame. A larger frame breaks the stream.
 pub(super) const GOSSIP_CONTROL_BYTES_MAX: usize = 16 * 1024;
-// An id takes 32 bytes and 2 of framing; topic and frame take less than 256.
+// An ID takes 32 bytes plus 2 of framing. The topic and frame take less than 256.
 const _: () = assert!(GOSSIP_CONTROL_IDS_MAX * 34 + 256 <= GOSSIP_CONTROL_BYTES_MAX);
-// So must the hello of a node that follows all the topics it may: 64 digits and their framing.
+// The initial subscription list must fit too, at 64 hex digits plus framing per topic.
 const _: () = assert!(starling_crdt::limits::SPACES_MAX <= TOPICS_MAX);
 const _: () = assert!(TOPICS_MAX * 80 <= GOSSIP_CONTROL_BYTES_MAX);
 
-/// Requests to one peer without an answer yet. Past it a request fails with "busy".
+/// Maximum outbound requests in flight to one peer. Further requests fail as busy.
 pub(super) const OUTBOUND_REQUESTS_PER_PEER_MAX: usize = 16;
-/// Requests to all peers without an answer yet.
+/// Maximum outbound requests in flight to all peers.
 pub(super) const OUTBOUND_REQUESTS_MAX: usize = 1_024;
-/// Requests from one peer in work: more than one may send, because the sender sees an answer before
-/// the answerer has finished with it. Past it a request is dropped.
+/// Maximum inbound requests in progress from one peer. Further requests are dropped. It exceeds the outbound limit,
+/// because the requester can see a response before the responder has released its slot.
 pub(super) const INBOUND_REQUESTS_PER_PEER_MAX: usize = 24;
-/// Requests from all peers in work.
+/// Maximum inbound requests in progress from all peers.
 pub(super) const INBOUND_REQUESTS_MAX: usize = 256;
-/// Exchange streams on one connection, both ways.
+/// Maximum sync streams on one connection, in both directions.
 pub(super) const EXCHANGE_STREAMS_MAX: usize =
     OUTBOUND_REQUESTS_PER_PEER_MAX + INBOUND_REQUESTS_PER_PEER_MAX + 8;
-/// Bytes of requests being received at once. Past it the request that asks for more is dropped.
+/// Receive budget for requests, in bytes. A request that would exceed it is dropped.
 pub(super) const REQUEST_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// The part of them that may come over one connection: two of the largest. A peer asks for one thing after another.
+/// One connection's share of that budget: two maximum-size frames. A peer sends its requests in sequence.
 pub(super) const REQUEST_BYTES_PER_CONNECTION_MAX: usize = 2 * EXCHANGE_FRAME_BYTES_MAX;
-/// Bytes of responses being received at once; apart from requests, so that askers cannot starve
-/// this node's own repair. Past it the response that asks for more is dropped.
+/// Receive budget for responses, in bytes. A response that would exceed it is dropped. It is separate so that peers'
+/// requests cannot starve this node's anti-entropy.
 pub(super) const RESPONSE_BYTES_MAX: usize = 128 * 1024 * 1024;
 const _: () = assert!(REQUEST_BYTES_MAX > 16 * EXCHANGE_FRAME_BYTES_MAX);
-/// How long a request may take from its first byte to the last byte of its answer.
+/// Timeout from the first byte of a request to the last byte of its response.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Dials under way. Past it a dial fails with "too many".
+/// Maximum dials in progress. Further dials fail with "too many".
 pub(super) const DIALS_MAX: usize = 64;
-/// Addresses of one dial; more are not tried.
+/// Maximum addresses per dial. The rest are ignored.
 pub(super) const DIAL_ADDRESSES_MAX: usize = 32;
-/// Addresses of one dial that are tried at once: all of them, or silent ones would delay the one that works.
+/// Addresses tried concurrently in one dial: all of them, so that unresponsive ones do not delay a working one.
 pub(super) const DIAL_CONCURRENCY: NonZeroU8 = NonZeroU8::MAX;
-/// How long one address may take to connect and prove its key.
+/// Timeout for connecting and authenticating at one address.
 pub(super) const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
-/// Connections being established at once, each way.
+/// Maximum pending connections in each direction.
 pub(super) const CONNECTIONS_PENDING_MAX: u32 = 64;
-/// Registrations of others kept for the directory, some 300 bytes each. Past it the oldest one of whoever has
-/// most makes room.
+/// Maximum directory registrations stored for peers, about 300 bytes each. Beyond it, the oldest registration of the
+/// peer with the most is evicted.
 pub(super) const REGISTRATIONS_MAX: usize = 4_096;
-/// How long a registration lasts that is not renewed.
+/// Lifetime of a registration unless it is renewed.
 pub(super) const REGISTRATION_LIFETIME: Duration = Duration::from_secs(3_600);
-/// Bytes of what a registration is made under: a SHA-256.
+/// Size of a registration's key, which is a SHA-256 hash.
 pub(super) const REGISTRATION_PLACE_BYTES: usize = 32;
-/// Peers that are taken from one answer of the directory. An honest node names at most 20.
+/// Maximum peers taken from one directory response. An honest node returns at most 20.
 pub(super) const DIRECTORY_NAMED_MAX: usize = 32;
-/// How long one question to a neighbour may take.
+/// Timeout for one directory request to a neighbour.
 pub(super) const DIRECTORY_STREAM_TIMEOUT: Duration = Duration::from_secs(10);
-/// Bytes of one answer of the directory that are read. Nobody checks what is sent: a longer answer arrives, is thrown
-/// away, and its asker finds nobody.
+/// Maximum size of a directory response. Only the receiver enforces it: a larger response is sent and then discarded,
+/// and the lookup finds nothing.
 pub(super) const DIRECTORY_ANSWER_BYTES_MAX: usize = 64 * 1024;
-/// Bytes of one peer's addresses in the directory: sixteen of IPv6 and QUIC, each with its `/p2p` part. What is beyond
-/// them is not told, or one peer with long addresses would make every answer that names it too long.
+/// Maximum bytes of one peer's addresses in the directory: sixteen IPv6 QUIC addresses with their `/p2p` parts. The
+/// rest are omitted, or one peer with long addresses would make every response that includes it oversized.
 pub(super) const DIRECTORY_ADDRESSES_BYTES_MAX: usize = 1_200;
-// An answer names twenty followers and as many neighbours; a key and the framing take less than 128 bytes of each.
+// A response lists twenty subscribers and twenty neighbours. Each needs less than 128 bytes for its key and framing.
 const _: () = assert!(2 * 20 * (DIRECTORY_ADDRESSES_BYTES_MAX + 128) <= DIRECTORY_ANSWER_BYTES_MAX);
-/// Peers on the block list. Past it a block is refused and logged.
+/// Maximum peers on the block list. Further blocks are refused and logged.
 pub(super) const BLOCKED_PEERS_MAX: usize = 10_000;
-/// Streams that may be opened on one TCP connection: gossip, identify, ping, directory, exchanges, and room.
+/// Maximum streams on one TCP connection: gossip, identify, ping, directory and sync, plus headroom.
 ///
-/// It is also what bounds memory there, for yamux takes in 256 KiB of each stream before anybody reads it: 32 MiB.
-/// Such a window doubles only while its stream is being read fast, so one frame brings that of an exchange to 4 MiB at
-/// most, which a line of 100 ms needs. The stream of gossip may get a larger one, but is read before anything more is
-/// taken from the line, and while the swarm rests nothing is. yamux bounds all windows of a connection together by
-/// 1 GiB; libp2p 0.57 lets nobody choose less.
+/// This also bounds the connection's memory, because yamux buffers 256 KiB of unread data per stream, or 32 MiB in
+/// total. A window doubles only while its stream is read quickly, so one frame raises a sync stream's window to at most
+/// 4 MiB, which a 100 ms link needs. The gossip stream's window may grow larger, but that stream is drained before the
+/// socket is read again, and the socket is not read while the swarm is paused. yamux limits the sum of a connection's
+/// windows to 1 GiB, and libp2p 0.57 has no option to lower that.
 pub(super) const STREAMS_MAX: usize = 128;
-/// Streams of one connection whose protocol is being agreed on.
+/// Maximum streams in protocol negotiation on one connection.
 pub(super) const STREAMS_NEGOTIATING_MAX: usize = 64;
-/// Bytes in flight towards this node on one QUIC stream, and on one QUIC connection.
+/// QUIC receive window for one stream, in bytes.
 pub(super) const QUIC_STREAM_BYTES_MAX: u32 = 4 * 1024 * 1024;
-/// See [`QUIC_STREAM_BYTES_MAX`].
+/// QUIC receive window for one connection. See also [`QUIC_STREAM_BYTES_MAX`].
 pub(super) const QUIC_CONNECTION_BYTES_MAX: u32 = 8 * 1024 * 1024;
-/// Addresses of one peer taken from identify or mDNS at once.
+/// Maximum addresses of one peer taken from one identify or mDNS event.
 pub(super) const DISCOVERED_ADDRESSES_MAX: usize = 32;
-/// Characters shown of a text that a peer chose.
+/// Maximum characters displayed of a peer-supplied string.
 pub(super) const FOREIGN_TEXT_MAX: usize = 64;
-/// A connection without a stream is closed after this long. Gossip keeps a stream on every
-/// connection, so this closes only what is broken; pruning is the core's decision.
+/// Timeout for a connection without streams. Gossip keeps a stream open on every connection, so this closes only broken
+/// ones. The core decides on pruning.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(3_600);
-/// How long a connection may take to close in order. One into a full socket never does: it is dropped then, and its
-/// peer counts as gone.
+/// Timeout for closing a connection gracefully, which never completes on a full socket. The connection is then dropped
+/// and counts as closed.
 pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a stop may take before what is left is dropped.
+/// Timeout for a graceful shutdown, after which remaining connections are dropped.
 pub(super) const STOP_TIMEOUT: Duration = Duration::from_millis(900);

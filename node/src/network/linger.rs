@@ -1,7 +1,7 @@
-//! Keeps a one-way stream open until the peer has taken it.
+//! Keeps a one-way stream open until the peer has accepted it.
 //!
-//! A stream's first message is sent with the name of its protocol. Kademlia's registrations and identify's updates
-//! expect no answer, so libp2p drops their streams at once. The peer could then not confirm the protocol, and would
+//! A stream's first message is sent together with its protocol name. Kademlia registrations and identify pushes expect
+//! no response, so libp2p drops their streams immediately. The peer could then not confirm the protocol, and would
 //! discard the message.
 
 use std::time::Duration;
@@ -11,7 +11,7 @@ use tokio::runtime::Handle;
 use tokio::time::timeout;
 
 const TIME_MAX: Duration = Duration::from_secs(5);
-/// More than the confirmation of a protocol takes.
+/// Larger than any protocol confirmation.
 const BYTES_MAX: u64 = 256;
 
 /// Closes a stream in the background. Until then it counts against its connection's limit on streams.

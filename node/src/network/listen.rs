@@ -1,4 +1,4 @@
-//! Where the node listens, and what it says of itself.
+//! Listen addresses and advertised addresses.
 
 use std::error::Error;
 use std::io;
@@ -13,12 +13,12 @@ use super::behaviour::Protocols;
 use super::event::Event;
 use super::{NetworkError, peer};
 
-/// Reads the configured listen addresses.
+/// Parses the configured listen addresses.
 pub(super) fn listen_addresses(texts: &[String]) -> Result<Vec<Multiaddr>, NetworkError> {
     texts.iter().map(|text| address::listenable(text).map_err(|source| bad("listen", text, source))).collect()
 }
 
-/// Reads the addresses to advertise; one with a `/p2p` part must name this node.
+/// Parses the addresses to advertise. A `/p2p` part must name this node.
 pub(super) fn advertised(texts: &[String], local: PeerId) -> Result<Vec<Multiaddr>, NetworkError> {
     let mut addresses = Vec::new();
     for text in texts {
@@ -59,13 +59,12 @@ pub(crate) fn probe_listeners(texts: &[String]) -> Result<(), NetworkError> {
     }
 }
 
-/// Listens on all `addresses` that can be; the others become events.
+/// Listens on `addresses` and returns an event for each failure. Fails if all of them fail.
 pub(super) fn listen(
     swarm: &mut Swarm<Protocols>,
     addresses: &[Multiaddr],
 ) -> Result<Vec<Event>, NetworkError> {
-    // All are probed before the first is taken, because probing `[::]` would collide with our own
-    // `0.0.0.0`.
+    // Probe all addresses before binding any, because a probe of `[::]` would collide with this node's `0.0.0.0`.
     let taken: Vec<bool> = addresses.iter().map(in_use).collect();
     let mut failures = Vec::new();
     for (address, taken) in addresses.iter().zip(taken) {
@@ -86,15 +85,15 @@ pub(super) fn listen(
     Ok(failures.into_iter().map(event).collect())
 }
 
-/// Whether another socket listens on this TCP port. libp2p sets SO_REUSEPORT on its listeners, so
-/// a second node of the same user would silently share the port and get half of the connections.
+/// Returns true if another socket listens on this TCP port. libp2p sets SO_REUSEPORT on its listeners, so a second node
+/// run by the same user would silently share the port and get half of the connections.
 fn in_use(address: &Multiaddr) -> bool {
     let socket = address::tcp_socket(address).filter(|socket| socket.port() != 0);
     let probe = socket.map(TcpListener::bind);
     matches!(probe, Some(Err(error)) if error.kind() == io::ErrorKind::AddrInUse)
 }
 
-/// The innermost cause of `error` in words; the layers round it only repeat each other.
+/// The message of the root cause of `error`. The outer errors only repeat it.
 pub(super) fn explain(error: &(dyn Error + 'static)) -> String {
     let mut cause = error;
     while let Some(source) = cause.source() {

@@ -1,10 +1,10 @@
-//! Which connections still answer.
+//! Detects dead connections from unanswered pings.
 //!
-//! Promises: a connection whose pings stay without an answer for as long as [`Patience`] says is
-//! named dead within [`LOOK_PERIOD`], even where the host at its other end lost its power and nothing
-//! ever comes back. Time in which this node itself stood still counts against nobody. Leaves out:
-//! sending the pings. (libp2p's ping alone does not notice: its first failure is silent, and the
-//! second waits for a stream that a dead host never agrees to.)
+//! A connection without a ping response for the timeout in [`Patience`] is reported dead within [`LOOK_PERIOD`], even
+//! if the remote host lost power and sends nothing. Time for which this node was paused does not count.
+//!
+//! libp2p's ping protocol sends the pings but cannot detect this itself: it does not report the first failure, and the
+//! second attempt waits for a stream that a dead host never accepts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,34 +12,33 @@ use std::time::Duration;
 use libp2p::swarm::ConnectionId;
 use tokio::time::Instant;
 
-/// How often the connections are looked at.
+/// Interval between liveness checks.
 pub(super) const LOOK_PERIOD: Duration = Duration::from_millis(500);
 
-/// How long after its next ping is due a doubted connection is dead.
+/// Time that a suspect connection gets to answer, beyond the ping period.
 const DOUBTED_GRACE: Duration = Duration::from_secs(3);
 
-/// How long a host that vanished keeps its place, and what asking it costs.
+/// Liveness timeouts: the ping interval and the connection timeout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Patience {
-    /// Period of pings; each costs about 60 bytes both ways on every connection.
+    /// Interval between pings. Each costs about 60 bytes in both directions on every connection.
     pub ping_period: Duration,
-    /// How long a connection may go without an answered ping. What is sent to a vanished host until
-    /// then is lost for now and repaired later; a longer stall of a living host, or a longer queue in
-    /// front of a slow link, costs it its connection. When the peer seems to have restarted, the limit
-    /// is at most the ping period plus three seconds.
+    /// Maximum time without a ping response. Data sent to a dead host during this time is lost until anti-entropy
+    /// recovers it. A live host loses its connection if it stalls, or its link queues data, for longer. If the peer
+    /// appears to have restarted, the timeout is at most the ping period plus three seconds.
     pub silence_max: Duration,
 }
 
 impl Patience {
-    /// For links on which an answer takes milliseconds: a vanished host is noticed within five seconds.
+    /// Timeouts for links with millisecond latency. A dead host is detected within five seconds.
     pub const SHORT: Self =
         Self { ping_period: Duration::from_secs(2), silence_max: Duration::from_millis(4_500) };
-    /// For links on which an answer may wait behind seconds of data.
+    /// Timeouts for links on which a ping may queue behind seconds of data.
     pub const LONG: Self =
         Self { ping_period: Duration::from_secs(10), silence_max: Duration::from_secs(30) };
 }
 
-/// The last answered ping of a connection, or when it was made.
+/// The time of a connection's last ping response, or of its creation.
 #[derive(Debug, Clone, Copy)]
 struct Answer {
     at: Instant,
@@ -47,7 +46,7 @@ struct Answer {
     doubted: bool,
 }
 
-/// When each connection last answered.
+/// The last ping response on each connection.
 #[derive(Debug)]
 pub(super) struct Liveness {
     silence_max: Duration,
@@ -63,29 +62,30 @@ impl Liveness {
         Self { silence_max, doubted_silence_max, answered: BTreeMap::new(), looked: now }
     }
 
-    /// A connection was made.
+    /// Starts tracking a connection.
     pub(super) fn connected(&mut self, connection: ConnectionId, now: Instant) {
         self.answered.insert(connection, Answer { at: now, ever: false, doubted: false });
     }
 
-    /// A ping on it was answered; of a connection already forgotten this says nothing.
+    /// Records a ping response. Ignores connections that are not tracked.
     pub(super) fn answered(&mut self, connection: ConnectionId, now: Instant) {
         if let Some(answered) = self.answered.get_mut(&connection) {
             *answered = Answer { at: now, ever: true, doubted: false };
         }
     }
 
-    /// The process at the other end has probably ended, so the connection must answer its next ping promptly.
+    /// Marks a connection as suspect because the remote process has probably exited. It must answer its next ping
+    /// promptly.
     pub(super) fn doubt(&mut self, connection: ConnectionId) {
         self.answered.entry(connection).and_modify(|answer| answer.doubted = true);
     }
 
-    /// It was closed; whether it never answered anything, although it was not silent for too long.
+    /// Stops tracking a connection. Returns true if it never answered a ping and had not timed out.
     pub(super) fn closed(&mut self, connection: ConnectionId) -> bool {
         self.answered.remove(&connection).is_some_and(|answer| !answer.ever)
     }
 
-    /// The connections that were silent for too long; they are forgotten.
+    /// Removes and returns the connections that have timed out.
     pub(super) fn dead(&mut self, now: Instant) -> Vec<ConnectionId> {
         let stood_still = now.saturating_duration_since(self.looked).saturating_sub(2 * LOOK_PERIOD);
         self.looked = now;

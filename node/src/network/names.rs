@@ -1,9 +1,8 @@
-//! Host names in addresses, looked up by this host at every dial.
+//! A transport that resolves host names at every dial.
 //!
-//! Promises: a name is asked for anew each time, the way every other program of the host asks, so that a changed
-//! address, name server or hosts file counts from the next dial on, without a restart; of several addresses the one
-//! that answers first is taken, this node itself only where nobody else does in time: one name may list a whole fleet.
-//! Leaves out a memory of answers: the host may have one.
+//! It uses the system resolver and has no cache of its own, so a changed address, name server or hosts file applies
+//! from the next dial. If a name has several addresses, the first to connect wins. One name may list a whole fleet, so
+//! a connection to this node itself is used only if no other node connects in time.
 
 use std::io;
 use std::net::IpAddr;
@@ -21,21 +20,21 @@ use tokio::time::{Instant, timeout_at};
 
 use super::address::is_relayed;
 
-/// Addresses of one name that are tried. More are left out; the next dial may get them in another order.
+/// Maximum addresses tried per name. The rest are skipped; the next lookup may return a different order.
 const ADDRESSES_OF_NAME_MAX: usize = 8;
 
-/// How long after one address of a name the next is tried as well (RFC 8305, section 5). Shorter, and connections are
-/// opened that nobody needs; longer, and an address that leads nowhere keeps the good one waiting.
+/// Delay before also trying a name's next address (RFC 8305, section 5). A shorter delay opens needless connections; a
+/// longer one lets a dead address delay a working one.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
-/// How long another node is waited for once this node itself has answered. Shorter, and a slow one of the fleet is
-/// passed over; longer, and with a silent one the dial runs into its own limit and says less.
+/// Time to wait for another node after connecting to this node itself. A shorter wait misses slow nodes. With a longer
+/// one, an unresponsive node makes the whole dial time out, with a less useful error.
 const OTHERS_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// Says which addresses a name has now.
+/// Resolves a name to its current addresses.
 pub(super) type Lookup = Arc<dyn Fn(String) -> BoxFuture<'static, io::Result<Vec<IpAddr>>> + Send + Sync>;
 
-/// Asks the operating system: hosts file, name servers and whatever else this host has for names.
+/// The system resolver: the hosts file, name servers and any other configured source.
 pub(super) fn by_the_system() -> Lookup {
     Arc::new(|name| {
         let found = async move {
@@ -46,10 +45,10 @@ pub(super) fn by_the_system() -> Lookup {
     })
 }
 
-/// Tells whether this node itself is at the other end.
+/// Returns true if a connection leads to this node itself.
 pub(super) type IsOwn<O> = Arc<dyn Fn(&O) -> bool + Send + Sync>;
 
-/// A transport that knows IP addresses only, behind names.
+/// Adds name resolution to a transport that accepts only IP addresses.
 pub(super) struct Named<T: Transport> {
     inner: Arc<Mutex<T>>,
     lookup: Lookup,
@@ -70,10 +69,10 @@ fn lock<T>(inner: &Mutex<T>) -> MutexGuard<'_, T> {
     inner.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Whether an address is of the kind asked for.
+/// A filter for the requested IP version.
 type Kind = fn(&IpAddr) -> bool;
 
-/// The name in front of an address, and which of its addresses count.
+/// The host name in an address, and the filter for its IP version.
 pub(super) fn name_of(address: &Multiaddr) -> Option<(String, Kind)> {
     match address.iter().next()? {
         Protocol::Dns(name) => Some((name.into_owned(), |_| true)),
@@ -83,7 +82,7 @@ pub(super) fn name_of(address: &Multiaddr) -> Option<(String, Kind)> {
     }
 }
 
-/// The address with an IP address for its name.
+/// Replaces the host name in `address` with `ip`.
 fn resolved(address: &Multiaddr, ip: IpAddr) -> Option<Multiaddr> {
     address.replace(0, |_| Some(ip.into()))
 }
@@ -130,8 +129,8 @@ where
     first_other(attempts, is_own, OTHERS_TIME_MAX).await
 }
 
-/// The first connection that leads to another node; one to this node itself where no other comes within `patience`
-/// after it.
+/// Returns the first connection to another node. Falls back to a connection to this node if no other succeeds within
+/// `patience` after it.
 async fn first_other<O>(
     mut attempts: Vec<impl Future<Output = io::Result<O>> + Unpin>,
     is_own: IsOwn<O>,
@@ -215,7 +214,7 @@ mod tests {
 
     const OPTIONS: DialOpts = DialOpts { role: Endpoint::Dialer, port_use: PortUse::New };
 
-    /// Answers in turn; the last one stays.
+    /// A resolver that returns each result in turn, and then repeats the last.
     fn told(answers: Vec<Vec<&'static str>>) -> Lookup {
         let answers = Mutex::new(answers);
         Arc::new(move |_| {
@@ -234,7 +233,7 @@ mod tests {
         Ok(stream.0.peer_addr().expect("a connected stream").ip().to_string())
     }
 
-    /// Whoever is at 127.0.0.2 is this node itself.
+    /// A transport that treats 127.0.0.2 as this node.
     fn transport(lookup: Lookup) -> Named<tcp::tokio::Transport> {
         let is_own = |stream: &tcp::tokio::TcpStream| {
             stream.0.peer_addr().is_ok_and(|address| address.ip() == IpAddr::from([127, 0, 0, 2]))

@@ -13,7 +13,7 @@ use starling_crdt::limits::COMPARISONS_MAX;
 use super::NetworkConfig;
 use super::members::Members;
 
-/// Circuits through this node. Further ones are refused.
+/// Maximum circuits through this node. Further ones are refused.
 const CIRCUITS_MAX: usize = 256;
 /// A circuit is closed after this time.
 const CIRCUIT_TIME_MAX: Duration = Duration::from_secs(300);
@@ -22,7 +22,7 @@ const CIRCUIT_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// Time between AutoNAT probes until the result is stable. After that libp2p probes every 15 minutes.
 const PROBE_RETRY: Duration = Duration::from_secs(15);
 
-/// The protocols.
+/// The NAT traversal behaviours.
 #[derive(NetworkBehaviour)]
 pub(super) struct Nat {
     pub(super) server: relay::Behaviour,
@@ -32,7 +32,7 @@ pub(super) struct Nat {
 }
 
 impl Nat {
-    /// The protocols, and the transport that carries relayed connections.
+    /// Creates the behaviours, and the transport that carries relayed connections.
     pub(super) fn new(
         local: PeerId,
         config: &NetworkConfig,
@@ -71,7 +71,7 @@ impl Nat {
     }
 }
 
-/// libp2p's relay has no access list, but asks its rate limiters about every request.
+/// Uses a rate limiter as an access list. libp2p's relay has none, but consults its rate limiters for every request.
 fn members_only(members: Members) -> Box<dyn relay::RateLimiter> {
     Box::new(move |peer: PeerId, _: &Multiaddr, _: Instant| members.contains(&peer))
 }

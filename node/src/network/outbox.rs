@@ -1,4 +1,4 @@
-//! Events on their way to the driver, and what happens when it is full.
+//! Event delivery to the driver, with a backlog for when its queue is full.
 
 use std::collections::VecDeque;
 
@@ -6,13 +6,13 @@ use super::counters::SharedCounters;
 use super::event::{Event, RequestFailure};
 use super::limits::BACKLOG_EVENTS_MAX;
 
-/// Hands one event to the driver, or gives it back when there is no room.
+/// Delivers one event to the driver, or returns it if the driver's queue is full.
 pub(super) type Deliver = Box<dyn FnMut(Event) -> Result<(), Box<Event>> + Send>;
 
-/// Three ways out, by what a loss would mean.
+/// Delivers events in one of three modes, chosen by the cost of losing the event.
 pub(super) struct Outbox {
     deliver: Deliver,
-    /// Events that must arrive, oldest first, while the driver is full.
+    /// Essential events that the driver could not accept yet, oldest first.
     backlog: VecDeque<Event>,
     counters: SharedCounters,
 }
@@ -22,7 +22,7 @@ impl Outbox {
         Self { deliver, backlog: VecDeque::new(), counters }
     }
 
-    /// For an event that must arrive: now, or as soon as there is room, in order.
+    /// Delivers an essential event, queueing it in order if the driver is full.
     pub(super) fn insist(&mut self, event: Event) {
         if self.backlog.is_empty() {
             match (self.deliver)(event) {
@@ -34,19 +34,19 @@ impl Outbox {
         }
     }
 
-    /// For an event the sender can take back; false when the driver did not take it.
+    /// Tries to deliver an event. Returns false if it was dropped, which the caller must handle.
     pub(super) fn offer(&mut self, event: Event) -> bool {
         self.backlog.is_empty() && (self.deliver)(event).is_ok()
     }
 
-    /// For an event without consequence.
+    /// Delivers a non-essential event, or drops and counts it.
     pub(super) fn mention(&mut self, event: Event) {
         if !self.offer(event) {
             self.counters.events_dropped.increment();
         }
     }
 
-    /// Tries again to deliver what waits.
+    /// Delivers as much of the backlog as the driver accepts.
     pub(super) fn retry(&mut self) {
         while let Some(event) = self.backlog.pop_front() {
             if let Err(event) = (self.deliver)(event) {
@@ -56,18 +56,18 @@ impl Outbox {
         }
     }
 
-    /// Whether anything waits.
+    /// Returns true if the backlog is not empty.
     pub(super) fn waits(&self) -> bool {
         !self.backlog.is_empty()
     }
 
-    /// Whether so much waits that nothing more may happen.
+    /// Returns true if the backlog is full and the swarm must pause.
     pub(super) fn is_full(&self) -> bool {
         self.backlog.len() >= BACKLOG_EVENTS_MAX
     }
 }
 
-/// An event as it may wait: without an answer's body, for which there is no room.
+/// Prepares an event for the backlog. A successful response becomes a failure, because the backlog cannot hold bodies.
 fn lightened(event: Event) -> Event {
     match event {
         Event::Response { peer, id, result: Ok(_) } => {

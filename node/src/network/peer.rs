@@ -1,16 +1,16 @@
-//! Author keys and libp2p's peer identifiers, one to one.
+//! Conversion between author keys and libp2p peer IDs.
 //!
-//! The PeerId of an ed25519 key is an identity multihash: it holds the key itself, so both turn into
-//! each other without loss. A peer with any other kind of key has no author key and is refused.
+//! The PeerId of an ed25519 key is an identity multihash that contains the key, so the conversion is lossless. A peer
+//! with any other key type has no author key and is refused.
 
 use libp2p::PeerId;
 use starling_crdt::id::AuthorKey;
 
-/// What stands before the key in such a PeerId: multihash code 0 and length 36, then the protobuf
-/// of a public key (type 1, ed25519; 32 bytes of data). See the libp2p specification of peer ids.
+/// The bytes before the key in such a PeerId: multihash code 0 and length 36, then the protobuf header of a public key
+/// (type 1, ed25519; 32 bytes of data). See the libp2p peer ID specification.
 const PREFIX: [u8; 6] = [0x00, 0x24, 0x08, 0x01, 0x12, 0x20];
 
-/// The author key that `peer` is made of, if it is an ed25519 key.
+/// Extracts the author key from `peer`, if it is an ed25519 key.
 pub(super) fn author_key(peer: &PeerId) -> Option<AuthorKey> {
     let bytes = peer.to_bytes();
     bytes.strip_prefix(&PREFIX).and_then(AuthorKey::from_slice)

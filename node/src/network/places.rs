@@ -1,7 +1,7 @@
-//! How many connections there may be: in all, opened by others, and with one peer.
+//! Enforces the total, inbound and per-peer connection limits.
 //!
-//! Promises: there are never more, and a dial that would make one too many with a peer tells whom it reached.
-//! Of whoever is gone nothing is kept. Leaves out whose connections are worth their place, which the core says.
+//! A dial that exceeds the per-peer limit still reports the peer that it reached. No state is kept for disconnected
+//! peers. The core decides which connections to keep.
 
 use std::collections::BTreeMap;
 use std::task::{Context, Poll};
@@ -20,30 +20,30 @@ use super::address::is_relayed;
 use super::limits::CONNECTIONS_PENDING_MAX;
 use super::members::Members;
 
-/// Why a connection is denied whose peer has others.
+/// Error for a connection that exceeds the per-peer limit.
 #[derive(Debug, thiserror::Error)]
 #[error("{peer} has reached the connection limit for one peer")]
 pub(super) struct NoPlace {
-    /// Who is at the other end.
+    /// The remote peer.
     pub(super) peer: PeerId,
 }
 
-/// See the module.
+/// The connection limit behaviour.
 pub(super) struct Places {
-    /// Counts all connections. It would count those of each peer as well, but never forgets a key it saw.
+    /// Enforces the overall limits. It supports per-peer limits too, but never frees a peer's entry.
     all: connection_limits::Behaviour,
-    /// The one peer whose they all are in its eyes.
+    /// The placeholder peer under which `all` sees every connection.
     anybody: PeerId,
-    /// Open connections by peer and by whether they are relayed: a relayed one must leave room for hole punching.
+    /// Open connections per peer. Relayed ones are counted separately, to leave slots for hole punching.
     taken: BTreeMap<(PeerId, bool), usize>,
     members: Members,
-    /// The dial that this node is starting. Those that a protocol starts by itself may go to members only.
+    /// The dial that this node is starting. Dials that a protocol starts itself may go only to members.
     permitted: Option<ConnectionId>,
     per_peer: usize,
 }
 
 impl Places {
-    /// All are free. `local` is the node's own key.
+    /// Creates the limiter. `local` is this node's peer ID.
     pub(super) fn new(limits: &ConnectionLimits, local: PeerId, members: Members) -> Self {
         let all = connection_limits::ConnectionLimits::default()
             .with_max_pending_incoming(Some(CONNECTIONS_PENDING_MAX))
@@ -60,7 +60,7 @@ impl Places {
         }
     }
 
-    /// Allows the next dial, whoever it goes to.
+    /// Allows the next dial, to any peer.
     pub(super) fn permit(&mut self, connection: ConnectionId) {
         self.permitted = Some(connection);
     }

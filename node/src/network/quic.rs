@@ -11,9 +11,9 @@ use libp2p::core::transport::{DialOpts, ListenerId, PortUse, Transport, Transpor
 use libp2p::quic::Config;
 use libp2p::quic::tokio::Transport as Inner;
 
-/// See the module.
+/// A QUIC transport with separate sockets for listening and dialling.
 pub(super) struct Quic {
-    /// Also makes the dials of hole punching.
+    /// Also used for hole punching dials.
     listening: Inner,
     /// Never listens, so the port that it reuses is its own.
     dialling: Inner,

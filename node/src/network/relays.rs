@@ -1,4 +1,4 @@
-//! The relays of this node, and whether it needs them.
+//! Relay reservations, and detection of whether this node needs them.
 //!
 //! A member that this node has dialled is reachable, so this node reserves a slot there. An unused slot costs one
 //! request an hour. The relayed addresses are announced only after AutoNAT has found this node unreachable.
@@ -16,21 +16,21 @@ use super::address::{self, Scope};
 use super::behaviour::Protocols;
 use super::members::Members;
 
-/// Relays that are announced, probed and dialled through. With two, one may fail.
+/// Number of relays that are announced, probed and dialled through. Two tolerate one failure.
 const RELAYS_USED: usize = 2;
 /// Delay after a refused reservation. The relay may not know yet that this node has joined.
 const RESERVE_RETRY: Duration = Duration::from_secs(2);
-/// The delay doubles at most this often.
+/// Maximum number of times the delay doubles.
 const RESERVE_DOUBLINGS_MAX: u32 = 7;
 
-/// See the module. There is at most one entry for each connection.
+/// Relay and reachability state, with at most one entry per connection.
 pub(super) struct Relays {
     members: Members,
     dialled: BTreeMap<PeerId, Relay>,
-    /// False if the operator has said where this node can be reached.
+    /// False if the operator has configured advertised addresses.
     may_probe: bool,
     probed: BTreeSet<PeerId>,
-    /// Who was asked to dial back, and whether a connection attempt that may be theirs has arrived since.
+    /// Peers asked to dial back. The flag is set once a connection attempt that may be theirs has arrived.
     awaited: BTreeMap<PeerId, bool>,
     unreachable_from: BTreeSet<PeerId>,
 }
@@ -39,7 +39,7 @@ struct Relay {
     address: Multiaddr,
     slot: Slot,
     refusals: u32,
-    /// Whether it has dialled this node back.
+    /// Set once the relay has dialled this node back.
     dialled_back: bool,
 }
 
@@ -77,7 +77,7 @@ impl Relays {
         }
     }
 
-    /// This node has opened a direct connection.
+    /// Records an outbound direct connection.
     pub(super) fn on_dialled(&mut self, peer: PeerId, address: Multiaddr) {
         self.dialled.entry(peer).or_insert(Relay {
             address,
@@ -87,12 +87,12 @@ impl Relays {
         });
     }
 
-    /// Where this node dialled a connected peer.
+    /// The address at which this node dialled a connected peer.
     pub(super) fn address(&self, peer: &PeerId) -> Option<&Multiaddr> {
         self.dialled.get(peer).map(|relay| &relay.address)
     }
 
-    /// The peer speaks the relay protocol.
+    /// Records that the peer supports the relay protocol.
     pub(super) fn on_offer(&mut self, peer: &PeerId, now: Instant) {
         if let Some(relay) = self.dialled.get_mut(peer).filter(|relay| relay.slot == Slot::NotOffered) {
             relay.slot = Slot::Due(now);
@@ -107,7 +107,7 @@ impl Relays {
         }
     }
 
-    /// A listener has closed, which is how a refused or expired reservation shows.
+    /// Handles a closed listener, which signals a refused or expired reservation.
     pub(super) fn on_closed(&mut self, listener: ListenerId, now: Instant) {
         let slots = [Slot::Requested(listener), Slot::Reserved(listener)];
         for relay in self.dialled.values_mut().filter(|relay| slots.contains(&relay.slot)) {
@@ -121,15 +121,15 @@ impl Relays {
         self.awaited.remove(peer);
     }
 
-    /// A peer's connection was refused; returns whether it was an awaited dial-back. The peer reports that as a
-    /// failure, but it shows that this node is reachable.
+    /// Handles a refused connection. Returns true if it was an awaited dial-back. The peer reports that as a failure,
+    /// but it shows that this node is reachable.
     pub(super) fn on_refused(&mut self, peer: &PeerId) -> bool {
         self.unreachable_from.remove(peer);
         self.awaited.remove(peer).is_some()
     }
 
-    /// Somebody has begun to connect. A relay that has all the connections it may have with this node drops its
-    /// dial-back before this node learns whose it is, and reports a failure.
+    /// Records an inbound connection attempt, which may be a dial-back. A relay at its connection limit for this node
+    /// drops the dial-back before identifying itself, and reports a failure.
     pub(super) fn on_incoming(&mut self, from: &Multiaddr) {
         for (peer, arrived) in &mut self.awaited {
             let relay = self.dialled.get(peer);
@@ -164,7 +164,7 @@ impl Relays {
         }
     }
 
-    /// Makes the reservations that are due, and tells AutoNAT whom to ask.
+    /// Makes the reservations that are due, and updates AutoNAT's servers.
     pub(super) fn maintain(&mut self, swarm: &mut Swarm<Protocols>, now: Instant) {
         for (peer, relay) in &mut self.dialled {
             if matches!(relay.slot, Slot::Due(at) if at <= now) && self.members.contains(peer) {
@@ -193,8 +193,8 @@ impl Relays {
         self.circuits().filter(|_| is_behind_nat).collect()
     }
 
-    /// Whether one of the most distant relays has dialled back. That outweighs failed probes, which also happen when
-    /// two nodes already have as many connections as they may.
+    /// Returns true if a relay with the widest address scope has dialled back. That overrides failed probes, which also
+    /// occur when two nodes are at their per-peer connection limit.
     fn is_reachable(&self) -> bool {
         let widest = self.used().next().map(|(_, relay)| address::scope(&relay.address));
         self.dialled

@@ -1,7 +1,7 @@
-//! Requests under way, ours and theirs.
+//! Tracks outbound and inbound sync requests.
 //!
-//! Promises: a request of ours gets exactly one response event; one of theirs keeps its place until
-//! its answer is sent or given up, so that a peer cannot have more in work than its share.
+//! Each outbound request gets exactly one response event. An inbound request holds its slot until its response is sent
+//! or abandoned, so a peer cannot exceed its share.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ use super::peer;
 
 type Exchange = Behaviour<FrameCodec>;
 
-/// The requests under way.
+/// The requests in flight.
 pub(super) struct Requests {
     asked: BTreeMap<OutboundRequestId, Asked>,
     answerable: BTreeMap<u64, Answerable>,
@@ -33,16 +33,16 @@ pub(super) struct Requests {
     counters: SharedCounters,
 }
 
-/// A request of ours.
+/// An outbound request.
 struct Asked {
     peer: AuthorKey,
     id: u64,
 }
 
-/// A request of theirs.
+/// An inbound request.
 struct Answerable {
     peer: AuthorKey,
-    /// None once the answer is on its way.
+    /// `None` once the response is being sent or the request is declined.
     channel: Option<ResponseChannel<Frame>>,
 }
 
@@ -57,7 +57,7 @@ impl Requests {
         }
     }
 
-    /// Asks a peer; the event is the response if it is clear at once.
+    /// Sends a request. Returns the response event if it fails immediately.
     pub(super) fn ask(
         &mut self,
         exchange: &mut Exchange,
@@ -79,7 +79,7 @@ impl Requests {
         None
     }
 
-    /// Answers request `id` of `peer`, if it still waits.
+    /// Responds to request `id` from `peer`, if it is still pending.
     pub(super) fn respond(&mut self, exchange: &mut Exchange, peer: AuthorKey, id: u64, body: Vec<u8>) {
         let waiting = self.answerable.get_mut(&id).filter(|answerable| answerable.peer == peer);
         let Some(channel) = waiting.and_then(|answerable| answerable.channel.take()) else {
@@ -91,7 +91,7 @@ impl Requests {
         }
     }
 
-    /// Drops request `id` of `peer` unanswered. Its place is free when the peer has been told.
+    /// Drops request `id` from `peer` without a response. Its slot is freed when the stream closes.
     pub(super) fn decline(&mut self, peer: AuthorKey, id: u64) {
         let waiting = self.answerable.get_mut(&id).filter(|answerable| answerable.peer == peer);
         if let Some(answerable) = waiting {
@@ -99,14 +99,14 @@ impl Requests {
         }
     }
 
-    /// The failures of all requests of ours, for the end.
+    /// Fails all outbound requests, at shutdown.
     pub(super) fn abandon(&mut self) -> impl Iterator<Item = Event> + use<> {
         let failed =
             |Asked { peer, id }| Event::Response { peer, id, result: Err(RequestFailure::Disconnected) };
         std::mem::take(&mut self.asked).into_values().map(failed)
     }
 
-    /// Handles what happened on the exchange streams.
+    /// Handles an event from the sync streams.
     pub(super) fn happened(&mut self, event: ExchangeEvent<Frame, Frame>, outbox: &mut Outbox) {
         match event {
             ExchangeEvent::Message { peer, message, .. } => match message {
@@ -199,7 +199,7 @@ fn failure(error: OutboundFailure) -> RequestFailure {
         OutboundFailure::Timeout => RequestFailure::Timeout,
         OutboundFailure::ConnectionClosed => RequestFailure::Disconnected,
         OutboundFailure::UnsupportedProtocols => RequestFailure::Unsupported,
-        // The peer closed the stream before an answer's first byte.
+        // The peer closed the stream without a complete response.
         OutboundFailure::Io(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => {
             RequestFailure::Declined
         }

@@ -1,7 +1,8 @@
-//! Meets every host behind a seed name that has several addresses.
+//! Dials every host behind a seed name that has several addresses.
 //!
-//! Dialling a name reaches one host. Bootstrapped hosts need no introduction, so they can form groups that each
-//! reach the name and never hear of each other. One connection between two groups merges them.
+//! Dialling a name reaches only one host. Bootstrapped hosts join without contacting a member, so they can form
+//! separate groups that each reach the name and never discover each other. One connection between two groups merges
+//! them.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -16,7 +17,7 @@ use super::{Command, NetworkHandle, address};
 
 /// The pause between rounds doubles from the first value to the second.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(30));
-/// Addresses tried in one round. The rest have their turn in later rounds.
+/// Maximum addresses tried per round. The rest wait for later rounds.
 const PROBES_MAX: usize = 8;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -50,7 +51,7 @@ fn targets(texts: &[String]) -> std::vec::IntoIter<address::Target> {
     Vec::from_iter(texts.iter().flat_map(|text| address::dialable(text).unwrap_or_default())).into_iter()
 }
 
-/// The TCP addresses of names that stand for several hosts. One IPv4 and one IPv6 address are taken to be one host.
+/// Resolves the seed names that cover several hosts to TCP addresses. One IPv4 and one IPv6 address count as one host.
 async fn resolve(seeds: &[String]) -> Vec<SocketAddr> {
     let mut sockets = Vec::new();
     for target in targets(seeds) {

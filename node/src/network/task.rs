@@ -1,7 +1,7 @@
-//! The one task that owns the swarm: reads commands, watches the swarm, tells the driver.
+//! The task that owns the swarm. It executes commands and reports swarm events to the driver.
 //!
-//! Promises: one command or one event at a time, each handled without waiting. Leaves out: timers
-//! of its own, but one for the driver's full inbox and one for connections that fell silent.
+//! It handles one command or event at a time, and no handler blocks. It has two timers: a retry for the driver's full
+//! inbox, and a periodic tick for liveness, the directory and relays.
 
 mod events;
 mod reachability;
@@ -44,7 +44,7 @@ use super::unjudged::Unjudged;
 use super::{NetworkConfig, NetworkError, peer};
 use crate::metrics::Registry;
 
-/// See the module.
+/// The swarm and all state of the network task.
 pub(super) struct SwarmTask {
     swarm: Swarm<Protocols>,
     queue: CommandQueue,
@@ -53,25 +53,25 @@ pub(super) struct SwarmTask {
     requests: Requests,
     followed: Followed,
     agenda: Agenda,
-    /// The connections of each peer the driver knows to be up, oldest first.
+    /// The connections to each peer that has been reported as up, oldest first.
     up: BTreeMap<AuthorKey, Vec<Link>>,
     advertised: Vec<Multiaddr>,
     relays: Relays,
-    /// The relayed addresses that the driver knows.
+    /// The relayed addresses reported to the driver.
     announced: BTreeSet<String>,
-    /// Members that wait for a dial through a relay.
+    /// Members queued for a dial through a relay.
     to_reach: BTreeMap<AuthorKey, Vec<String>>,
-    /// Absent if the profile's timeout is short enough.
+    /// `None` if the profile's timeout is short enough.
     canaries: Option<Canaries>,
     liveness: Liveness,
     introductions: Introductions,
-    /// Peers whose key proves further connections although they are connected: two processes have it.
+    /// Connected peers whose further connections are refused, which suggests two processes with one key.
     doubled: Lasting,
     instances: Instances,
-    /// Peers that end every connection before anything passed over it.
+    /// Peers that close every connection before it answers a ping.
     closed_to_us: Lasting,
     unjudged: Unjudged,
-    /// Inbound connections that were refused because this node had too many.
+    /// Number of inbound connections refused at the connection limit.
     refusals_at_limit: u64,
     counters: SharedCounters,
 }
@@ -82,14 +82,14 @@ struct Link {
     relayed: bool,
 }
 
-/// The libp2p form of the node's key. Only this and the swarm hold it besides the identity itself.
+/// Converts the node's key to a libp2p keypair. Apart from the identity, only this keypair and the swarm hold the key.
 pub(super) fn keypair(seed: &Zeroizing<[u8; 32]>) -> Result<Keypair, NetworkError> {
     let mut seed = seed.clone();
     Keypair::ed25519_from_bytes(seed.as_mut_slice())
         .map_err(|error| NetworkError::Identity(error.to_string()))
 }
 
-/// From 0 to 1. Without randomness from the system it is always in the middle, which only costs spread.
+/// A random number from 0 to 1. Falls back to 0.5 if the system's random source fails, which only loses jitter.
 fn chance() -> f64 {
     let mut bytes = [0; 4];
     match getrandom::fill(&mut bytes) {
@@ -99,7 +99,7 @@ fn chance() -> f64 {
 }
 
 impl SwarmTask {
-    /// Sets everything up and listens. Must be called inside a tokio runtime.
+    /// Builds the swarm and starts listening. Must be called inside a tokio runtime.
     pub(super) fn new(
         config: &NetworkConfig,
         registry: &mut Registry,
@@ -159,7 +159,7 @@ impl SwarmTask {
         Ok((task, handle))
     }
 
-    /// Runs until [`NetworkHandle::shutdown`], or until no handle is left.
+    /// Runs until [`NetworkHandle::shutdown`] is called or all handles are dropped.
     pub(super) async fn run(mut self) {
         let mut looks = interval(LOOK_PERIOD);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -187,12 +187,12 @@ impl SwarmTask {
         self.stop().await;
     }
 
-    /// Closes everything in order; what takes too long is dropped with the swarm.
+    /// Closes connections gracefully. Any that miss the deadline are dropped with the swarm.
     async fn stop(mut self) {
         let deadline = Instant::now() + STOP_TIMEOUT;
         let peers: Vec<PeerId> = self.swarm.connected_peers().copied().collect();
         for peer in peers {
-            // An error means that it is gone already.
+            // An error means that the peer is already disconnected.
             let _ = self.swarm.disconnect_peer_id(peer);
         }
         while self.swarm.network_info().num_peers() > 0 {
@@ -217,8 +217,8 @@ impl SwarmTask {
         }
     }
 
-    /// Registers and searches as the agenda says. Both fail only where no neighbour has a directory,
-    /// and are due again when one comes.
+    /// Runs the directory registrations and lookups that are due. They fail only if no neighbour has a directory, and
+    /// are rescheduled when one connects.
     fn run_errands(&mut self) {
         let gossip = &self.swarm.behaviour().gossip.inner;
         let lacks = |topic: &Topic| {
@@ -264,7 +264,7 @@ impl SwarmTask {
                 }
             }
             Command::Disconnect { peer } => {
-                // An error means that it is gone already.
+                // An error means that the peer is already disconnected.
                 let _ = self.swarm.disconnect_peer_id(peer::peer_id(&peer));
             }
             Command::Block { peer } => self.block(&peer),
@@ -298,10 +298,10 @@ impl SwarmTask {
         let counters = &self.counters;
         match self.swarm.behaviour_mut().gossip.inner.publish(topic_hash(topic), payload) {
             Ok(_) => counters.published.increment(),
-            // Nobody is there, or it went out before: the normal life of a small fleet.
+            // Missing subscribers and duplicates are normal in a small fleet.
             Err(PublishError::NoPeersSubscribedToTopic) => counters.published_to_nobody.increment(),
             Err(PublishError::Duplicate) => counters.published_again.increment(),
-            // Shows as `SlowPeer` too; repair brings the change.
+            // Also reported as `SlowPeer`. Anti-entropy delivers the change.
             Err(PublishError::AllQueuesFull(_)) => counters.publish_no_room.increment(),
             Err(error) => {
                 tracing::error!(event = "publish_failed", %error, "gossipsub refused a payload within its limits")

@@ -1,10 +1,10 @@
-//! Bytes to and from each connected peer, and the end of a connection.
+//! Per-peer byte counters, and a timeout for closing connections.
 //!
-//! Promises: what protocols send and receive over a connection is counted under the key that its other end
-//! proved, before encryption and without what the transports add, as `libp2p_bandwidth_bytes` counts. The
-//! counts of a peer last as long as its connections, so there are never more than connections. A connection
-//! that is closed is gone within [`CLOSE_TIMEOUT`], whatever its other end does. Leaves out whoever is not
-//! connected any more: the sums over all peers stand in the figures.
+//! Protocol bytes are counted under the peer's authenticated key. As in `libp2p_bandwidth_bytes`, encryption and
+//! transport overhead are excluded. A peer's counters are dropped with its last connection, so the connection limit
+//! bounds their number. The metrics hold the totals for all peers, past and present.
+//!
+//! Closing a connection takes at most [`CLOSE_TIMEOUT`], whatever the peer does.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -23,7 +23,7 @@ use super::limits::CLOSE_TIMEOUT;
 use super::linger::linger;
 use super::peer;
 
-/// Bytes over the connections that stand with one peer.
+/// Bytes transferred over the open connections to one peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct PeerBytes {
     /// From the peer.
@@ -54,17 +54,17 @@ impl Counts {
 pub struct TrafficByPeer(Arc<Mutex<BTreeMap<AuthorKey, Weak<Counts>>>>);
 
 impl TrafficByPeer {
-    /// What passed between this node and `peer`; nothing while no connection stands.
+    /// The bytes exchanged with `peer`, or `None` if it is not connected.
     pub fn read(&self, peer: AuthorKey) -> Option<PeerBytes> {
-        // Entries are single inserts, so a poisoned lock is still good.
+        // Every update is a single insert, so the map is consistent even if the lock is poisoned.
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let counts = all.get(&peer)?.upgrade()?;
         let read = |count: &AtomicU64| count.load(Ordering::Relaxed);
         Some(PeerBytes { received: read(&counts.received), sent: read(&counts.sent) })
     }
 
-    /// A connection with `peer`, counted from now on together with others that stand with it. Whoever has
-    /// no author key is refused later, and counted nowhere.
+    /// Wraps a connection so that it adds to the counters of `peer`. A peer without an author key is not counted, and
+    /// is refused later.
     pub(super) fn counted<M: StreamMuxer>(&self, peer: PeerId, inner: M) -> CountedMuxer<M> {
         let counts = peer::author_key(&peer).map(|author| self.counts(author)).unwrap_or_default();
         CountedMuxer { inner, counts, closing: None }
@@ -86,7 +86,7 @@ impl TrafficByPeer {
 pub(super) struct CountedMuxer<M> {
     inner: M,
     counts: Arc<Counts>,
-    /// Until when it may go on closing in order.
+    /// The deadline for a graceful close.
     closing: Option<Pin<Box<Sleep>>>,
 }
 
@@ -122,8 +122,8 @@ where
         Poll::Ready(Ok(CountedStream { inner: Some(inner), counts, on_drop: Some(linger) }))
     }
 
-    /// libp2p tells that a connection is closed only after this, which flushes what waits: to a host that
-    /// vanished that takes as long as the system tries.
+    /// Closes with a timeout. libp2p reports the close only after this has flushed pending data, which for a dead host
+    /// takes until the kernel gives up.
     fn poll_close(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
         if let Poll::Ready(closed) = self.as_mut().inner().poll_close(cx) {
             return Poll::Ready(closed);
@@ -212,7 +212,7 @@ mod tests {
 
     use super::*;
 
-    /// A connection into a full socket: nothing ever comes of it, not even its end.
+    /// A connection with a full socket, on which nothing completes, not even a close.
     struct Stuck;
 
     impl StreamMuxer for Stuck {

@@ -1,7 +1,6 @@
-//! How bytes reach another node: TCP with Noise and Yamux, or QUIC, both behind host names.
+//! The transport stack: TCP with Noise and Yamux, or QUIC, both with host name resolution.
 //!
-//! Promises: whoever is at the other end has proved its key; every byte is counted. Leaves out:
-//! whom to talk to.
+//! Every peer is authenticated by its key, and all traffic is counted. Peer selection is handled elsewhere.
 
 use std::sync::Arc;
 
@@ -21,8 +20,8 @@ use crate::metrics::Registry;
 
 type Connection = (PeerId, StreamMuxerBox);
 
-/// The transport of a node with this key; its bytes are counted in `registry` as
-/// `libp2p_bandwidth_bytes`, by direction and protocols, and in `config.traffic` by peer.
+/// Builds the node's transport. Traffic is counted by direction and protocols as `libp2p_bandwidth_bytes` in
+/// `registry`, and by peer in `config.traffic`.
 pub(super) fn transport(
     keypair: &Keypair,
     registry: &mut Registry,
@@ -64,7 +63,7 @@ fn quic_config(keypair: &Keypair, patience: Patience) -> quic::Config {
     config.max_stream_data = QUIC_STREAM_BYTES_MAX;
     config.max_connection_data = QUIC_CONNECTION_BYTES_MAX;
     config.handshake_timeout = DIAL_TIMEOUT;
-    // The profile decides when a silent connection ends, so QUIC must not give up first.
+    // The profile sets the connection timeout, so QUIC must not time out first.
     let idle = patience.silence_max.saturating_add(DIAL_TIMEOUT);
     config.max_idle_timeout = u32::try_from(idle.as_millis()).unwrap_or(u32::MAX);
     config

@@ -1,7 +1,7 @@
-//! How much gossip waits for the driver's verdict, by the peer that brought it and by topic.
+//! Quotas for gossip messages awaiting validation, by forwarding peer and topic.
 //!
-//! Promises: a peer never has more waiting than its share, of which a part is kept for topics on which it has
-//! little waiting. So what somebody writes in a quiet space is heard while he floods another.
+//! Each peer has a fixed quota, plus a reserve for topics on which it has few pending messages. A peer that floods one
+//! space can therefore still deliver writes in a quiet one.
 
 use std::collections::BTreeMap;
 
@@ -9,12 +9,12 @@ use starling_crdt::id::{AuthorKey, Topic};
 
 use super::limits::{GOSSIP_UNJUDGED_LITTLE, GOSSIP_UNJUDGED_PER_PEER_MAX, GOSSIP_UNJUDGED_RESERVED};
 
-/// See the module.
+/// Counts of messages awaiting a verdict.
 #[derive(Debug, Default)]
 pub(super) struct Unjudged(BTreeMap<AuthorKey, BTreeMap<Topic, usize>>);
 
 impl Unjudged {
-    /// Whether one more message of `peer` on `topic` may wait.
+    /// Returns true if `peer` has quota for another message on `topic`.
     pub(super) fn has_room(&self, peer: &AuthorKey, topic: &Topic) -> bool {
         let Some(waiting) = self.0.get(peer) else { return true };
         let is_little = waiting.get(topic).is_none_or(|count| *count < GOSSIP_UNJUDGED_LITTLE);
@@ -22,12 +22,12 @@ impl Unjudged {
         waiting.values().sum::<usize>() < GOSSIP_UNJUDGED_PER_PEER_MAX + reserved
     }
 
-    /// One more waits.
+    /// Counts a message that awaits a verdict.
     pub(super) fn add(&mut self, peer: AuthorKey, topic: Topic) {
         *self.0.entry(peer).or_default().entry(topic).or_default() += 1;
     }
 
-    /// One was judged. Its peer may be gone.
+    /// Releases a message's quota after its verdict. The peer may have disconnected.
     pub(super) fn judged(&mut self, peer: &AuthorKey, topic: &Topic) {
         let Some(waiting) = self.0.get_mut(peer) else { return };
         if let Some(count) = waiting.get_mut(topic) {
@@ -38,7 +38,7 @@ impl Unjudged {
         }
     }
 
-    /// The peer is gone.
+    /// Clears the counts of a disconnected peer.
     pub(super) fn forget(&mut self, peer: &AuthorKey) {
         self.0.remove(peer);
     }
@@ -52,7 +52,7 @@ mod tests {
     const FLOODED: Topic = Topic([1; 32]);
     const QUIET: Topic = Topic([2; 32]);
 
-    /// Lets as much wait as may, and says how much.
+    /// Adds messages until the quota is full, and returns their number.
     fn flood(unjudged: &mut Unjudged, topic: Topic) -> usize {
         let mut count = 0;
         while unjudged.has_room(&PEER, &topic) {

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Bytes of lines that may wait for the reader: about 4,000 lines.
+/// Maximum bytes of queued lines, about 4,000 lines.
 const QUEUED_BYTES_MAX: usize = 1024 * 1024;
 
 static DROPPED: AtomicU64 = AtomicU64::new(0);

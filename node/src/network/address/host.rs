@@ -1,4 +1,4 @@
-//! `HOST[:PORT]` as people write it, and the multiaddrs it stands for.
+//! Parsing of `HOST[:PORT]` into multiaddrs.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
@@ -6,7 +6,7 @@ use libp2p::multiaddr::{Multiaddr, Protocol};
 
 use super::{AddressError, DEFAULT_PORT};
 
-/// TCP first: it fails at once where nobody listens, while a blocked QUIC packet only times out.
+/// Returns TCP first: it fails immediately on a closed port, while blocked QUIC only times out.
 pub(super) fn both_transports(host: &Protocol<'_>, port: u16) -> [Multiaddr; 2] {
     let host = Multiaddr::from(host.clone());
     let tcp = host.clone().with(Protocol::Tcp(port));
@@ -14,7 +14,7 @@ pub(super) fn both_transports(host: &Protocol<'_>, port: u16) -> [Multiaddr; 2] 
     [tcp, quic]
 }
 
-/// Splits `HOST[:PORT]`, where an IPv6 address with a port stands in brackets.
+/// Splits `HOST[:PORT]`. An IPv6 address with a port must be in brackets.
 pub(super) fn split_host(text: &str) -> Result<(Protocol<'_>, u16), AddressError> {
     if let Ok(ip) = text.parse::<Ipv6Addr>() {
         return Ok((Protocol::Ip6(ip), DEFAULT_PORT));
@@ -42,7 +42,7 @@ fn read_port(text: &str) -> Result<u16, AddressError> {
     port.filter(|port| *port != 0).ok_or_else(bad_port)
 }
 
-/// An IPv4 address, or a host name by RFC 1123 (and `_`, which people use).
+/// Parses an IPv4 address or an RFC 1123 host name. Also accepts `_`, which is common in practice.
 fn read_host(text: &str) -> Result<Protocol<'_>, AddressError> {
     if let Ok(ip) = text.parse::<Ipv4Addr>() {
         return Ok(Protocol::Ip4(ip));
@@ -57,6 +57,6 @@ fn read_host(text: &str) -> Result<Protocol<'_>, AddressError> {
     if name.len() > 253 || last_is_number || !name.split('.').all(label) {
         return Err(AddressError::BadHost { host: text.to_owned() });
     }
-    // A final dot stays: without it the resolver's search list applies.
+    // Keep a trailing dot: without it the resolver's search list applies.
     Ok(Protocol::Dns(text.into()))
 }

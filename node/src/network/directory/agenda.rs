@@ -1,9 +1,8 @@
-//! When to register and when to ask.
+//! The schedule for directory registrations and lookups.
 //!
-//! Promises: each topic is registered soon after a neighbour with a directory is met, and again in
-//! time before the registration ends; others are asked for at growing intervals, from
-//! [`SEARCH_FIRST`] to [`SEARCH_MAX`], while they are wanted. Nothing of it depends on anything but
-//! the times and numbers given, and [`ERRANDS_MAX`] bounds one round.
+//! Each topic is registered soon after a neighbour with a directory connects, and renewed before it expires. While more
+//! subscribers are needed, lookups run at intervals that grow from [`SEARCH_FIRST`] to [`SEARCH_MAX`]. Time and
+//! randomness are arguments, so the schedule is deterministic. [`ERRANDS_MAX`] bounds each round.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,26 +12,26 @@ use tokio::time::Instant;
 
 use crate::network::limits::REGISTRATION_LIFETIME;
 
-/// How long after a new neighbour with a directory a topic is registered there: several that come
-/// at once are told at once.
+/// Delay between a new neighbour and the registration, so that one registration covers neighbours that connect
+/// together.
 const REGISTER_DELAY: Duration = Duration::from_secs(2);
-/// Least time between two registrations of one topic.
+/// Minimum interval between registrations of one topic.
 const REGISTER_SPACING: Duration = Duration::from_secs(30);
-/// When a registration is renewed: a third of its life, so that one lost message costs nothing.
+/// Renewal interval: a third of the lifetime, so that a registration survives one lost message.
 const REGISTER_PERIOD: Duration = Duration::from_secs(REGISTRATION_LIFETIME.as_secs() / 3);
-/// How long after the first neighbour others are asked for.
+/// Delay between a new neighbour and the first lookup.
 const SEARCH_FIRST: Duration = Duration::from_secs(4);
-/// Longest time between two questions.
+/// Maximum interval between lookups.
 const SEARCH_MAX: Duration = Duration::from_secs(600);
-/// Errands of one round. The rest is done in the next.
+/// Maximum tasks per round. The rest wait for the next round.
 const ERRANDS_MAX: usize = 4;
 
-/// Something to do now.
+/// A directory task that is due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::network) enum Errand {
-    /// Register as a follower of the topic.
+    /// Register as a subscriber of the topic.
     Register(Topic),
-    /// Ask for other followers of it.
+    /// Look up the topic's other subscribers.
     Search(Topic),
 }
 
@@ -44,28 +43,27 @@ struct Times {
     wait: Duration,
 }
 
-/// See the module.
+/// The next registration and lookup time for each topic.
 #[derive(Debug, Default)]
 pub(in crate::network) struct Agenda {
     topics: BTreeMap<Topic, Times>,
 }
 
 impl Agenda {
-    /// A topic is followed from now on.
+    /// Adds a subscribed topic.
     pub(in crate::network) fn follow(&mut self, topic: Topic, now: Instant) {
         let (register, search) = (now + REGISTER_DELAY, now + SEARCH_FIRST);
         let times = Times { registered: None, register, search, wait: SEARCH_FIRST };
         self.topics.entry(topic).or_insert(times);
     }
 
-    /// A topic is followed no longer.
+    /// Removes a topic.
     pub(in crate::network) fn unfollow(&mut self, topic: &Topic) {
         self.topics.remove(topic);
     }
 
-    /// A connection with a neighbour that has a directory was made. It may have been one before, and
-    /// have forgotten everything since. One that comes and goes starts the searches over no more often than a
-    /// topic is registered.
+    /// Brings registrations and lookups forward after a neighbour with a directory connects. A returning neighbour may
+    /// have lost its registrations. A flapping one resets the lookup backoff at most as often as a topic is registered.
     pub(in crate::network) fn neighbour(&mut self, now: Instant) {
         for times in self.topics.values_mut() {
             let earliest = times.registered.map_or(now, |last| last + REGISTER_SPACING);
@@ -77,8 +75,8 @@ impl Agenda {
         }
     }
 
-    /// What to do now. `lacks` says of a topic whether more followers are wanted; `spread`, from 0 to
-    /// 1, is drawn anew for each time set, so that a fleet started at once does not ask at once.
+    /// Returns the tasks that are due. `lacks` returns true for a topic that needs more subscribers. `spread` supplies
+    /// jitter from 0 to 1 for each new deadline, so that nodes that start together do not query together.
     pub(in crate::network) fn due(
         &mut self,
         now: Instant,
@@ -92,7 +90,7 @@ impl Agenda {
             })
             .filter(|(at, _)| *at <= now)
             .collect();
-        // Those that waited longest: with many topics each has its turn.
+        // Most overdue first, so that no topic starves.
         due.sort_by_key(|(at, _)| *at);
         due.truncate(ERRANDS_MAX);
         let mut jittered = |period: Duration| now + period.mul_f64(0.75 + 0.25 * spread());
@@ -118,7 +116,7 @@ mod tests {
 
     const TOPIC: Topic = Topic([1; 32]);
 
-    /// Errands of `seconds` seconds, looked at twice a second.
+    /// Polls the agenda twice a second for `seconds` seconds and collects the tasks.
     fn run(agenda: &mut Agenda, start: Instant, seconds: u64, lacks: bool) -> Vec<(u64, Errand)> {
         let looks = (0..seconds * 2).map(|half| start + Duration::from_millis(half * 500));
         let mut done = Vec::new();

@@ -1,9 +1,8 @@
-//! Kademlia that asks its neighbours and dials nobody.
+//! A Kademlia wrapper that queries only neighbours and never dials.
 //!
-//! Promises: where Kademlia on its way through the directory would dial a node, nothing is dialled:
-//! the search goes on without that node.
-//! Whom to dial stays one decision in one place, and a search causes no storm of connections. Of each
-//! neighbour the table holds the addresses it told last, and no more than a few.
+//! Kademlia's dials fail immediately, and the query continues without that node. This leaves all dial decisions to the
+//! core and prevents connection storms. The routing table holds a bounded number of each neighbour's most recently
+//! announced addresses.
 
 use std::collections::HashSet;
 use std::task::{Context, Poll, ready};
@@ -25,18 +24,18 @@ use crate::network::limits::DIRECTORY_NAMED_MAX;
 
 type Kademlia = kad::Behaviour<Registrations>;
 
-/// Bytes of the `/p2p` part with an ed25519 key, which Kademlia puts behind each address.
+/// Size of the `/p2p` part with an ed25519 key, which Kademlia appends to each address.
 const PEER_PART_BYTES: usize = 41;
 
-/// See the module.
+/// Kademlia with dialling disabled.
 pub(in crate::network) struct Asking(pub(in crate::network) Kademlia);
 
-/// The peers that one answer names, each with its addresses. Nobody vouches for them.
+/// The peers and addresses in one response. They are unverified.
 #[derive(Debug)]
 pub(in crate::network) struct Found(pub(in crate::network) Vec<(PeerId, Vec<Multiaddr>)>);
 
 impl Asking {
-    /// A neighbour with a directory says where it is: there, and nowhere else any more.
+    /// Replaces a neighbour's addresses in the routing table with the ones it has announced.
     pub(in crate::network) fn learn(&mut self, peer: &PeerId, told: &[Multiaddr]) {
         let told = worth_telling(told);
         for address in &told {
@@ -49,7 +48,7 @@ impl Asking {
         }
     }
 
-    /// Where Kademlia's table has a neighbour.
+    /// A neighbour's addresses in the routing table.
     fn held(&mut self, peer: &PeerId) -> Vec<Multiaddr> {
         let Some(bucket) = self.0.kbucket(*peer) else {
             return Vec::new();
@@ -58,8 +57,8 @@ impl Asking {
         neighbours.flat_map(|neighbour| neighbour.node.value.iter().cloned()).collect()
     }
 
-    /// The addresses that came with an answer. Kademlia's event leaves them out, but its query still holds them.
-    /// A lookup for each named peer would cost seconds of CPU time in a fleet of dozens.
+    /// Collects the addresses from a response. Kademlia's event omits them, but its query still holds them. A lookup
+    /// for each named peer would cost seconds of CPU time in a fleet of dozens.
     fn found(&mut self, named: HashSet<PeerId>) -> Found {
         let unused = ConnectionId::new_unchecked(0);
         let locate = |peer: PeerId| {
@@ -70,7 +69,7 @@ impl Asking {
     }
 }
 
-/// Those of a neighbour's addresses that others may be told: loopback only where there is nothing else.
+/// Selects a neighbour's addresses to share. Loopback addresses are included only if there are no others.
 fn worth_telling(told: &[Multiaddr]) -> Vec<Multiaddr> {
     let mut told = address::best(told);
     told.dedup();
@@ -106,7 +105,7 @@ impl NetworkBehaviour for Asking {
         self.0.handle_established_inbound_connection(connection, peer, local, remote)
     }
 
-    /// Adds no address: a dial goes where the core sends it.
+    /// Adds no addresses, so that a dial uses only those from the core.
     fn handle_pending_outbound_connection(
         &mut self,
         _: ConnectionId,
@@ -117,8 +116,8 @@ impl NetworkBehaviour for Asking {
         Ok(Vec::new())
     }
 
-    /// Shown to Kademlia as if the peer had dialled, which changes nothing else: of a peer that was dialled it would
-    /// tell others where, be that a tunnel or a name that leads there from this host only.
+    /// Presents the connection to Kademlia as inbound. The only effect is that Kademlia does not share the dialled
+    /// address, which may be a tunnel or a name that works only from this host.
     fn handle_established_outbound_connection(
         &mut self,
         connection: ConnectionId,

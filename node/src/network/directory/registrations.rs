@@ -1,9 +1,9 @@
-//! What others registered at this node, and its own registrations.
+//! The directory's record store: this node's registrations and those of its peers.
 //!
-//! Promises: of one peer at most as many as a node can have spaces, in all at most
-//! [`REGISTRATIONS_MAX`]; what has expired is never told and makes room first, then whoever has most, so
-//! that a few keys cannot keep everybody else out. Who has most itself is refused then, without much work.
-//! Leaves out: values, which a Kademlia directory could hold as well and this one refuses.
+//! A peer can hold as many registrations as a node can have spaces, and the total is at most [`REGISTRATIONS_MAX`].
+//! Expired registrations are never served and are evicted first. Next to be evicted are those of the peer with the
+//! most, so that a few keys cannot crowd out the rest. A full store cheaply rejects that peer's new registrations.
+//! Kademlia value records are always rejected.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -20,23 +20,22 @@ use starling_crdt::limits::SPACES_MAX;
 use super::keep_what_fits;
 use crate::network::limits::{REGISTRATION_PLACE_BYTES, REGISTRATIONS_MAX};
 
-/// Least time between two looks for what has expired: each goes through everything, and anybody can ask for room.
+/// Minimum interval between expiry sweeps. A sweep scans every record, and any peer can trigger one.
 const SWEEP_PAUSE: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// A bounded store of provider records.
 pub(in crate::network) struct Registrations {
     local: PeerId,
     own: BTreeMap<Vec<u8>, ProviderRecord>,
-    /// By place, then by peer; no place without a peer.
+    /// Records by key, then by peer. The inner maps are never empty.
     others: BTreeMap<Vec<u8>, BTreeMap<PeerId, ProviderRecord>>,
-    /// How many each peer has; nobody with none.
+    /// The number of records per peer, never zero.
     held: BTreeMap<PeerId, usize>,
-    /// When what had expired was last looked for.
+    /// The time of the last expiry sweep.
     swept: Option<Instant>,
 }
 
 impl Registrations {
-    /// None yet.
     pub(super) fn new(local: PeerId) -> Self {
         Self { local, own: BTreeMap::new(), others: BTreeMap::new(), held: BTreeMap::new(), swept: None }
     }
@@ -49,12 +48,12 @@ impl Registrations {
         self.held.get(peer).is_none_or(|held| *held < SPACES_MAX)
     }
 
-    /// Whether nobody has more.
+    /// Returns true if no other peer has more registrations.
     fn has_most(&self, peer: &PeerId) -> bool {
         self.held.get(peer).is_some_and(|held| self.held.values().all(|other| other <= held))
     }
 
-    /// Forgets the oldest registration of whoever has most.
+    /// Evicts the oldest registration of the peer with the most.
     fn make_room(&mut self) {
         let all = self.others.values().flat_map(BTreeMap::values);
         let first = all.min_by_key(|record| (Reverse(self.held.get(&record.provider)), record.expires));
@@ -129,7 +128,7 @@ impl RecordStore for Registrations {
         Ok(())
     }
 
-    /// The youngest first: an answer holds only some, and each should have its turn.
+    /// Returns the newest first. A response holds only some records, and renewals rotate them.
     fn providers(&self, place: &RecordKey) -> Vec<ProviderRecord> {
         let now = Instant::now();
         let own = self.own.get(place.as_ref()).into_iter();

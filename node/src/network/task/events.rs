@@ -1,4 +1,4 @@
-//! What the swarm reports, turned into what the driver is told.
+//! Translates swarm events into events for the driver.
 
 use std::collections::BTreeMap;
 
@@ -20,16 +20,16 @@ use crate::network::limits::{DISCOVERED_ADDRESSES_MAX, FOREIGN_TEXT_MAX};
 use crate::network::listen::explain;
 use crate::network::{address, peer};
 
-/// Who ended a connection.
+/// The side that closed a connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ClosedBy {
     ThisNode,
-    /// Or what lies between.
+    /// The peer, or the network in between.
     Peer,
 }
 
 impl SwarmTask {
-    /// Handles one event of the swarm.
+    /// Handles one swarm event.
     pub(super) fn happened(&mut self, event: SwarmEvent<ProtocolsEvent>) {
         match event {
             SwarmEvent::Behaviour(event) => self.protocol_happened(event),
@@ -83,7 +83,7 @@ impl SwarmTask {
                 }
             }
             SwarmEvent::ListenerError { error, .. } => {
-                // Without file descriptors this repeats as fast as the system can say it.
+                // Log with backoff: without file descriptors, this error repeats in a tight loop.
                 self.counters.accept_failures.increment();
                 let times = self.counters.accept_failures.read();
                 if times.is_power_of_two() {
@@ -138,7 +138,7 @@ impl SwarmTask {
         }
     }
 
-    /// Warns ever more rarely, because a refused node redials every few seconds.
+    /// Logs a warning with exponential backoff, because a refused node redials every few seconds.
     fn limit_reached(&mut self, limit: &Exceeded) {
         self.refusals_at_limit += 1;
         let times = self.refusals_at_limit;
@@ -147,14 +147,14 @@ impl SwarmTask {
         }
     }
 
-    /// A connection was refused. Who is connected does not dial again: whoever goes on doing so does not know
-    /// of the connections that stand, so it is another process with the same key.
+    /// Handles a refused inbound connection. A connected peer does not redial, so persistent dials with its key come
+    /// from a second process.
     fn refused(&mut self, peer: Option<PeerId>, from: &Multiaddr) {
         if peer.is_some_and(|peer| self.relays.on_refused(&peer)) {
             return;
         }
         let peer = peer.as_ref().and_then(peer::author_key);
-        // It may have restarted, while connections to its predecessor hold all its places.
+        // The peer may have restarted, and dead connections to the old process may hold all its slots.
         for link in peer.and_then(|peer| self.up.get(&peer)).into_iter().flatten() {
             self.liveness.doubt(link.id);
         }
@@ -166,10 +166,12 @@ impl SwarmTask {
         }
     }
 
-    /// gossipsub keeps its stream on a peer's first connection and, when that closes, does not
-    /// move to another before something else happens there; what it sends until then is lost. So a
-    /// peer that loses its first connection is disconnected altogether and starts afresh. So is one that
-    /// resets another working connection, if the timeout is long: it has probably restarted.
+    /// Handles a closed connection.
+    ///
+    /// gossipsub keeps its stream on a peer's first connection. When that closes, gossipsub does not switch to another
+    /// until there is activity on it, and messages sent meanwhile are lost. A peer that loses its first connection is
+    /// therefore disconnected completely. If the timeout is long, so is a peer that resets any other working
+    /// connection, because it has probably restarted.
     fn disconnected(&mut self, peer_id: &PeerId, connection: ConnectionId, by: ClosedBy) {
         let was_useless = self.liveness.closed(connection);
         self.introductions.closed(connection);
@@ -177,7 +179,7 @@ impl SwarmTask {
         let Some(peer) = peer::author_key(peer_id) else {
             return;
         };
-        // There may have been no room because this connection was dead.
+        // The refusals may have been caused by this dead connection holding a slot.
         self.doubled.over(&peer);
         let Some(connections) = self.up.get_mut(&peer) else {
             return;
@@ -200,7 +202,7 @@ impl SwarmTask {
                 self.swarm.close_connection(link.id);
             }
         } else if ends_all {
-            // An error means that the rest is closing already.
+            // An error means that the other connections are already closing.
             let _ = self.swarm.disconnect_peer_id(*peer_id);
         }
     }
@@ -273,7 +275,7 @@ impl SwarmTask {
         }
     }
 
-    /// Gives a message to the driver, or ignores it where the driver or the peer's share is full.
+    /// Delivers a gossip message to the driver, or ignores it if the driver's queue or the peer's share is full.
     fn heard(&mut self, from: &PeerId, id: MessageId, message: gossipsub::Message) {
         let author = peer::author_key(from);
         let topic: Option<Topic> = message.topic.as_str().parse().ok();
@@ -304,7 +306,7 @@ impl SwarmTask {
             let protocol = shown(&info.protocol_version);
             tracing::info!(event = "incompatible_peer", %peer, protocol, "disconnecting a peer with an incompatible protocol");
             self.outbox.mention(Event::Offence { peer, offence: Offence::ForeignProtocol { protocol } });
-            // An error means that it is gone already.
+            // An error means that the peer is already disconnected.
             let _ = self.swarm.disconnect_peer_id(*peer_id);
             return;
         }
@@ -354,7 +356,7 @@ impl SwarmTask {
         self.outbox.mention(Event::Discovered { peer, addresses, how });
     }
 
-    /// A failed ping needs nothing here: whoever answers none for long is found by [`Liveness`].
+    /// Handles a ping result. Failures are ignored here, because [`Liveness`] detects unresponsive connections.
     ///
     /// [`Liveness`]: crate::network::liveness::Liveness
     fn pinged(&mut self, event: ping::Event) {
@@ -369,7 +371,7 @@ impl SwarmTask {
     }
 }
 
-/// A text a peer chose, fit for a log or a table.
+/// Sanitises a peer-supplied string for logs and tables.
 fn shown(text: &str) -> String {
     text.chars().filter(|c| !c.is_control()).take(FOREIGN_TEXT_MAX).collect()
 }

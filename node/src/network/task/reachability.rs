@@ -1,4 +1,4 @@
-//! How this node can be reached, and how it reaches members behind NAT.
+//! This node's announced addresses, and dials to members behind NAT.
 
 use libp2p::{Multiaddr, PeerId, autonat, dcutr, relay};
 use starling_crdt::id::AuthorKey;
@@ -10,7 +10,7 @@ use crate::network::event::Event;
 use crate::network::nat::NatEvent;
 use crate::network::{address, canary};
 
-/// Dials through relays under way at once. libp2p drops requests beyond ten on one connection.
+/// Maximum concurrent dials through relays. libp2p drops requests beyond ten on one connection.
 const RELAYED_DIALS_MAX: usize = 8;
 
 impl SwarmTask {
@@ -37,7 +37,7 @@ impl SwarmTask {
         self.swarm.behaviour_mut().identify.push(peers);
     }
 
-    /// Keeps the relays and canaries, and tells the driver when the relayed addresses change.
+    /// Maintains the relays and canaries, and notifies the driver when the relayed addresses change.
     pub(super) fn maintain_reachability(&mut self) {
         let now = Instant::now();
         self.relays.maintain(&mut self.swarm, now);

@@ -9,7 +9,7 @@ const QUIET: Topic = Topic([9; 32]);
 
 #[test]
 fn a_full_driver_loses_gossip_but_no_event_that_must_arrive() {
-    // Room for the set-up; what comes during it is fetched at once.
+    // Enough capacity for the setup, whose events are drained immediately.
     let mut a = Node::with(&config(100, &[TCP]), 8).expect("starts");
     let mut b = Node::new(101, TCP);
     connect(&mut a, &mut b);
@@ -23,7 +23,7 @@ fn a_full_driver_loses_gossip_but_no_event_that_must_arrive() {
         other.dial(Some(a.key()), &a.address);
         other.wait_up(a.key());
     }
-    // The driver fetches again: everybody is there, in spite of the full inbox.
+    // Once the driver drains its queue, every `PeerUp` arrives although the inbox was full.
     for other in &others {
         a.wait_up(other.key());
     }
@@ -55,7 +55,7 @@ fn one_peer_does_not_fill_the_whole_inbox() {
     a.send(Command::Verdict { message: heard.token, verdict: crate::network::Verdict::Ignore });
     let mut more = 0_u32;
     eventually("the share is free again", || {
-        // A message may overtake the verdict on its way to the network's task, and is ignored then.
+        // A message may reach the network task before the verdict, and is then ignored.
         b.publish(TOPIC, &[b"room again".as_slice(), &more.to_be_bytes()].concat());
         more += 1;
         a.handle.counts().gossip_delivered == share + 1

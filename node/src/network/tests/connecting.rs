@@ -74,7 +74,7 @@ fn dialling_oneself_is_a_clear_failure() {
     assert_eq!(dial_failure(&mut a), DialFailure::ToSelf);
     a.dial(Some(key), &address);
     assert_eq!(dial_failure(&mut a), DialFailure::ToSelf);
-    // Not an address that it knows as its own: here the handshake tells.
+    // The node does not recognise this address as its own, so only the handshake detects it.
     let port = address.rsplit('/').next().expect("a port");
     a.dial(None, &format!("localhost:{port}"));
     assert_eq!(dial_failure(&mut a), DialFailure::ToSelf);

@@ -14,14 +14,14 @@ fn found(node: &mut Node, other: AuthorKey) -> Vec<String> {
     })
 }
 
-/// The node between them follows nothing: it is no member.
+/// The intermediate node subscribes to nothing: it is not a member.
 #[test]
 fn two_members_find_each_other_through_a_node_both_know() {
     let (mut one, mut two, mut between) = (Node::new(230, TCP), Node::new(231, QUIC), Node::new(232, TCP));
     one.send(Command::Subscribe { topic: TOPIC });
     two.send(Command::Subscribe { topic: TOPIC });
     connect(&mut one, &mut between);
-    // This name leads there from one host only, and is told to nobody.
+    // This name works from only one host, so it must not be shared.
     between.dial(None, &two.address.replace("ip4/127.0.0.1", "dns4/localhost"));
     between.wait_up(two.key());
     two.wait_up(between.key());
@@ -32,7 +32,7 @@ fn two_members_find_each_other_through_a_node_both_know() {
         node.has(|event| matches!(event, Event::PeerUp { peer, .. } if *peer == other))
     };
     assert!(!dialled(&mut one, two.key()) && !dialled(&mut two, one.key()), "whom to dial, the core says");
-    // What was told leads there.
+    // The discovered addresses work.
     let (peer, addresses) = (Some(two.key()), where_two);
     one.send(Command::Dial { peer, addresses });
     one.wait_up(two.key());

@@ -37,7 +37,7 @@ fn answered_both_ways(seed: u8, listen: &str) {
         nodes[answerer].send(Command::Respond { peer, id, body: body(2) });
         assert!(response(nodes[asker], 77) == Ok(body(2)));
     }
-    // Four bodies of a mebibyte, and little else.
+    // Four bodies of 1 MiB, and little overhead.
     let (here, there) = (a.traffic.read(b.key()), b.traffic.read(a.key()));
     let (here, there) = (here.expect("connected"), there.expect("connected"));
     for bytes in [here.received, here.sent, there.received, there.sent] {
@@ -102,7 +102,7 @@ fn requests_to_one_peer_are_bounded_and_end_with_the_connection() {
         assert_eq!(response(&mut a, id), Err(RequestFailure::Disconnected));
     }
     a.wait_down(b.key());
-    // A connection that comes before the old one is gone on both sides goes with it.
+    // A new connection would be closed with the old one unless both sides have finished disconnecting.
     b.wait_down(a.key());
     connect(&mut a, &mut b);
     a.send(Command::Request { peer: b.key(), id: 99, body: Vec::new() });
@@ -114,7 +114,7 @@ fn requests_to_one_peer_are_bounded_and_end_with_the_connection() {
 #[test]
 fn a_driver_without_room_lets_requests_be_dropped() {
     let mut a = Node::new(52, TCP);
-    // One place: taken by the connection's `PeerUp`, which nobody fetches.
+    // A capacity of one, filled by the connection's `PeerUp`, which is never read.
     let b = Node::with(&super::node::config(53, &[TCP]), 1).expect("starts");
     a.dial(Some(b.key()), &b.address);
     a.wait_up(b.key());

@@ -9,7 +9,7 @@ use crate::network::{Command, Event, Verdict};
 
 const TOPIC: Topic = Topic([7; 32]);
 
-/// Nodes of one address: as many as gossipsub's own scoring, with its defaults, would cut off.
+/// Number of nodes on one IP address: enough for gossipsub's default peer scoring to cut them off.
 const CROWD: usize = 20;
 const CROWD_SEED: u8 = 150;
 
@@ -80,8 +80,8 @@ fn a_message_travels_on_only_when_accepted() {
     connect(&mut c, &mut b);
     follow(&mut a, &mut b, TOPIC);
     follow(&mut b, &mut c, TOPIC);
-    // A mesh link between B and C is up once C's graft, or B's, has arrived; a message that C
-    // accepts and B thereby receives back from nobody proves nothing, so B publishes first.
+    // The mesh link between B and C is up once either graft has arrived. B publishes first, because a message that C
+    // accepts is not sent back to B and so would prove nothing.
     b.publish(TOPIC, b"from b");
     let heard = c.hear();
     c.judge(&heard, Verdict::Accept);
@@ -101,7 +101,7 @@ fn a_message_travels_on_only_when_accepted() {
     b.judge(&heard, Verdict::Accept);
     let heard = c.hear();
     assert_eq!((heard.from, heard.payload.as_slice()), (b.key(), b"accept".as_slice()));
-    // Gossip of one link arrives in order: what B had passed on before would have come first.
+    // Gossip on one link is ordered, so any message that B had forwarded earlier would have arrived by now.
     assert!(!c.has(|event| matches!(event, Event::Gossip { .. })));
 }
 
@@ -117,7 +117,7 @@ fn twenty_nodes_behind_one_address_all_hear_each_of_them() {
             follow(one, other, TOPIC);
         }
     }
-    // Every one is heard by all others, from first to last: nobody is left out of the mesh for where it is.
+    // Each node's message reaches all others: no node is excluded from the mesh because of its address.
     for speaker in 0..CROWD {
         let said = [speaker as u8; 300];
         nodes[speaker].publish(TOPIC, &said);
@@ -171,7 +171,7 @@ fn follow_again(a: &mut Node, b: &mut Node) {
     a.wait_follower(b.key(), TOPIC);
 }
 
-/// Prints what publish to receive costs on loopback.
+/// Prints the latency from publish to receive on loopback.
 fn measure(seed: u8, listen: &str) {
     let (a, mut b) = pair(seed, listen);
     let mut latencies: Vec<Duration> = Vec::new();

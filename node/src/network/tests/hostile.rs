@@ -1,4 +1,4 @@
-//! Peers that speak libp2p but not by the rules, or not as our own task would.
+//! Tests with libp2p peers that violate the protocol or behave differently from the network task.
 
 use futures::prelude::*;
 use libp2p::gossipsub::{self, IdentTopic};
@@ -25,7 +25,7 @@ fn peer_of(protocol: &'static str) -> Swarm<Raw> {
     raw(protocol)
 }
 
-/// Dials `node`, lets the peer live on, and has it answer every request with `answer`.
+/// Dials `node` and runs the peer in the background, responding to every request with `answer`.
 fn connect_raw(mut swarm: Swarm<Raw>, node: &mut Node, ask: Vec<u8>, answer: Vec<u8>) -> AuthorKey {
     let key = peer::author_key(swarm.local_peer_id()).expect("ed25519");
     let address: Multiaddr = node.address.parse().expect("a multiaddr");
@@ -110,7 +110,7 @@ fn what_speaks_another_protocol_is_disconnected() {
     node.wait_down(key);
 }
 
-/// A peer with a node's own protocols that a test steers step by step.
+/// A peer with the node's own protocols, driven step by step by the test.
 fn steered(seed: u8, topic: Topic) -> Swarm<Protocols> {
     let _inside = RUNTIME.enter();
     let settings = config(seed, &[]);
@@ -141,7 +141,7 @@ async fn until<T>(
     tokio::time::timeout(super::node::DEADLINE, found).await.expect("it happens in time")
 }
 
-/// Connects `swarm` with `node` twice; the two connections, and both hear each other's gossip.
+/// Opens two connections from `swarm` to `node`, checks that the node's gossip arrives, and returns both.
 async fn connect_twice(swarm: &mut Swarm<Protocols>, node: &mut Node, topic: Topic) -> [ConnectionId; 2] {
     let key = peer::author_key(swarm.local_peer_id()).expect("ed25519");
     let address: Multiaddr = node.address.parse().expect("a multiaddr");
@@ -154,7 +154,7 @@ async fn connect_twice(swarm: &mut Swarm<Protocols>, node: &mut Node, topic: Top
         connections.push(options.connection_id());
         swarm.behaviour_mut().places.permit(options.connection_id());
         swarm.dial(options).expect("dials");
-        // With its ping a connection's beginnings are over: from now on only gossip stirs it.
+        // The first ping ends the connection's setup. After it, only gossip wakes the connection.
         let connection = connections[connections.len() - 1];
         until(swarm, |event| match event {
             SwarmEvent::Behaviour(ProtocolsEvent::Ping(event)) => {

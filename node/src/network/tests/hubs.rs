@@ -1,4 +1,4 @@
-//! A hub with leaves that listen nowhere, as if they were behind NAT.
+//! A hub with leaves that have no listen addresses, as if they were behind NAT.
 
 use futures::StreamExt;
 use libp2p::swarm::SwarmEvent;

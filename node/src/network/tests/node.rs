@@ -14,7 +14,7 @@ use crate::network::{
     Command, Event, MessageToken, NetworkConfig, NetworkError, NetworkHandle, TrafficByPeer, Verdict, start,
 };
 
-/// Nothing on loopback takes this long unless it never comes.
+/// Timeout for expected events, far above any delay on loopback.
 pub(super) const DEADLINE: Duration = Duration::from_secs(20);
 
 pub(super) const TCP: &str = "/ip4/127.0.0.1/tcp/0";
@@ -29,18 +29,18 @@ pub(super) fn heavy_load() -> std::sync::MutexGuard<'static, ()> {
     TURN.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
-/// What a test received as gossip.
+/// A received gossip message.
 pub(super) struct Heard {
     pub(super) from: AuthorKey,
     pub(super) token: MessageToken,
     pub(super) payload: Vec<u8>,
 }
 
-/// A network, its events, and what has been seen of them.
+/// A network instance and its received events.
 pub(super) struct Node {
     pub(super) handle: NetworkHandle,
     events: Receiver<Event>,
-    /// Received while something else was waited for.
+    /// Events received while waiting for a different one.
     passed: VecDeque<Event>,
     pub(super) address: String,
     pub(super) traffic: TrafficByPeer,
@@ -53,12 +53,12 @@ pub(super) fn config(seed: u8, listen: &[&str]) -> NetworkConfig {
 }
 
 impl Node {
-    /// A node whose driver takes everything.
+    /// Starts a node whose event queue is effectively unlimited.
     pub(super) fn new(seed: u8, listen: &str) -> Self {
         Self::with(&config(seed, &[listen]), 100_000).expect("the network starts")
     }
 
-    /// A node whose driver has room for so many events.
+    /// Starts a node whose event queue has the given capacity.
     pub(super) fn with(config: &NetworkConfig, room: usize) -> Result<Self, NetworkError> {
         let (sender, events) = sync_channel(room);
         let deliver = move |event| {
@@ -88,7 +88,7 @@ impl Node {
         self.handle.send(command).expect("the network takes the command");
     }
 
-    /// The first event, among those not yet taken, that `pick` takes.
+    /// Waits for and consumes the first event that `pick` matches.
     pub(super) fn wait<T>(&mut self, what: &str, mut pick: impl FnMut(&Event) -> Option<T>) -> T {
         let picked =
             self.passed.iter().enumerate().find_map(|(n, event)| pick(event).map(|picked| (n, picked)));
@@ -112,7 +112,7 @@ impl Node {
         }
     }
 
-    /// Whether an event that `pick` takes has arrived and was not taken.
+    /// Returns true if an unconsumed event matches `pick`.
     pub(super) fn has(&mut self, pick: impl FnMut(&Event) -> bool) -> bool {
         self.passed.extend(self.events.try_iter());
         self.passed.iter().any(pick)
@@ -141,7 +141,7 @@ impl Node {
         self.wait("gossip", gossip)
     }
 
-    /// Gossip, if any has arrived.
+    /// Consumes a gossip message, if one has arrived.
     pub(super) fn heard(&mut self) -> Option<Heard> {
         self.passed.extend(self.events.try_iter());
         let place = self.passed.iter().position(|event| gossip(event).is_some())?;
@@ -177,7 +177,7 @@ pub(super) fn connect(a: &mut Node, b: &mut Node) {
     b.wait_up(a.key());
 }
 
-/// Lets both follow `topic` and know it of each other.
+/// Subscribes both nodes to `topic` and waits until each sees the other's subscription.
 pub(super) fn follow(a: &mut Node, b: &mut Node, topic: Topic) {
     a.send(Command::Subscribe { topic });
     b.send(Command::Subscribe { topic });

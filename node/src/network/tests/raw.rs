@@ -1,5 +1,5 @@
-//! A peer that speaks libp2p and sends any bytes as an exchange frame. Knows nothing of the node's code,
-//! so that tests of whole processes use it as well.
+//! A libp2p peer that sends arbitrary bytes as a sync frame. It does not depend on the node's code, so process-level
+//! tests can use it too.
 
 #![allow(dead_code, reason = "each test uses the part it needs")]
 
@@ -11,10 +11,10 @@ use libp2p::request_response::{self, Codec, ProtocolSupport};
 use libp2p::swarm::{NetworkBehaviour, SwarmEvent};
 use libp2p::{Multiaddr, StreamProtocol, Swarm, SwarmBuilder, identify, noise, tcp, yamux};
 
-/// The protocol of exchange streams.
+/// The protocol name of sync streams.
 const EXCHANGE: StreamProtocol = StreamProtocol::new("/starling/exchange/0");
 
-/// Sends whatever bytes it is given, and reads nothing.
+/// A codec that sends raw bytes and ignores request bodies.
 #[derive(Clone, Default)]
 pub struct RawCodec;
 
@@ -60,7 +60,7 @@ pub struct Raw {
     pub identify: identify::Behaviour,
 }
 
-/// A peer that says it speaks `protocol`. To be made inside a runtime.
+/// Creates a peer that announces `protocol`. Must be called inside a runtime.
 pub fn raw(protocol: &'static str) -> Swarm<Raw> {
     SwarmBuilder::with_new_identity()
         .with_tokio()
@@ -78,7 +78,7 @@ pub fn raw(protocol: &'static str) -> Swarm<Raw> {
         .build()
 }
 
-/// Connects to a node, asks it with `frame`, whatever that is, and lives until it is dropped.
+/// Connects to a node, sends `frame` unchecked as a request, and runs until dropped.
 pub async fn ask(address: String, frame: Vec<u8>) {
     let mut swarm = raw("/starling/0");
     swarm.dial(address.parse::<Multiaddr>().expect("a multiaddr")).expect("dials");

@@ -8,8 +8,7 @@ use std::time::{Duration, Instant};
 use super::node::{Node, TCP, config};
 use crate::network::{Event, Patience};
 
-/// A TCP relay to `port` that can fall silent: its sockets stay open and nothing passes any more,
-/// which is what a host that lost its power looks like.
+/// A TCP proxy to `port` that can drop all traffic while keeping its sockets open, like a host that lost power.
 struct Relay {
     port: u16,
     silent: Arc<AtomicBool>,
@@ -64,7 +63,7 @@ fn a_host_that_vanishes_is_noticed_within_seconds_on_both_sides() {
 
 #[test]
 fn a_dead_connection_ends_long_before_its_timeout_when_the_peer_returns() {
-    // With one place the new connection is refused, and with two it shows a new instance.
+    // With one slot the new connection is refused. With two it reveals a new instance ID.
     for (seed, per_peer) in [(96, 1), (98, 2)] {
         let node = |seed| {
             let mut settings = config(seed, &[TCP]);
@@ -88,7 +87,7 @@ fn a_dead_connection_ends_long_before_its_timeout_when_the_peer_returns() {
 fn a_host_that_only_has_nothing_to_say_keeps_its_connection() {
     let (mut a, mut b) = (Node::new(92, TCP), Node::new(93, TCP));
     super::node::connect(&mut a, &mut b);
-    // Longer than any silence is borne, counted by the pings that were answered.
+    // Wait longer than the connection timeout, measured in ping responses.
     for _ in 0..4 {
         a.wait("answered ping", |event| {
             matches!(event, crate::network::Event::RoundTrip { .. }).then_some(())
@@ -119,7 +118,7 @@ fn a_second_process_with_one_key_is_told_of_by_its_peer_and_by_itself() {
         });
         doubled = peer.has(|event| matches!(event, Event::Doubled { peer, .. } if *peer == first.key()));
         turned_away = copy.has(|event| matches!(event, Event::TurnedAway { .. }));
-        // As a node that dials again does, only sooner.
+        // Redial as a node would, but sooner.
         thread::sleep(Duration::from_millis(100));
     }
     assert!(!first.has(|event| matches!(event, Event::TurnedAway { .. } | Event::PeerDown { .. })));
