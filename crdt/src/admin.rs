@@ -1,7 +1,7 @@
-//! Prepares the statements that remove members, and reports on their late changes.
+//! Planning of member removals, and reports on removed members' late changes.
 //!
-//! Everything here reads a snapshot of the store and writes nothing, so it can run beside the replica however large
-//! the space is. A [`Plan`] takes effect when its drafts are signed and submitted.
+//! This module only reads a snapshot of the store, so it can run alongside the replica on a space of any size. A
+//! [`Plan`] takes effect when its drafts are signed and submitted.
 
 mod frontier;
 
@@ -18,7 +18,7 @@ use crate::store::tables::{SpaceIndex, SpaceRecord};
 use crate::store::{StoreError, StoreRead};
 use crate::time::WallTime;
 
-/// Why there is no plan.
+/// An error from planning an administrative operation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum PlanError {
@@ -31,7 +31,7 @@ pub enum PlanError {
     /// Only an admin at least as near to the founders can remove this member or close its admin invite.
     #[error("{0:.12} is a more senior admin than the signing key")]
     Senior(AuthorKey),
-    /// Nobody could administer the space afterwards.
+    /// The space would have no admin left.
     #[error("this would remove the last admin of the space")]
     LastAdmin,
     /// There is no such statement or invite.
@@ -45,7 +45,7 @@ pub enum PlanError {
     Store(#[from] StoreError),
 }
 
-/// What to take back.
+/// The members to revoke and the invites to close.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Removal {
@@ -62,30 +62,30 @@ pub struct Removal {
 }
 
 impl Removal {
-    /// Whether a right on this prefix lies within the scope.
+    /// Returns true if a right on `prefix` is within the removal's scope.
     fn covers(&self, prefix: Option<&Prefix>) -> bool {
         let scope = Right { prefix: self.scope.clone(), ..Right::FOUNDER };
         scope.covers(Role::Admin, prefix)
     }
 }
 
-/// Unsigned statements and what they would do.
+/// Unsigned statements and a summary of their effect.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Plan {
-    /// In causal order, frontier parts first.
+    /// The unsigned statements in causal order, frontier parts first.
     pub drafts: Vec<Draft>,
     /// The keys that lose a right, and the retired keys that are revoked with them, sorted.
     pub removed: Vec<AuthorKey>,
-    /// The keys that gain a right, or get one back.
+    /// The keys that gain or regain a right.
     pub granted: Vec<AuthorKey>,
     /// The usable invites that stop working.
     pub closed: Vec<StatementId>,
     /// The reusable invites that a removed key joined by and that still work.
     pub left_open: Vec<StatementId>,
-    /// How many changes by the removed keys stay.
+    /// Number of accepted changes by the removed keys.
     pub changes: u64,
-    /// In how many documents.
+    /// Number of documents that contain those changes.
     pub documents: u64,
 }
 
@@ -156,7 +156,7 @@ impl<'a> Planner<'a> {
             revoked.extend((is_bootstrap_key && !removal.members.contains(&key)).then_some((key, None)));
         }
         invites.retain(|id| base.invite(*id).is_some_and(|state| !state.is_closed()));
-        // After revoking itself the issuer can say nothing more.
+        // The issuer's own revocation goes last, because any statement after it would be void.
         revoked.sort_by_key(|(key, _)| *key == self.issuer);
         let tips = base.citing(self.issuer, invites.iter().copied());
         let draft = |accepted| {
@@ -196,8 +196,8 @@ impl<'a> Planner<'a> {
         self.plan(&after, None, draft)
     }
 
-    /// The keys from which the members inherited their rights. Unless it is revoked too, such a key can still discard
-    /// accepted work with a rival succession or a fork.
+    /// Returns the retired keys from which the members inherited their rights. Unless it is also revoked, such a key
+    /// can still discard accepted work with a rival succession or a fork.
     fn retired_keys(&self, removal: &Removal) -> BTreeSet<AuthorKey> {
         // Revoking a predecessor of the issuer would void the rest of the plan.
         let own = self.charter.lineage(self.issuer);
@@ -211,7 +211,8 @@ impl<'a> Planner<'a> {
             charter.rights_of(key).iter().any(|right| removal.covers(right.prefix.as_ref()))
         };
         for &key in &removal.members {
-            // Revoking a removed key again can reject its statements, or bar one that fell with its witness.
+            // A removed key may be revoked again, to reject its statements or to bar a key whose join was struck along
+            // with its witness.
             if !has_right(&self.charter, key) && !self.charter.is_removed(key) {
                 return Err(PlanError::NothingToRevoke(key));
             }
@@ -257,7 +258,7 @@ impl<'a> Planner<'a> {
         !state.is_closed() && !state.is_used_up() && !state.is_expired(self.time)
     }
 
-    /// The invites within the scope that the members, or their earlier keys, joined by and whose secret still works.
+    /// Returns the invites in scope that the members or their earlier keys joined by, and whose secret still works.
     fn reusable_invites(&self, base: &Charter, removal: &Removal) -> Vec<StatementId> {
         let keys: BTreeSet<AuthorKey> =
             removal.members.iter().flat_map(|key| self.charter.lineage(*key)).collect();

@@ -1,11 +1,10 @@
-//! What a peer may use, and what misbehaviour costs it.
+//! Per-peer rate limits and penalty scores for protocol violations.
 //!
-//! Promises: what one peer asks for is bounded per second, so it cannot crowd out others; offences
-//! add up per author and fade with time; the answer to them grows from ignoring to disconnecting to
-//! blocking; a peer that is merely newer, or knows less than we do, is never scored. The number of
-//! peers and authors remembered is bounded.
+//! Each peer's requests are rate limited, so that it cannot starve others. Penalty points accumulate per author and
+//! decay over time. As the score rises, the response escalates from ignoring to disconnecting to blocking. A peer is
+//! never penalised for running a newer version or for being behind. The number of tracked peers and authors is bounded.
 //!
-//! Leaves out: charging of stored bytes to authors, which admission does.
+//! Admission, not this module, charges stored bytes to authors.
 
 mod offence;
 
@@ -20,69 +19,67 @@ use crate::id::AuthorKey;
 use crate::limits::PEERS_MEASURED_MAX;
 use crate::time::Moment;
 
-/// Requests a peer may make: as many as it takes to fetch [`BYTES_SERVED`] in answers of half a MiB, and some.
+/// Rate limit on a peer's requests: enough to fetch [`BYTES_SERVED`] in 512 KiB responses, plus a margin.
 pub const REQUESTS: Rate = Rate { per_second: 200, burst: 400 };
-/// Bytes served to a peer: a joining node may fetch a whole space at the speed of a gigabit link's
-/// half, without taking all of it.
+/// Rate limit on bytes served to a peer. A joining node can fetch a whole space at half the speed of a gigabit link.
 pub const BYTES_SERVED: Rate = Rate { per_second: 64 * 1024 * 1024, burst: 256 * 1024 * 1024 };
-/// Joins a peer may ask to be witnessed: each costs four signature checks and a durable commit.
+/// Rate limit on a peer's join requests. Each costs four signature checks and a durable commit.
 pub const JOINS: Rate = Rate { per_second: 1, burst: 10 };
 
-/// Documents of which a peer may ask whether they are held, a question about none counting as one. Apart from
-/// [`REQUESTS`], so that many confirmed writes and repair do not hold each other up: about as many as one node
-/// writes.
+/// Rate limit on the documents in a peer's confirmation requests, about one node's write rate. An empty request counts
+/// as one document. It is separate from [`REQUESTS`] so that confirmed writes and anti-entropy do not delay each other.
 pub const CONFIRMS: Rate = Rate { per_second: 5_000, burst: 10_000 };
-/// Bytes of documents whose history is read from the store only to tell a peer whether it holds a change. That costs
-/// much more than serving them, and an honest peer asks about what was just written, which is at hand.
+/// Rate limit on bytes of history loaded from the store only to answer a peer's confirmation requests. Loading costs
+/// much more than serving, and an honest peer asks about recent writes, which are in memory.
 pub const HISTORY_READ: Rate = Rate { per_second: 4 * 1024 * 1024, burst: 32 * 1024 * 1024 };
-/// Statements that who is no member may bring unasked: each costs a look at the charter. A new member brings its own
-/// join and what that rests on, which fits in the burst, whatever a charter holds.
+/// Rate limit on unsolicited statements from a non-member. Each costs a check against the charter. A new member's join
+/// and its causal past fit in the burst for any charter.
 pub const STATEMENTS: Rate = Rate { per_second: 50, burst: 8_192 };
 
-/// Gossip of a neighbour that does not open under its topic's key. Nobody passes such on, so beyond what chance damages it
-/// is the neighbour's own. What a newer version sealed does not count.
+/// Rate limit on a neighbour's gossip that fails to decrypt with the topic key. Nodes never forward such gossip, so
+/// apart from random corruption it originates at the neighbour. Payloads encrypted by a newer version do not count.
 pub const UNOPENED: Rate = Rate { per_second: 10, burst: 200 };
-/// Requests refused to a peer for being over its share, before more of them count as a flood. An honest node
-/// waits as long as it is told; only its comparisons, up to 64 at once, may ask again after a tenth of a second.
+/// Rate of throttled requests above which a peer is considered to be flooding. An honest node waits for the retry
+/// delay. Only its comparisons, up to 64 at a time, may retry after 100 ms.
 pub const REFUSALS: Rate = Rate { per_second: 1_000, burst: 4_000 };
 
-/// What a peer uses.
+/// A resource charged to a peer.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Usage {
     /// One request.
     Request,
-    /// Whether so many documents are held.
+    /// A confirmation request for this many documents.
     Confirm(u64),
-    /// One request that was refused, because its share is used up.
+    /// One request rejected by a rate limit.
     Refusal,
-    /// One gossip payload that does not open.
+    /// One gossip payload that fails to decrypt.
     Unopened,
-    /// This many bytes sent to it.
+    /// Bytes sent to the peer.
     BytesServed(u64),
-    /// This many bytes of history read to tell whether a change is held.
+    /// Bytes of history loaded to answer a confirmation request.
     HistoryRead(u64),
     /// One join to witness.
     Join,
-    /// This many statements brought by who is no member.
+    /// Number of statements sent by a non-member.
     Statements(u64),
 }
 
-/// The peer used up its share for now.
+/// The peer has exceeded a rate limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("rate limit exceeded: try again after {} ms", retry_after.as_millis())]
 pub struct OverBudget {
-    /// When there will be room again.
+    /// Time until the request fits within the limit.
     pub retry_after: Duration,
 }
 
-/// Standing of one peer and author.
+/// The penalty score and violation counts of a peer or author.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Standing {
-    /// Points of offences that have not faded, in thousandths.
+    /// Penalty points after decay, in thousandths.
     pub score: u64,
-    /// Offences ever seen, while remembered.
+    /// Total protocol violations since the peer was first tracked.
     pub offences: u64,
-    /// Times blocked, while remembered.
+    /// Total blocks since the peer was first tracked.
     pub blocks: u32,
 }
 
@@ -100,22 +97,22 @@ struct Account {
     touched: Moment,
 }
 
-/// Measures what peers use and what authors did wrong.
+/// Rate limiter and penalty tracker for peers and authors.
 #[derive(Debug, Default)]
 pub struct Budget {
     accounts: BTreeMap<AuthorKey, Account>,
 }
 
 impl Budget {
-    /// Nobody measured yet.
+    /// Creates an empty budget.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Charges `peer`.
+    /// Charges `usage` to `peer`.
     ///
     /// # Errors
-    /// [`OverBudget`] when its share is used up: nothing is charged, and nothing should be done.
+    /// [`OverBudget`] if the rate limit is exceeded. Nothing is charged, and the caller should skip the work.
     pub fn charge(&mut self, now: Moment, peer: AuthorKey, usage: Usage) -> Result<(), OverBudget> {
         let account = self.account(now, peer);
         let taken = match usage {
@@ -131,34 +128,34 @@ impl Budget {
         taken.map_err(|retry_after| OverBudget { retry_after })
     }
 
-    /// Notes what `author` did wrong, and says what to do about it.
+    /// Records a protocol violation by `author` and returns the action to take.
     pub fn offend(&mut self, now: Moment, author: AuthorKey, offence: Offence) -> OffenceAction {
         self.account(now, author).record.add(now, offence)
     }
 
-    /// Standing of `author`, if remembered.
+    /// Returns the penalty score and counts of `author`, if it is tracked.
     pub fn standing(&self, now: Moment, author: AuthorKey) -> Option<Standing> {
         self.accounts.get(&author).map(|account| account.record.standing(now))
     }
 
-    /// Everyone with offences remembered, ordered by key.
+    /// Returns the tracked keys with at least one protocol violation, in key order.
     pub fn offenders(&self, now: Moment) -> impl Iterator<Item = (AuthorKey, Standing)> + '_ {
         let standings = self.accounts.iter().map(move |(a, account)| (*a, account.record.standing(now)));
         standings.filter(|(_, standing)| standing.offences > 0)
     }
 
-    /// Number of peers and authors remembered.
+    /// Number of tracked peers and authors.
     pub fn len(&self) -> usize {
         self.accounts.len()
     }
 
-    /// Whether nobody is remembered.
+    /// Returns true if no peer or author is tracked.
     pub fn is_empty(&self) -> bool {
         self.accounts.is_empty()
     }
 
-    /// Finds or opens an account. At the bound the one with the lowest score, then the longest
-    /// untouched is forgotten: an offender stays remembered longer than a stranger.
+    /// Finds or creates an account. At capacity, evicts the account with the lowest score, then the least recently
+    /// used, so that offenders are tracked longest.
     fn account(&mut self, now: Moment, peer: AuthorKey) -> &mut Account {
         if self.accounts.len() >= PEERS_MEASURED_MAX && !self.accounts.contains_key(&peer) {
             let notable = |account: &Account| (account.record.standing(now).score, account.touched);

@@ -1,17 +1,17 @@
-//! The charter of a space: who may do what, as a pure function of signed statements.
+//! The charter of a space: access rights as a pure function of signed statements.
 //!
-//! A space begins with a [`Genesis`], whose hash is its [`SpaceId`] and whose founders are its first
-//! admins. Everything after is a [`Statement`], signed by its issuer and citing the statement tips
-//! the issuer knew: a DAG. Whether a statement takes effect follows from its own closure alone
-//! (what it cites, what that cites, and so on to the genesis), so equal sets of statements give
-//! equal verdicts, whatever the order of arrival.
+//! A space begins with a [`Genesis`], whose hash is its [`SpaceId`] and whose founders are its first admins. Every
+//! later record is a [`Statement`], signed by its issuer and citing the tips that the issuer knew, so the statements
+//! form a DAG. A statement is authorised by its closure alone (everything it cites, transitively). Equal sets of
+//! statements therefore give equal results in any arrival order.
 //!
-//! Promises: no clock decides (expiry of an invite is checked once, by the witness of a join); a
-//! [`VerifiedStatement`] exists only with checked signatures; statements without effect are never
-//! counted in fingerprints and never passed on; everything is bounded.
+//! No rule depends on a clock; only the witness of a join checks the invite's expiry, once. A [`VerifiedStatement`]
+//! always has valid signatures. Void statements are excluded from fingerprints and never forwarded. All collections are
+//! bounded.
 //!
-//! A statement in effect is authorised for good. Whether it also stands depends on the removals beside it, by the rules
-//! in `docs/charter-rules.md`. A kind this version does not know is refused by name, and what cites it waits.
+//! A statement in effect is authorised permanently, but a concurrent removal can strike it, by the rules in
+//! `docs/charter-rules.md`. A statement of an unknown kind is rejected with a distinct error, and statements that cite
+//! it wait.
 
 mod amendment;
 mod authority;
@@ -57,55 +57,55 @@ use crate::identity::{BadSignature, Identity};
 use crate::limits::{STATEMENT_TIPS_TOLD_MAX, TIPS_MAX};
 use crate::time::WallTime;
 
-/// What became of a statement that was inserted.
+/// The outcome of inserting a statement.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Inserted {
-    /// It was judged, and with it the waiting statements it released. It is itself the first of one
+    /// The statement was evaluated, along with the waiting statements that it unblocked. It is the first entry in one
     /// of the two lists.
     New {
         /// Statements that took effect, in causal order.
         effective: Vec<StatementId>,
-        /// Statements without effect, with the reason.
+        /// Void statements, with the reason.
         void: Vec<(StatementId, VoidReason)>,
     },
-    /// It was held already.
+    /// The statement was already known.
     Known,
-    /// It cites statements that are not here yet, and waits for them.
+    /// The statement is waiting for statements that it cites.
     Waiting {
-        /// Those of them that have not been judged here.
+        /// The cited statements that this node has not evaluated.
         missing: Vec<StatementId>,
     },
 }
 
-/// Why a statement was not taken in at all.
+/// An error that prevents a statement from being inserted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum InsertError {
-    /// It belongs to another space.
+    /// The statement belongs to another space.
     #[error("the statement belongs to space {0}")]
     ForeignSpace(SpaceId),
-    /// This node's bound on statements is reached. The charter stays as it is.
+    /// This node's limit on statements is reached. The charter is unchanged.
     #[error("the membership log is full ({0} statements)")]
     Full(usize),
 }
 
-/// Why a statement cannot be made.
+/// An error from issuing a statement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum IssueError {
-    /// It would have no effect.
+    /// The statement would be void.
     #[error("the statement would have no effect: {0}")]
     Void(#[from] VoidReason),
-    /// The signatures inside a join do not match.
+    /// A signature inside a join is invalid.
     #[error(transparent)]
     Signature(#[from] BadSignature),
 }
 
-/// An incarnation cites statements this charter cannot judge by.
+/// An incarnation cites statements that are missing or void.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{} cited statements are missing here, and {} have no effect", missing.len(), void.len())]
 pub struct MissingTips {
-    /// What to ask others for.
+    /// Statements to fetch from peers.
     pub missing: Vec<StatementId>,
-    /// Cited although without effect: asking for them does not help, no honest node cites them.
+    /// Cited statements that are void. Fetching does not help, and no honest node cites them.
     pub void: Vec<StatementId>,
 }
 
@@ -118,7 +118,7 @@ pub struct Charter {
     authority: Authority,
     /// For each revocation and succession, the parts of its frontier, last first.
     frontiers: BTreeMap<usize, Vec<usize>>,
-    /// Statements of each issuer beyond the ordinary bounds.
+    /// Number of statements that each issuer has added beyond the ordinary bounds.
     reserve_used: BTreeMap<AuthorKey, usize>,
     needed: capacity::Needed,
     invites: BTreeMap<StatementId, InviteState>,
@@ -128,7 +128,7 @@ pub struct Charter {
 }
 
 impl Charter {
-    /// The charter that holds nothing but its genesis.
+    /// Creates a charter with no statements.
     pub fn new(genesis: Genesis) -> Self {
         let space = genesis.space_id();
         Self {
@@ -156,16 +156,16 @@ impl Charter {
         self.space
     }
 
-    /// Takes a statement in. Idempotent; any order of arrival ends in the same charter.
+    /// Inserts a statement. Insertion is idempotent, and every arrival order gives the same charter.
     ///
     /// # Errors
-    /// [`InsertError`] when it belongs elsewhere or the charter is full; nothing has changed then.
+    /// [`InsertError`] if the statement belongs to another space or the charter is full. The charter is unchanged.
     pub fn insert(&mut self, statement: VerifiedStatement) -> Result<Inserted, InsertError> {
         if statement.space != self.space {
             return Err(InsertError::ForeignSpace(statement.space));
         }
         let id = statement.id();
-        // Also for a removal that already waits: its issuer may have become an admin here since.
+        // Do this even if the removal is already waiting: its issuer may have become an admin since it arrived.
         self.reserve_past(&statement);
         if self.graph.holds(id) {
             return Ok(Inserted::Known);
@@ -178,7 +178,7 @@ impl Charter {
         self.room_for(&statement)?;
         let (mut effective, mut void) = (Vec::new(), Vec::new());
         let mut ready = vec![statement];
-        // Each round judges one statement and takes it from what waits, so it ends.
+        // Terminates because each iteration consumes one statement, and a waiting statement is released only once.
         while let Some(statement) = ready.pop() {
             let id = statement.id();
             if self.room_for(&statement).is_err() {
@@ -199,10 +199,10 @@ impl Charter {
         Ok(Inserted::New { effective, void })
     }
 
-    /// Signs `body` as `issuer`, citing what this charter knows. The statement is not inserted.
+    /// Signs `body` as `issuer`, citing the current tips. The statement is not inserted.
     ///
     /// # Errors
-    /// [`IssueError`] when the statement would have no effect, or a join's signatures are wrong.
+    /// [`IssueError`] if the statement would be void, or a join's signatures are invalid.
     pub fn issue(
         &self,
         issuer: &Identity,
@@ -215,10 +215,10 @@ impl Charter {
         Ok(statement)
     }
 
-    /// Prepares `body` for an issuer whose key is elsewhere, citing what this charter knows.
+    /// Prepares `body` for signing by a key held elsewhere, citing the current tips.
     ///
     /// # Errors
-    /// [`VoidReason`] if the statement would have no effect.
+    /// [`VoidReason`] if the statement would be void.
     pub fn draft(&self, issuer: AuthorKey, time: WallTime, body: StatementBody) -> Result<Draft, VoidReason> {
         let mut drafts = Drafts::new(self.space, issuer, self.citing(issuer, body.invite()), time);
         drafts.push(body);
@@ -242,56 +242,56 @@ impl Charter {
         Ok(trial)
     }
 
-    /// The statements in effect that no other in effect cites, sorted: what a new incarnation or
-    /// statement cites. At most [`TIPS_MAX`]; of more, those that took effect here first.
+    /// Returns the sorted tips, which a new incarnation or statement cites. A tip is a statement in effect that no
+    /// other statement in effect cites. Of more than [`TIPS_MAX`], returns those that took effect first on this node.
     pub fn tips(&self) -> Vec<StatementId> {
         self.graph.tips(TIPS_MAX)
     }
 
-    /// As [`Self::tips`], and certain to carry the rights of `author` even when there are more tips
-    /// than may be cited. It then prefers the newest tips of each issuer.
+    /// Like [`Self::tips`], but the result always includes the rights of `author`. If there are too many tips to cite,
+    /// it prefers each issuer's newest.
     pub fn tips_for(&self, author: AuthorKey) -> Vec<StatementId> {
         self.citing(author, None)
     }
 
-    /// What `author` may do by all statements known, without rights that others imply.
+    /// Returns the current rights of `author`, omitting those that other rights imply.
     pub fn rights_of(&self, author: AuthorKey) -> Vec<Right> {
         self.rights_by(self.authority.live(author))
     }
 
-    /// What `author` may do by the closure of `tips`: what an incarnation that cites them may rest
-    /// on.
+    /// Returns the rights of `author` in the closure of `tips`, which apply to an incarnation that cites them.
     ///
     /// # Errors
-    /// [`MissingTips`] when some tips are not here, or are here without effect.
+    /// [`MissingTips`] if any tip is missing or void.
     pub fn rights_at(&self, author: AuthorKey, tips: &[StatementId]) -> Result<Vec<Right>, MissingTips> {
         let cited = self.cited(tips)?;
         Ok(self.rights_by(&self.authority.live_within(self.authority.given(author), &cited)))
     }
 
-    /// Whether `author` may read `document`.
+    /// Returns true if `author` may read `document`.
     pub fn may_read(&self, author: AuthorKey, document: &DocumentName) -> bool {
         self.may(author, Role::Reader, document)
     }
 
-    /// Whether `author` may write `document`.
+    /// Returns true if `author` may write `document`.
     pub fn may_write(&self, author: AuthorKey, document: &DocumentName) -> bool {
         self.may(author, Role::Writer, document)
     }
 
-    /// Whether `author` administers the whole space.
+    /// Returns true if `author` is an admin of the whole space.
     pub fn is_admin(&self, author: AuthorKey) -> bool {
         covers(&self.rights_of(author), Role::Admin, None)
     }
 
-    /// Whether `author` has any right. A removed key has none.
+    /// Returns true if `author` has any right. A removed key has none.
     pub fn is_member(&self, author: AuthorKey) -> bool {
         !self.authority.live(author).is_empty()
     }
 
-    /// Order-independent sum over the statements in effect: equal sets give equal fingerprints. For
-    /// comparing with a peer, not a proof: it is 64 bits, and a sum rather than an exclusive or
-    /// because subsets that vanish under the latter are found by plain linear algebra.
+    /// Returns an order-independent sum over the statements in effect, for comparison with a peer.
+    ///
+    /// It has only 64 bits, so a match is not a proof. It uses addition because subsets that cancel under XOR can be
+    /// found by linear algebra.
     pub fn fingerprint(&self) -> [u8; 8] {
         self.fingerprint.to_be_bytes()
     }
@@ -301,17 +301,17 @@ impl Charter {
         self.graph.len()
     }
 
-    /// Whether there is nothing but the genesis.
+    /// Returns true if no statement is in effect.
     pub fn is_empty(&self) -> bool {
         self.graph.len() == 0
     }
 
-    /// The statements in effect, sorted.
+    /// IDs of the statements in effect, sorted.
     pub fn ids(&self) -> impl Iterator<Item = StatementId> + '_ {
         self.graph.ids()
     }
 
-    /// A statement in effect.
+    /// Looks up a statement in effect.
     pub fn statement(&self, id: StatementId) -> Option<&VerifiedStatement> {
         self.graph.position(id).map(|position| self.graph.statement(position))
     }
@@ -321,7 +321,7 @@ impl Charter {
         self.graph.statements()
     }
 
-    /// The same in a causal order that all nodes share.
+    /// The statements in effect, in a causal order that is the same on every node.
     #[must_use]
     pub fn log(&self) -> Vec<&VerifiedStatement> {
         let mut positions = Vec::from_iter(0..self.len());
@@ -329,14 +329,14 @@ impl Charter {
         positions.into_iter().map(|position| self.graph.statement(position)).collect()
     }
 
-    /// Tips to tell a peer, sorted, at most [`STATEMENT_TIPS_TOLD_MAX`]: whoever holds all of them holds
-    /// this charter.
+    /// Returns the tips to advertise to a peer, sorted, at most [`STATEMENT_TIPS_TOLD_MAX`]. A peer that has all of
+    /// them has this charter.
     pub fn told_tips(&self) -> Vec<StatementId> {
         self.graph.tips(STATEMENT_TIPS_TOLD_MAX)
     }
 
-    /// The statements in effect that neither are among `tips` nor cited by them, in causal order: what to
-    /// send a peer that holds those. Tips that are not in effect here are passed over.
+    /// Returns the statements that a peer with `tips` lacks: those in effect outside the closure of `tips`, in causal
+    /// order. Tips that are not in effect here are ignored.
     pub fn beyond(&self, tips: &[StatementId]) -> impl Iterator<Item = &VerifiedStatement> {
         let known: Vec<usize> = tips.iter().filter_map(|tip| self.graph.position(*tip)).collect();
         let held = self.graph.closure(&known);
@@ -344,22 +344,22 @@ impl Charter {
         statements.filter(move |(position, _)| !held.contains(*position)).map(|(_, statement)| statement)
     }
 
-    /// Statements known to be without effect, the longest known first, with the reason.
+    /// The known void statements with their reasons, oldest first.
     pub fn void(&self) -> impl Iterator<Item = (StatementId, VoidReason)> + '_ {
         self.graph.void()
     }
 
-    /// What waiting statements wait for.
+    /// The missing statements that waiting statements cite.
     pub fn wanted(&self) -> BTreeSet<StatementId> {
         self.graph.wanted()
     }
 
-    /// Everyone who has a right, ordered by key.
+    /// All members, ordered by key.
     pub fn members(&self) -> impl Iterator<Item = Member> + '_ {
         self.authority.keys().filter_map(|key| self.member(key))
     }
 
-    /// One member.
+    /// Looks up a member.
     pub fn member(&self, key: AuthorKey) -> Option<Member> {
         members::member(self, key, self.authority.live(key))
     }
@@ -369,13 +369,13 @@ impl Charter {
         self.invites.values()
     }
 
-    /// One invite.
+    /// Looks up an invite.
     pub fn invite(&self, invite: StatementId) -> Option<&InviteState> {
         self.invites.get(&invite)
     }
 
-    /// What to cite so that the rights of `author` and the invite spoken of are in the closure. One statement for each
-    /// right will do: any member can have somebody's join take effect again and again.
+    /// Returns tips whose closure includes the rights of `author` and the given invites. Only one statement per right
+    /// is required, because any member can witness the same join repeatedly.
     pub(crate) fn citing(
         &self,
         author: AuthorKey,

@@ -1,14 +1,14 @@
-//! Whom to dial, whom to keep, whom to let go, and when to try again.
+//! The connection policy: which peers to dial or disconnect, and when to retry.
 //!
-//! Promises: a partition of any length heals by itself, since seeds, known peers and members are
-//! dialled for ever, each at least once a minute while this node has too few connections, and one
-//! bridge at a time to whoever is away while it has enough; a heal causes no storm, since dials at
-//! once are few and jittered; blocked peers are never dialled and are disconnected; nothing grows
-//! past its bound. A stranded node redials within seconds. A connection between members is closed only if both have
-//! plenty of others.
+//! Seeds, known peers and members are redialled indefinitely, so a partition of any length heals by itself. With too
+//! few connections, the node dials each at least once a minute. With enough, it dials only away members, one at a time,
+//! to bridge a possible partition. A stranded node (one that has lost all or most of its peers) redials within seconds.
+//! Concurrent dials are few and jittered, so a heal causes no storm.
 //!
-//! Leaves out: what an address means, sockets, and the bound on all connections, which the shell
-//! enforces.
+//! Blocked peers are disconnected and never dialled. A connection between members is pruned only if both have plenty of
+//! others. All state is bounded.
+//!
+//! The shell interprets addresses, owns the sockets and enforces the limit on total connections.
 
 mod block;
 mod known;
@@ -35,72 +35,70 @@ use crate::id::AuthorKey;
 use crate::limits::{DEGREE_TARGET, SEEDS_MAX};
 use crate::time::{Moment, Now};
 
-/// With connections enough, how long after one dial to somebody away the next may follow.
+/// Minimum interval between dials to away members while the node has enough connections.
 pub const BRIDGE_SPACING: Duration = Duration::from_secs(20);
-/// A dial that nobody reported on for this long is taken as failed.
+/// Time after which a dial with no reported result counts as failed.
 pub const DIAL_TIMEOUT: Duration = Duration::from_secs(30);
-/// A connection younger than this is not closed for being one too many: a node that joins needs it
-/// to learn of others.
+/// Minimum age of a connection before it can be pruned. A joining node needs the time to discover other peers.
 pub const PRUNE_AGE_MIN: Duration = Duration::from_secs(60);
-/// Least time between two rounds of closing connections, and most closed in one round: the closed
-/// ones dial elsewhere, and should not do so all at once.
+/// Minimum interval between pruning rounds, so that the pruned peers do not all dial elsewhere at once.
 pub const PRUNE_SPACING: Duration = Duration::from_secs(10);
 /// Most connections closed in one round.
 pub const PRUNES_MAX: usize = 4;
-/// A member that dials again within this time after it was closed for being one too many has hardly anybody
-/// else. Dials that time out, or the wait for a bridge, may hold it up for a minute.
+/// A pruned member that redials within this time is assumed to have few other peers. Dial timeouts or the bridge
+/// interval can delay its redial by a minute.
 pub const PRUNE_RETURN_MAX: Duration = Duration::from_secs(120);
-/// For how long such a member is not closed again. Too short, and it comes and goes; too long, and it keeps a
-/// place although it may have found others.
+/// Time for which a member that redialled after pruning is exempt from pruning. Too short, and its connection flaps;
+/// too long, and it occupies a slot after it has found other peers.
 pub const SPARED_TIME: Duration = Duration::from_secs(24 * 60 * 60);
-/// A connection that broke before this age counts as a failed dial; an older one ends the count.
+/// A connection that breaks before this age counts as a failed dial. An older one resets the failure count.
 pub const STABLE_AGE: Duration = Duration::from_secs(10);
-/// After contact returns, the back-off of everyone else starts over within this time.
+/// After connectivity returns, the backoff of all other peers is reset at random times within this window.
 pub const RECOVERY_SPREAD: Duration = Duration::from_secs(5);
 
-/// What a dial aims at: reported back with its result.
+/// The target of a dial, which is reported back with its result.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum DialTarget {
-    /// This peer: whoever else answers is refused.
+    /// A specific peer. Any other peer at its address is refused.
     Peer(AuthorKey),
-    /// Whoever answers at a seed's address.
+    /// Any peer at a seed's address.
     Seed(Address),
 }
 
-/// Which side opened a connection.
+/// The side that opened a connection.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Direction {
-    /// The other side.
+    /// The remote peer opened it.
     Inbound,
-    /// This node, by this dial.
+    /// This node opened it by dialling this target.
     Outbound(DialTarget),
 }
 
-/// What the shell is asked to do.
+/// An action for the shell to perform.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ConnectAction {
     /// Dial these addresses, in this order of preference, and report the result for `target`.
     Dial {
-        /// What to report back.
+        /// The target to report with the result.
         target: DialTarget,
-        /// The peer that must answer; for a seed anyone may.
+        /// The expected peer, or `None` for a seed.
         peer: Option<AuthorKey>,
-        /// At most 16.
+        /// At most 16 addresses.
         addresses: Vec<Address>,
     },
     /// Close every connection with this peer.
     Disconnect {
-        /// Whom.
+        /// The peer to disconnect.
         peer: AuthorKey,
-        /// Why.
+        /// The reason for disconnecting.
         reason: DisconnectReason,
     },
 }
 
-/// Why a peer is disconnected.
+/// The reason for disconnecting a peer.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum DisconnectReason {
-    /// It is blocked.
+    /// The peer is blocked.
     Blocked,
     /// There are more connections than needed.
     TooMany,
@@ -116,14 +114,14 @@ impl DisconnectReason {
     }
 }
 
-/// No more seeds can be kept.
+/// The limit on seed addresses is reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("too many seed addresses (the limit is {SEEDS_MAX})")]
 pub struct TooManySeeds;
 
 #[derive(Debug, Clone, Default)]
 struct Seed {
-    /// Who answered there last.
+    /// The peer last reached at this address.
     peer: Option<AuthorKey>,
     retry: Retry,
 }
@@ -132,39 +130,39 @@ struct Seed {
 struct Connection {
     since: Moment,
     outbound: bool,
-    /// Whether it leads to a wanted peer.
+    /// True if the peer is wanted.
     wanted: bool,
-    /// Whether it was opened through a relay. It then does not count towards the degree.
+    /// True if opened through a relay. Relayed connections do not count towards the degree.
     relayed: bool,
-    /// Whether the peer has said that it is well connected.
+    /// True if the peer has reported that it is well connected.
     dispensable: bool,
 }
 
-/// Decides about the connections of one node, for all its spaces.
+/// The connection policy of one node, shared by all its spaces.
 #[derive(Debug)]
 pub struct ConnectPolicy {
     own: AuthorKey,
     seeds: BTreeMap<Address, Seed>,
     known: KnownPeers,
     connected: BTreeMap<AuthorKey, Connection>,
-    /// Dials under way, and when they are given up.
+    /// Dials in flight and their deadlines.
     dialling: BTreeMap<DialTarget, Moment>,
     blocked: BTreeMap<AuthorKey, Option<Moment>>,
-    /// Peers asked to be disconnected and not yet reported down.
+    /// Peers whose disconnection was requested but not yet reported.
     closing: BTreeSet<AuthorKey>,
     /// Members of this node's spaces, other than itself.
     wanted: WantedPeers,
     bridge_next: Moment,
     prune_next: Moment,
     redial_next: Moment,
-    /// When the last connection that this node had opened was lost.
+    /// Time at which an outbound connection was last lost.
     last_loss: Option<Moment>,
     well_connected: bool,
     wakeup: Option<Moment>,
 }
 
 impl ConnectPolicy {
-    /// No seeds, nobody known.
+    /// Creates a policy with no seeds or known peers.
     pub fn new(own: AuthorKey) -> Self {
         Self {
             own,
@@ -184,8 +182,8 @@ impl ConnectPolicy {
         }
     }
 
-    /// Adds an address the operator gave or a ticket held; it is dialled at once and retried for
-    /// ever. Given again, its back-off starts over.
+    /// Adds a seed address from the operator or a ticket. It is dialled immediately and retried indefinitely. Adding it
+    /// again resets its backoff.
     ///
     /// # Errors
     /// [`TooManySeeds`] past [`SEEDS_MAX`].
@@ -196,14 +194,14 @@ impl ConnectPolicy {
         let seed = self.seeds.entry(address).or_default();
         seed.retry.start_over(now);
         if seed.peer == Some(self.own) {
-            // The address may belong to somebody else by now.
+            // The address may since have moved to another node.
             seed.peer = None;
         }
         self.wake(now);
         Ok(())
     }
 
-    /// Forgets a seed; returns whether there was one. A connection that stands stays, and a member is still dialled.
+    /// Removes a seed and returns true if it existed. An open connection stays open, and a member is still dialled.
     pub fn remove_seed(&mut self, address: &Address) -> bool {
         let Some(seed) = self.seeds.remove(address) else { return false };
         if let Some(stranger) = seed.peer.filter(|peer| !self.wanted.contains(*peer)) {
@@ -212,12 +210,12 @@ impl ConnectPolicy {
         true
     }
 
-    /// The seeds, with who answered there last.
+    /// The seeds, each with the peer last reached there.
     pub fn seeds(&self) -> impl Iterator<Item = (&Address, Option<AuthorKey>)> {
         self.seeds.iter().map(|(address, seed)| (address, seed.peer))
     }
 
-    /// Learns where a peer may be dialled. What is new gives hope, and its back-off starts over.
+    /// Records addresses of a peer. A new address resets its backoff.
     pub fn on_addresses(
         &mut self,
         now: Moment,
@@ -236,7 +234,7 @@ impl ConnectPolicy {
         }
     }
 
-    /// Another peer than the expected one answered at one of these addresses.
+    /// Records that a dial to one of `addresses` reached `peer` instead of the expected peer.
     pub(crate) fn on_found(
         &mut self,
         now: Moment,
@@ -244,7 +242,7 @@ impl ConnectPolicy {
         peer: AuthorKey,
         addresses: &[Address],
     ) {
-        // It was one of its own, if this node knows any of them.
+        // If some of the addresses are known to belong to `peer`, the dial used one of those.
         let own =
             Vec::from_iter(addresses.iter().filter(|address| self.known.has_address(peer, address)).cloned());
         let is_replaced = |former: &AuthorKey| {
@@ -267,11 +265,11 @@ impl ConnectPolicy {
         );
     }
 
-    /// A connection stands; for each peer the first one counts.
+    /// Records a new connection. Only the first connection to each peer is tracked.
     pub fn on_peer_up(&mut self, now: Now, rng: &mut ChaCha8Rng, peer: AuthorKey, direction: &Direction) {
         let moment = now.monotonic;
         match direction {
-            // Somebody else is there by now, perhaps this node itself.
+            // The address belongs to another node, possibly this one.
             Direction::Outbound(target @ DialTarget::Peer(aimed)) if *aimed != peer => {
                 self.on_dial_failed(moment, rng, target);
             }
@@ -303,7 +301,7 @@ impl ConnectPolicy {
             self.known.on_inbound(moment, peer);
         }
         if alone && failures > 0 {
-            // Contact returns after an absence: others are likely back too.
+            // Connectivity has returned after an outage, so other peers are probably reachable too.
             self.known.hope(moment, rng, RECOVERY_SPREAD);
             for seed in self.seeds.values_mut() {
                 seed.retry.hope(moment, rng, RECOVERY_SPREAD);
@@ -311,8 +309,8 @@ impl ConnectPolicy {
         }
     }
 
-    /// Notes who answered at a seed's address. Where it is this node itself, somebody else may be there one
-    /// day, above all behind a name.
+    /// Records the peer reached at a seed's address. If it is this node, the seed is still retried later, because an
+    /// address, especially a DNS name, can move.
     fn seed_reached(&mut self, now: Moment, target: &DialTarget, peer: AuthorKey) {
         if let DialTarget::Seed(address) = target
             && let Some(seed) = self.seeds.get_mut(address)
@@ -324,7 +322,7 @@ impl ConnectPolicy {
         }
     }
 
-    /// The last connection with a peer ended.
+    /// Records that the last connection to a peer has closed.
     pub fn on_peer_down(&mut self, now: Moment, rng: &mut ChaCha8Rng, peer: AuthorKey) {
         let pruned = self.closing.remove(&peer);
         let Some(connection) = self.connected.remove(&peer) else {
@@ -346,14 +344,14 @@ impl ConnectPolicy {
         self.wake(now);
     }
 
-    /// The connection with a peer was opened through a relay.
+    /// Marks the connection to a peer as relayed.
     pub(crate) fn on_relayed(&mut self, peer: AuthorKey) {
         if let Some(connection) = self.connected.get_mut(&peer) {
             connection.relayed = true;
         }
     }
 
-    /// A peer reports its own [`Self::is_well_connected`]. Until a member does, its connection is never pruned.
+    /// Records a peer's own [`Self::is_well_connected`] value. A member is never pruned until it reports true.
     pub fn on_connectivity(&mut self, now: Moment, peer: AuthorKey, well_connected: bool) {
         if let Some(connection) = self.connected.get_mut(&peer) {
             connection.dispensable = well_connected;
@@ -361,12 +359,13 @@ impl ConnectPolicy {
         }
     }
 
-    /// Whether this node can lose any one connection: it has reached its target degree and still has half of it.
+    /// Returns true if this node can spare any one connection: it has reached its target degree and still has at least
+    /// half of it.
     pub fn is_well_connected(&self) -> bool {
         self.well_connected
     }
 
-    /// Direct connections with members.
+    /// Number of direct connections to members.
     fn degree(&self) -> usize {
         self.connected.values().filter(|connection| connection.wanted && !connection.relayed).count()
     }
@@ -376,7 +375,7 @@ impl ConnectPolicy {
         [self.known.relayed(peer), &self.known.addresses(peer)].concat()
     }
 
-    /// A dial did not lead to a connection.
+    /// Records a failed dial.
     pub fn on_dial_failed(&mut self, now: Moment, rng: &mut ChaCha8Rng, target: &DialTarget) {
         if self.dialling.remove(target).is_none() {
             return;
@@ -396,8 +395,8 @@ impl ConnectPolicy {
         self.wake(now);
     }
 
-    /// A member of one of this node's spaces is to be connected with as far as the degree allows; `away`
-    /// as far as presence knows: then a connection with it may bridge a partition.
+    /// Marks a member of one of this node's spaces as wanted, to be dialled while the node is below its target degree.
+    /// `away` is its membership state: a connection to an away member may bridge a partition.
     pub fn want(&mut self, now: Moment, peer: AuthorKey, away: bool) {
         if peer == self.own {
             return;
@@ -410,7 +409,7 @@ impl ConnectPolicy {
         }
     }
 
-    /// Somebody belongs to none of this node's spaces any more.
+    /// Removes a peer that is no longer a member of any of this node's spaces.
     pub fn unwant(&mut self, now: Moment, peer: AuthorKey) {
         if self.wanted.remove(peer) {
             self.wake(now);
@@ -425,12 +424,12 @@ impl ConnectPolicy {
         self.wanted.peers()
     }
 
-    /// Decides what to do now. To be called when [`Self::next_wakeup`] has come.
+    /// Returns the actions that are due. Call it at [`Self::next_wakeup`].
     pub fn tick(&mut self, now: Moment, rng: &mut ChaCha8Rng) -> Vec<ConnectAction> {
         plan::tick(self, now, rng)
     }
 
-    /// When to call [`Self::tick`] next, if ever.
+    /// Time of the next [`Self::tick`], if one is needed.
     pub fn next_wakeup(&self) -> Option<Moment> {
         self.wakeup
     }
@@ -440,12 +439,12 @@ impl ConnectPolicy {
         self.connected.iter().map(|(peer, connection)| (*peer, connection.outbound))
     }
 
-    /// Whether a peer is connected.
+    /// Returns true if the peer is connected.
     pub fn is_connected(&self, peer: AuthorKey) -> bool {
         self.connected.contains_key(&peer)
     }
 
-    /// Where a peer may be dialled, best first.
+    /// The addresses of a peer, best first.
     pub fn addresses(&self, peer: AuthorKey) -> Vec<Address> {
         self.known.addresses(peer)
     }

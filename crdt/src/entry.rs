@@ -1,8 +1,7 @@
-//! Expiring entries: signed values that live in memory, have no history, and disappear unless they are put again.
+//! Expiring entries: signed values that live in memory, have no history, and disappear unless they are refreshed.
 //!
-//! A TTL counts down on each node's monotonic clock. The signed time only limits how long a replay can live, so
-//! clocks may differ by [`CLOCK_SKEW_MAX`] without changing a lifetime. This module knows nothing of stored
-//! documents.
+//! A TTL counts down on each node's monotonic clock. The signed time only limits how long a replay can live, so clocks
+//! may differ by [`CLOCK_SKEW_MAX`] without changing a lifetime. This module is independent of stored documents.
 
 mod table;
 
@@ -26,9 +25,9 @@ pub const TTL_MIN: Duration = Duration::from_secs(1);
 pub const TTL_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 /// Largest value, as compact JSON. Every refresh sends it to every member.
 pub const VALUE_BYTES_MAX: usize = 4_096;
-/// Names that one author may use in a space. A name counts until [`CLOCK_SKEW_MAX`] after its TTL ends.
+/// Maximum number of names per author in a space. A name counts until [`CLOCK_SKEW_MAX`] after its TTL ends.
 pub const NAMES_PER_AUTHOR_MAX: usize = 2_000;
-/// Puts that one author may make in a space.
+/// Rate limit on one author's puts in a space.
 pub const PUTS_PER_AUTHOR: Rate = Rate { per_second: 500, burst: 4_000 };
 /// The `what` of the refusal at [`NAMES_PER_AUTHOR_MAX`].
 pub const TOO_MANY_NAMES: &str = "expiring entries";
@@ -39,26 +38,26 @@ pub const TOO_MANY_PUTS: &str = "puts of expiring entries";
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Entry {
-    /// Who put it.
+    /// The author of the entry.
     pub author: AuthorKey,
     /// A JSON object.
     pub value: String,
-    /// When the value last changed, by the author's clock.
+    /// Time of the last change to the value, by the author's clock.
     pub modified: WallTime,
     /// The TTL of the latest put.
     pub ttl: Duration,
-    /// When it expires on this node.
+    /// Expiry time on this node.
     pub deadline: Moment,
 }
 
-/// Why an entry is invalid.
+/// An invalid entry.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum EntryError {
     /// The TTL is out of range.
     #[error("the TTL must be between 1s and 24h, or 0s to remove the entry")]
     Ttl,
-    /// The value has this many bytes.
+    /// The value is too large; holds its size in bytes.
     #[error("an expiring entry can hold {VALUE_BYTES_MAX} bytes of JSON, and this value has {0}")]
     TooLarge(usize),
     /// The value is not an object.
@@ -75,7 +74,7 @@ pub struct Put {
 }
 
 impl Put {
-    /// A TTL of zero removes the entry.
+    /// Validates a put. A TTL of zero removes the entry.
     pub fn new(name: DocumentName, value: &Json, ttl: Duration) -> Result<Self, EntryError> {
         let value = value.to_text();
         check(&value, ttl)?;
@@ -93,7 +92,7 @@ fn check(value: &str, ttl: Duration) -> Result<(), EntryError> {
     matches!(Json::parse(value), Ok(Json::Map(_))).then_some(()).ok_or(EntryError::NotAnObject)
 }
 
-/// What an author signs with each put.
+/// One version of an entry, which the author signs on each put.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[cbor(map)]
 pub struct Version {
@@ -106,11 +105,11 @@ pub struct Version {
     time: WallTime,
     #[n(3)]
     ttl_ms: u32,
-    /// Decides between authors. A refresh keeps it, so that two authors do not take turns.
+    /// Picks the winner among authors. A refresh leaves it unchanged, so that the winner does not alternate.
     #[n(4)]
     modified: WallTime,
-    /// How long after `time` this or an earlier version may still be live somewhere. The version is kept that long,
-    /// so that a removal or a shorter TTL is not undone by a node that missed it.
+    /// Time after `time` for which this or an earlier version may still be live on some node. The version is retained
+    /// that long, so that a node that missed a removal or a shorter TTL cannot undo it.
     #[n(5)]
     retain_ms: u32,
 }

@@ -1,10 +1,10 @@
-//! Repair: what two nodes ask each other to end with the same records.
+//! The anti-entropy protocol: the requests and responses by which two nodes converge on the same records.
 //!
-//! One side asks, the other answers from what it holds and keeps nothing: a dialogue can stop
-//! anywhere and start again. The cost follows the difference: fingerprints of ranges of items narrow
-//! down what differs, then whole runs are fetched in causal order, in bounded chunks.
+//! The responder keeps no state, so a sync session can stop at any point and restart. The cost is proportional to the
+//! difference: range fingerprints narrow down the differing items, then their runs of changes are fetched in causal
+//! order, in bounded chunks.
 //!
-//! Leaves out when to ask whom, and what becomes of the answer, which the replica decides.
+//! The replica schedules sessions and applies the responses.
 
 pub(crate) mod confirm;
 mod message;

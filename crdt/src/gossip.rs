@@ -1,10 +1,10 @@
-//! What travels by gossip, and how it is opened.
+//! Gossip frames and their stateless validation.
 //!
-//! A payload is one [`Frame`], sealed under the space's epoch key. [`Screener`] opens payloads and
-//! answers of an exchange on any thread: everything that needs no history is checked there, so the
-//! replica's one thread is left with what only it can decide.
+//! A payload is one [`Frame`], encrypted with the space's epoch key. [`Screener`] decrypts payloads and decodes
+//! anti-entropy messages on any thread. It runs every check that needs no history, which keeps that work off the
+//! replica's single thread.
 //!
-//! Leaves out delivery: gossip is best effort, and repair makes it complete.
+//! Delivery is handled elsewhere. Gossip is best effort, and anti-entropy delivers whatever it misses.
 
 mod compat;
 mod message;
@@ -29,10 +29,10 @@ use crate::incarnation::{Incarnation, VerifiedIncarnation};
 use crate::presence::{BeaconError, VerifiedBeacon};
 use crate::seal::{self, EpochKey, OpenError};
 
-/// One gossip payload, before sealing.
+/// One gossip payload, before encryption.
 #[derive(Clone, PartialEq, Debug, Encode, Decode)]
 pub enum Frame {
-    /// A delta; its incarnation rides along while that is young.
+    /// A delta, with its incarnation attached while the incarnation is recent.
     #[n(0)]
     Delta {
         /// The certificate of the delta's actor.
@@ -42,62 +42,62 @@ pub enum Frame {
         #[n(1)]
         delta: Delta,
     },
-    /// A delta too large for gossip: fetch it from whoever passes this on.
+    /// A delta too large for gossip, to be fetched from the peer that forwards this frame.
     #[n(1)]
     Announcement {
         /// The certificate of the delta's actor.
         #[n(0)]
         incarnation: Option<Incarnation>,
-        /// What the delta's signature says.
+        /// The signed description of the delta.
         #[n(1)]
         announcement: Announcement,
     },
     /// An encoded charter statement.
     #[n(2)]
     Statement(#[n(0)] ByteVec),
-    /// An encoded beacon.
+    /// An encoded heartbeat.
     #[n(3)]
     Beacon(#[n(0)] ByteVec),
 }
 
 impl Frame {
-    /// Encodes and seals the frame.
+    /// Encodes and encrypts the frame.
     pub fn seal(&self, key: &EpochKey) -> Vec<u8> {
         seal::seal(key, &codec::encode(self))
     }
 }
 
-/// Why a payload or an answer is refused whoever looks at it.
+/// The reason why a payload or response failed stateless validation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    /// It belongs to no space this node holds.
+    /// The topic belongs to none of this node's spaces.
     #[error("the topic does not belong to any of this node's spaces")]
     UnknownTopic,
-    /// It does not open under the space's key.
+    /// The payload does not decrypt with the space's key.
     #[error(transparent)]
     Sealed(#[from] OpenError),
-    /// It is malformed, or of a kind that a newer node knows.
+    /// The payload is malformed or of an unknown kind.
     #[error(transparent)]
     Codec(#[from] CodecError),
-    /// It holds a delta of another space than its topic's.
+    /// The payload's space does not match its topic.
     #[error("the payload's space does not match its topic")]
     ForeignSpace,
-    /// Its delta is not what its author signed.
+    /// The delta is malformed or does not match its signature.
     #[error(transparent)]
     Delta(#[from] DeltaRefused),
-    /// Its incarnation is not signed by its author.
+    /// The incarnation is not signed by its author.
     #[error(transparent)]
     Incarnation(#[from] crate::incarnation::IncarnationFault),
-    /// Its statement is malformed or not signed by its issuer.
+    /// The statement is malformed or not signed by its issuer.
     #[error(transparent)]
     Statement(#[from] StatementError),
-    /// Its beacon is malformed or not signed by its author.
+    /// The heartbeat is malformed or not signed by its author.
     #[error(transparent)]
     Beacon(#[from] BeaconError),
-    /// The announcement is not what the delta's author signed.
+    /// The announcement does not match the signature of the delta's author.
     #[error(transparent)]
     Announcement(#[from] DeltaFault),
-    /// Checking it failed inside: a defect of Starling, and nobody's offence.
+    /// An internal error during validation. This is a bug in Starling, not a protocol violation.
     #[error("internal error during validation")]
     Crash,
 }
@@ -120,8 +120,8 @@ impl Refused {
         }
     }
 
-    /// What the sender did wrong; nothing when an honest node may send this: what is sealed under a key
-    /// not known here, or of a kind this version does not know.
+    /// Returns the sender's protocol violation, or `None` if an honest node could have sent this, such as a payload
+    /// with an unknown key or kind.
     pub fn offence(&self) -> Option<Offence> {
         match self {
             Self::UnknownTopic | Self::Sealed(_) | Self::Crash => None,
@@ -146,8 +146,8 @@ fn codec_offence(error: &CodecError) -> Option<Offence> {
     }
 }
 
-/// Whoever sent it could see it: what is wrong follows from the bytes alone, by rules that are the same on every node,
-/// so no node that keeps to them has such a delta in history to pass it on.
+/// Every delta fault is a violation by the sender, even a relay. It follows from the bytes alone, by rules that all
+/// nodes share, so an honest node never stores or forwards such a delta.
 fn fault_offence(fault: &DeltaFault) -> Offence {
     match fault {
         DeltaFault::ForeignActor => Offence::ForeignActor,
@@ -156,7 +156,7 @@ fn fault_offence(fault: &DeltaFault) -> Offence {
     }
 }
 
-/// What the sender of such a statement did wrong; nothing for one of a newer version.
+/// Returns the protocol violation for an invalid statement, or `None` if the statement is from a newer version.
 pub(crate) fn statement_offence(error: &StatementError) -> Option<Offence> {
     match error {
         StatementError::UnknownKind(_) => None,
@@ -166,20 +166,20 @@ pub(crate) fn statement_offence(error: &StatementError) -> Option<Offence> {
     }
 }
 
-/// A delta after every check that needs no history.
+/// A delta after stateless validation.
 #[derive(Clone, Debug)]
 #[expect(clippy::large_enum_variant, reason = "nearly all are verified, so a box would only cost")]
 pub enum ScreenedDelta {
-    /// Signature and form are good. The incarnation is there when it rode along.
+    /// The signature and structure are valid. Includes the incarnation if it was attached.
     Verified(VerifiedDelta, Option<VerifiedIncarnation>),
-    /// Its incarnation is not known to the screener: the replica may know it.
+    /// The screener does not have the delta's incarnation, but the replica may.
     Unverified(Delta),
-    /// It is refused.
+    /// The delta is invalid.
     Refused(Refused),
 }
 
 impl ScreenedDelta {
-    /// Its item, when it could be read.
+    /// The delta's item key, unless the delta was rejected.
     pub(crate) fn item(&self) -> Option<ItemKey> {
         match self {
             Self::Verified(delta, _) => Some(ItemKey::of(&delta.delta().document, delta.delta().actor)),
@@ -189,19 +189,19 @@ impl ScreenedDelta {
     }
 }
 
-/// An announcement after every check that needs no history.
+/// An announcement after stateless validation.
 #[derive(Clone, Debug)]
 pub enum ScreenedAnnouncement {
-    /// Its signature is good. The incarnation is there when it rode along.
+    /// The signature is valid. Includes the incarnation if it was attached.
     Verified(VerifiedAnnouncement, Option<VerifiedIncarnation>),
-    /// Its incarnation is not known to the screener: the replica may know it.
+    /// The screener does not have the announcement's incarnation, but the replica may.
     Unverified(Announcement),
 }
 
-/// One statement of a list: each has its own verdict.
+/// The validation result for one statement of a list.
 pub type ScreenedStatement = Result<VerifiedStatement, StatementError>;
 
-/// A gossip payload after every check that needs no history.
+/// A gossip payload after stateless validation.
 #[derive(Clone, Debug)]
 pub enum ScreenedFrame {
     /// A delta.
@@ -210,44 +210,44 @@ pub enum ScreenedFrame {
     Announcement(ScreenedAnnouncement),
     /// A charter statement.
     Statement(VerifiedStatement),
-    /// A beacon.
+    /// A heartbeat.
     Beacon(VerifiedBeacon),
-    /// It is refused.
+    /// The payload was rejected.
     Refused(Refused),
 }
 
-/// An answer of an exchange after every check that needs no history.
+/// An anti-entropy response after stateless validation.
 #[derive(Clone, Debug)]
 pub enum ScreenedAnswer {
-    /// Deltas, each with its own verdict.
+    /// Deltas, each validated separately.
     Deltas {
-        /// Incarnations that came with them, those badly signed left out.
+        /// The attached incarnations, except those with invalid signatures.
         incarnations: Vec<VerifiedIncarnation>,
         /// The deltas.
         deltas: Vec<ScreenedDelta>,
-        /// There are more.
+        /// True if the response is truncated.
         more: bool,
     },
-    /// Statements this node lacks, and how far the other side's charter reaches.
+    /// Statements that this node lacks, and the responder's tips.
     Statements {
         /// The statements, each after those it cites.
         statements: Vec<ScreenedStatement>,
-        /// Tips of the question that the answering node lacks.
+        /// The tips in the request that the responder lacks.
         lacking: Vec<StatementId>,
-        /// There are more.
+        /// True if the response is truncated.
         more: bool,
-        /// The answering node's tips.
+        /// The responder's tips.
         tips: Vec<StatementId>,
     },
     /// A join was witnessed.
     Joined(Vec<ScreenedStatement>),
-    /// Any other answer.
+    /// Any other response.
     Plain(Response),
-    /// Not readable.
+    /// The response could not be decoded.
     Malformed(MessageError),
 }
 
-/// A question of an exchange after every check that needs no history.
+/// An anti-entropy request after stateless validation.
 #[derive(Clone, Debug)]
 pub enum ScreenedRequest {
     /// Statements this node lacks.
@@ -257,12 +257,12 @@ pub enum ScreenedRequest {
         /// The statements, each after those it cites.
         statements: Vec<ScreenedStatement>,
     },
-    /// Any other question.
+    /// Any other request.
     Plain(Request),
 }
 
 impl ScreenedRequest {
-    /// The space it is about, if it is about one.
+    /// The space that the request concerns, if any.
     pub fn space(&self) -> Option<SpaceId> {
         match self {
             Self::TakeStatements { space, .. } => Some(*space),

@@ -1,18 +1,17 @@
-//! Who is there: beacons of members, and what becomes of those that fall silent.
+//! Membership and failure detection, based on heartbeats.
 //!
-//! Every node speaks now and then in each of its spaces ([`Beacon`]). A member is *alive* while it
-//! is connected directly or its beacons come, *suspect* from the moment a connection with it breaks,
-//! a neighbour reports it lost or its beacons stop, *away* when nothing refutes that within
-//! [`SUSPECT_FOR`], and *left* from when it said so until it speaks or greets here again. As serf and foca do, a node that hears itself
-//! reported lost refutes it with a beacon at once.
+//! Every node sends a periodic heartbeat ([`Beacon`]) in each of its spaces. A member is *alive* while it is directly
+//! connected or its heartbeats arrive. It becomes *suspect* when its connection breaks, a neighbour reports it lost or
+//! its heartbeats stop, and *away* if nothing refutes that within [`SUSPECT_FOR`]. It is *left* from its leave
+//! announcement until its next heartbeat or greeting in the space. As in serf and foca, a node that is reported lost
+//! refutes the report with an immediate heartbeat.
 //!
-//! Promises: expiry goes by the receiver's monotonic clock alone; a replayed or older beacon changes
-//! nothing; idle traffic does not grow with the fleet, because the period does, and shrinks while
-//! nothing happens, because then the period doubles; nothing is kept
-//! about anyone but members and connected peers. A member is never forgotten for being away.
+//! Timeouts use only the receiver's monotonic clock. A replayed or older heartbeat changes nothing. The heartbeat
+//! interval grows with the fleet, so idle traffic does not, and it doubles while nothing changes. State is kept only
+//! for members and connected peers. A member is never forgotten for being away.
 //!
-//! Leaves out: how beacons travel, and that a dead connection is noticed: whoever holds connections
-//! must report a silent one as down within a few seconds.
+//! The caller transports heartbeats and detects dead connections. It must report a silent connection as down within a
+//! few seconds.
 
 mod beacon;
 mod deadlines;
@@ -47,40 +46,42 @@ use crate::identity::{Identity, Signature};
 use crate::jitter::between;
 use crate::time::{Moment, Now, WallTime};
 
-/// Periods without a beacon after which a member is suspect: two lost beacons are no event.
+/// Heartbeat intervals of silence after which a member is suspect. Two lost heartbeats are tolerated.
 pub const BEACONS_MISSED: u32 = 3;
-/// How long a suspect has to show itself. A refutation takes a few round trips; with it a dead
-/// neighbour is away everywhere well within ten seconds. A node that stood still, or was itself reported
-/// lost, has more patience, and so has every node with a member that came back from a doubt just now.
+/// Base suspicion timeout: the time that a suspect has to refute the suspicion.
+///
+/// A refutation takes a few round trips, and a dead neighbour is marked away everywhere well within ten seconds. The
+/// timeout is longer if this node was paused or reported lost, or if the member recently recovered from suspicion.
 pub const SUSPECT_FOR: Duration = Duration::from_secs(4);
-/// Beacons of one author that may overtake one another on their way.
+/// Maximum counter gap between one author's heartbeats that is attributed to reordering in transit.
 const OVERTAKEN_MAX: u64 = 16;
-/// Unrefuted reports after which a neighbour adds no other. Connections time out seconds apart, and each report goes
-/// to the whole fleet. One would do if gossip were never lost.
+/// Number of unrefuted loss reports after which a neighbour sends no more. Connections time out seconds apart, and each
+/// report goes to the whole fleet. One would be enough if gossip were reliable.
 const LOSS_REPORTS_ENOUGH: u8 = 3;
 
-/// Who is there in one space.
+/// The membership state and failure detector of one space.
 #[derive(Debug)]
 pub struct Presence {
     space: SpaceId,
     own: AuthorKey,
     voice: OwnVoice,
-    /// Whether this node is a member itself.
+    /// True if this node is itself a member.
     belongs: bool,
     members: BTreeMap<AuthorKey, Sighting>,
     connected: BTreeSet<AuthorKey>,
-    /// When a connection last ended. Its peer may have been revoked just before.
+    /// Time at which a connection last closed, even to a non-member: the peer may have just been revoked.
     last_loss: Option<Moment>,
     deadlines: Deadlines,
     health: Health,
-    /// Members whose state changed since the store was told.
+    /// Members whose state changed since it was last stored.
     news: BTreeSet<AuthorKey>,
 }
 
 impl Presence {
-    /// Nobody known yet. `counter` must be above every counter this author used before: the wall
-    /// clock in milliseconds, or one more than the last one stored if that is higher. The first
-    /// beacon is due at once.
+    /// Creates a state with no members. The first heartbeat is due immediately.
+    ///
+    /// `counter` must exceed every counter that this author has used: pass the wall clock in milliseconds, or the last
+    /// stored counter plus one if that is higher.
     pub fn new(space: SpaceId, own: AuthorKey, counter: u64, now: Moment) -> Self {
         Self {
             space,
@@ -96,7 +97,7 @@ impl Presence {
         }
     }
 
-    /// Says who the members are: others are forgotten, new ones are away until heard of.
+    /// Replaces the set of members. New members are away unless they are connected.
     pub fn set_members(&mut self, now: Moment, members: impl IntoIterator<Item = AuthorKey>) {
         let mut members: BTreeSet<AuthorKey> = members.into_iter().collect();
         self.belongs = members.remove(&self.own);
@@ -108,7 +109,7 @@ impl Presence {
         members.into_iter().for_each(|author| self.add_member(now, author));
     }
 
-    /// Takes in one more member, which may be this node itself.
+    /// Adds a member, which may be this node itself.
     pub fn add_member(&mut self, now: Moment, author: AuthorKey) {
         if author == self.own {
             self.belongs = true;
@@ -122,9 +123,10 @@ impl Presence {
         self.members.entry(author).or_insert_with(|| Sighting::new(now, state, reason));
     }
 
-    /// Takes in a beacon of this space. Those of strangers, and those with a counter not above the
-    /// last one heard, are ignored. One of this node's own key with a higher counter than its own
-    /// comes from an earlier process whose clock was ahead: the next beacon goes above it.
+    /// Applies a heartbeat for this space. Heartbeats from non-members or with a stale counter are ignored.
+    ///
+    /// A heartbeat with this node's own key and a higher counter comes from an earlier process whose clock was ahead.
+    /// This node then continues above that counter.
     pub fn on_beacon(
         &mut self,
         now: Moment,
@@ -163,15 +165,15 @@ impl Presence {
         changes
     }
 
-    /// Compares the clock of the author of the beacon taken in last with this node's.
+    /// Records the clock offset between this node and the author of the last applied heartbeat.
     pub fn on_clock(&mut self, author: AuthorKey, theirs: WallTime, own: WallTime) {
         if let Some(sighting) = self.members.get_mut(&author) {
             sighting.clock_offset_ms = Some(theirs.0.saturating_sub(own.0));
         }
     }
 
-    /// A connection with `author` stands. That alone takes no farewell back: the node may have left only
-    /// this space.
+    /// Records a connection to `author`. This does not clear the left state, because the node may have left only this
+    /// space.
     pub fn on_peer_up(&mut self, now: Moment, author: AuthorKey) -> Option<StateChange> {
         self.connected.insert(author);
         self.voice.unsay(author);
@@ -183,8 +185,8 @@ impl Presence {
         self.enter(author, now, State::Alive, Reason::Connected)
     }
 
-    /// `author`, connected for so long, greeted in this space, which only a node does that holds it. If the
-    /// connection is younger than its farewell, it is back.
+    /// Records a greeting for this space from `author`, whose connection is `connected` old. Only a node that has the
+    /// space sends one, so a left member is alive again if it connected after its leave announcement.
     pub fn on_greeting(
         &mut self,
         now: Moment,
@@ -196,8 +198,8 @@ impl Presence {
         if is_back { self.enter(author, now, State::Alive, Reason::Connected) } else { None }
     }
 
-    /// The last connection with `author` ended. It becomes suspect, and the next beacon, which is
-    /// due soon, reports the loss, unless enough others have.
+    /// Records that the last connection to `author` closed. An alive member becomes suspect, and an early heartbeat
+    /// reports the loss unless enough other nodes have.
     pub fn on_peer_down(
         &mut self,
         now: Moment,
@@ -216,8 +218,8 @@ impl Presence {
         self.enter(author, now, State::Suspect, Reason::ConnectionLost)
     }
 
-    /// Lets time pass: what is overdue becomes suspect, then away. When this node stood still meanwhile,
-    /// suspects first get their time anew: nobody could be heard.
+    /// Applies expired timeouts: alive members become suspect, and suspects become away. If this node was paused, it
+    /// could not receive refutations, so each suspect's timeout restarts once.
     pub fn tick(&mut self, now: Moment) -> Vec<StateChange> {
         let mut changes = Vec::new();
         let stood_still = self.deadlines.next().is_some_and(|due| Health::stood_still(now, due));
@@ -248,23 +250,23 @@ impl Presence {
         changes
     }
 
-    /// Compares what this node holds with what it said last. A difference, or somebody who is back, ends
-    /// the calm: the next beacon comes within the period of this space, not all nodes' at once.
+    /// Ends the heartbeat backoff if `holdings` differ from the last heartbeat or a member has returned. The next
+    /// heartbeat is then due within the space's base interval, with jitter so that nodes do not all send at once.
     pub fn notice(&mut self, now: Moment, rng: &mut ChaCha8Rng, holdings: Holdings) {
         self.voice.notice(now, rng, holdings, self.members.len());
     }
 
-    /// Whether a beacon of this node is due.
+    /// Returns true if this node's next heartbeat is due.
     pub fn beacon_due(&self, now: Moment) -> bool {
         self.voice.next() <= now
     }
 
-    /// Somebody is there who has not heard this node yet: its next beacon is due within a moment.
+    /// Schedules an early heartbeat, for a peer that has not received one from this node yet.
     pub fn speak_soon(&mut self, now: Moment, rng: &mut ChaCha8Rng) {
         self.voice.speak_early(now + between(rng, Duration::ZERO, REPORT_JITTER));
     }
 
-    /// Makes this node's next beacon, and sets the time of the one after.
+    /// Builds this node's next heartbeat and schedules the following one.
     pub fn beacon(
         &mut self,
         now: Now,
@@ -277,24 +279,26 @@ impl Presence {
         self.speak(now, identity, facts, false)
     }
 
-    /// Whether another process speaks in this space with this node's identity.
+    /// Returns true if another process is sending heartbeats in this space with this node's identity.
     pub fn has_twin(&self, now: Moment) -> bool {
         self.voice.has_twin(now)
     }
 
-    /// Makes this node's last beacon: it stops.
+    /// Builds the leave announcement, this node's last heartbeat before it stops.
     pub fn farewell(&mut self, now: Now, identity: &Identity, facts: Facts) -> VerifiedBeacon {
         self.speak(now, identity, facts, true)
     }
 
-    /// When [`Self::tick`] or a beacon is due next. Who is no member has nothing to say.
+    /// Time of the next [`Self::tick`] or heartbeat. A non-member sends no heartbeats.
     pub fn next_wakeup(&self) -> Option<Moment> {
         self.deadlines.next().into_iter().chain(self.belongs.then(|| self.voice.next())).min()
     }
 
-    /// What to show the author of this beacon, which he sent himself: one of his that was heard before and has
-    /// a higher number. His clock was set back, and only beacons above that number will be heard. Nobody is
-    /// shown one more often than members speak.
+    /// Returns a stored heartbeat to send back to the author of `beacon`, if the stored counter is well above the new
+    /// one. `beacon` must have come directly from its author.
+    ///
+    /// The author's clock was set back, and its heartbeats are ignored until it continues above the stored counter.
+    /// Each member gets at most one correction per minimum heartbeat interval.
     pub fn correction(&mut self, now: Moment, beacon: &VerifiedBeacon) -> Option<&VerifiedBeacon> {
         let sighting = self.members.get_mut(&beacon.author)?;
         let is_recent = sighting.corrected.is_some_and(|at| now.since(at) < BEACON_PERIOD_MIN);
@@ -306,7 +310,8 @@ impl Presence {
         Some(held)
     }
 
-    /// Charges a member for a beacon. False when it sends more than anybody has to say.
+    /// Charges one heartbeat to a member's rate limit. Returns false if the limit is exceeded or `author` is not a
+    /// member.
     pub fn may_speak(&mut self, now: Moment, author: AuthorKey) -> bool {
         let sighting = self.members.get_mut(&author);
         sighting.is_some_and(|sighting| sighting.beacons.take(now, BEACONS, 1).is_ok())
@@ -317,8 +322,7 @@ impl Presence {
         self.members.iter().map(|(author, sighting)| (*author, sighting))
     }
 
-    /// The other members that are not known to support a feature, whatever their state: one that is away or has
-    /// stopped may return.
+    /// The other members that are not known to support a feature. Away and left members count, because they may return.
     pub fn lacking(&self, feature: Feature) -> impl Iterator<Item = AuthorKey> {
         let supports = move |beacon: &VerifiedBeacon| feature.is_supported_by(beacon.facts.version.as_str());
         self.members()
@@ -326,32 +330,32 @@ impl Presence {
             .map(|(key, _)| key)
     }
 
-    /// One member.
+    /// Looks up a member.
     pub fn member(&self, author: AuthorKey) -> Option<&Sighting> {
         self.members.get(&author)
     }
 
-    /// Whether this node is a member itself: before it is witnessed it is nobody in the space.
+    /// Returns true if this node is itself a member, which it is not until its join is witnessed.
     pub fn belongs(&self) -> bool {
         self.belongs
     }
 
-    /// Whether a connection with `author` stands.
+    /// Returns true if `author` is connected.
     pub fn is_connected(&self, author: AuthorKey) -> bool {
         self.connected.contains(&author)
     }
 
-    /// When this node lost its last connection to a member, if it has none now.
+    /// Time at which this node lost its last connection, if no member is connected.
     pub(crate) fn isolated_since(&self) -> Option<Moment> {
         self.last_loss.filter(|_| !self.connected.iter().any(|peer| self.members.contains_key(peer)))
     }
 
-    /// The counter of this node's last beacon.
+    /// The counter of this node's last heartbeat.
     pub(crate) fn own_counter(&self) -> u64 {
         self.voice.counter
     }
 
-    /// How often this node sends a beacon now.
+    /// This node's current heartbeat interval.
     pub fn own_period(&self) -> Duration {
         self.voice.period(self.members.len())
     }
@@ -381,14 +385,14 @@ impl Presence {
         lost: Lost,
     ) -> Option<StateChange> {
         if lost.author == self.own {
-            // That link is bad, or this node was too slow to answer: it may misjudge others, too.
+            // Either the link is bad or this node was slow to respond, so its own suspicions may be false too.
             if self.voice.refute(now, rng, lost.counter) {
                 self.health.worsens(now);
             }
             return None;
         }
         if self.voice.lost.get(&lost.author).is_some_and(|counter| *counter <= lost.counter) {
-            // Somebody was faster: everyone knows what this node would have reported.
+            // Another node reported the loss first, so this node's report is redundant.
             self.voice.unsay(lost.author);
         }
         let sighting = self.members.get_mut(&lost.author)?;
@@ -400,7 +404,7 @@ impl Presence {
         self.enter(lost.author, now, State::Suspect, Reason::ReportedLost(reporter))
     }
 
-    /// Puts a member into a state and sets its deadline; a change only if the state differs.
+    /// Sets a member's state and deadline. Returns a change only if the state differs.
     fn enter(&mut self, author: AuthorKey, now: Moment, to: State, reason: Reason) -> Option<StateChange> {
         let connected = self.connected.contains(&author);
         let sighting = self.members.get_mut(&author)?;
@@ -411,7 +415,7 @@ impl Presence {
         };
         self.deadlines.meet(author, sighting);
         let from = std::mem::replace(&mut sighting.state, to);
-        // What this node did not see itself, before it started, is no doubt of the member.
+        // A state assumed at startup, not observed, does not count as a recovery from suspicion.
         let was_seen = !matches!(sighting.reason, Reason::NeverHeard | Reason::Remembered);
         sighting.reason = reason;
         if from == to {
@@ -425,7 +429,7 @@ impl Presence {
         if to == State::Alive && was_seen && from != State::Left {
             sighting.doubts.clear(now);
         }
-        // Whoever was gone may have forgotten, or never heard, what this node said.
+        // A returning member may have missed or forgotten this node's last heartbeat.
         self.voice.news |= matches!((from, to), (State::Away | State::Left, State::Alive));
         let change = StateChange { author, from, to, reason };
         if !change.is_doubt() {

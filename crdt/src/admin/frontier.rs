@@ -14,7 +14,7 @@ use crate::store::{StoreError, StoreRead, Table};
 
 type Tips = BTreeMap<Actor, FrontierRecord>;
 
-/// What a new removal accepts.
+/// The changes that a new removal accepts.
 #[derive(Default)]
 pub(super) struct Frontier {
     pub(super) entries: Vec<Accepted>,
@@ -36,9 +36,9 @@ pub struct LateRun {
     pub removal: StatementId,
     /// The first late sequence number.
     pub first_seq: u64,
-    /// How many of them, from the first, stay in the document because a member built on them.
+    /// Number of late changes, counted from the first, that stay in the document because a member built on them.
     pub kept: u64,
-    /// How many further ones are in quarantine.
+    /// Number of remaining late changes, which are in quarantine.
     pub quarantined: u64,
 }
 

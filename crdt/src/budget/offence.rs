@@ -1,50 +1,52 @@
-//! What counts as an offence, how much, and what follows.
+//! Protocol violations, their penalty points and the resulting actions.
 
 use std::time::Duration;
 
 use super::Standing;
 use crate::time::Moment;
 
-/// Points at which a peer is disconnected, in thousandths.
+/// Score at which a peer is disconnected, in thousandths of a point.
 const DISCONNECT_AT: u64 = 10_000;
-/// Points at which it is blocked, in thousandths.
+/// Score at which a peer is blocked, in thousandths of a point.
 const BLOCK_AT: u64 = 30_000;
-/// Thousandths of a point that fade each second: ten points take about a quarter of an hour.
+/// Score decay per second, in thousandths of a point. Ten points decay in about 15 minutes.
 const FADING_PER_SECOND: u64 = 11;
-/// Length of the first block; each further one is twice as long.
+/// Duration of the first block. Each further block is twice as long.
 const BLOCK_FIRST: Duration = Duration::from_secs(60);
-/// Longest block: a bug in an honest node must not keep it out for good.
+/// Maximum block duration, so that a bug cannot lock an honest node out permanently.
 const BLOCK_MAX: Duration = Duration::from_secs(60 * 60);
 
-/// What a peer or an author did wrong. Not among them, because honest nodes do it: a version we do
-/// not know, a kind of statement we do not know, and anything that rests on what we do not hold.
+/// A protocol violation by a peer or an author.
+///
+/// Unknown versions, unknown statement kinds and missing dependencies are not violations, because honest nodes cause
+/// them too.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Offence {
-    /// Bytes that are no message.
+    /// Bytes that do not decode as a message.
     Garbage,
-    /// A signature that does not match.
+    /// An invalid signature.
     BadSignature,
-    /// A frame above its limit.
+    /// A frame over its size limit.
     OversizedFrame,
-    /// A change under an actor that is not its author's.
+    /// A change whose actor does not belong to its author.
     ForeignActor,
-    /// A change out of sequence: a number twice, skipped, or counters out of line.
+    /// A change with a repeated or skipped sequence number, or inconsistent counters.
     SequenceViolation,
-    /// A change whose form no honest writer produces.
+    /// A change with a structure that no honest writer produces.
     StructureViolation,
-    /// Two signed changes with one number. The cut of its work is decided by the proof; a restored
-    /// backup does this too, so the connection stays.
+    /// Two signed changes with the same sequence number. The fork proof determines where the actor's changes are cut. A
+    /// restored backup can also cause this, so the connection stays open.
     Equivocation,
-    /// A statement without effect, which its issuer could see.
+    /// A statement that its issuer could have known to be void.
     VoidStatement,
-    /// A change by an author whom the charter does not let write it.
+    /// A change that the charter does not authorise.
     NotAllowed,
-    /// Far more messages than its share.
+    /// Messages far in excess of the rate limit.
     Flood,
 }
 
 impl Offence {
-    /// Every offence.
+    /// Every kind of protocol violation.
     pub const ALL: [Offence; 10] = [
         Offence::Garbage,
         Offence::BadSignature,
@@ -74,8 +76,8 @@ impl Offence {
         }
     }
 
-    /// Points, in thousandths. Ten points disconnect: what only forgery or broken code produces
-    /// does so at once; what damage on the way or haste may produce needs repetition.
+    /// Penalty points, in thousandths. Ten points disconnect. Violations that only forgery or a bug can cause
+    /// disconnect immediately; those that corruption in transit or a race can cause must recur.
     pub fn weight(self) -> u64 {
         match self {
             Offence::ForeignActor => 15_000,
@@ -87,18 +89,18 @@ impl Offence {
     }
 }
 
-/// What to do about an offence.
+/// The action to take after a protocol violation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum OffenceAction {
-    /// Nothing beyond refusing what it sent.
+    /// Reject the message only.
     Ignore,
     /// Close the connection.
     Disconnect,
-    /// Close the connection and let none stand for this long.
+    /// Close the connection and refuse new ones for this long.
     Block(Duration),
 }
 
-/// What one author did wrong so far.
+/// One author's penalty score and violation counts.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Record {
     score: u64,
@@ -115,7 +117,7 @@ impl Record {
         if self.score >= BLOCK_AT {
             let doubled = BLOCK_FIRST.saturating_mul(1 << self.blocks.min(16));
             self.blocks = self.blocks.saturating_add(1);
-            // It starts again below the line, else its first word after the block would block it.
+            // Reset the score below the thresholds, or the first violation after the block would block the peer again.
             self.score = DISCONNECT_AT - 1;
             OffenceAction::Block(doubled.min(BLOCK_MAX))
         } else if self.score >= DISCONNECT_AT {

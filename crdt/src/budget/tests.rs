@@ -1,4 +1,4 @@
-//! What budgets promise, at their surface.
+//! Tests of rate limits and penalties through the public interface.
 
 use super::*;
 
@@ -83,7 +83,7 @@ fn offences_fade_however_they_are_spaced() {
         let action = slow.offend(at(minute * 600), who(1), Offence::StructureViolation);
         assert_eq!(action, OffenceAction::Ignore);
     }
-    // Points fade between offences that come faster than once a second, too.
+    // Points also decay over intervals shorter than a second.
     let mut quick = Budget::new();
     quick.offend(Moment(0), who(1), Offence::Flood);
     let before = quick.standing(Moment(0), who(1)).unwrap().score;

@@ -1,4 +1,4 @@
-//! The statements that take rights back: revocations, successions and the frontiers they accept.
+//! Statements that remove rights: revocations, successions and the frontiers they accept.
 //!
 //! A removal accepts exactly the statements in its causal past. The changes it accepts are listed in a chain of
 //! [`FrontierPart`] statements that it cites, so no node applies a removal before it has the whole list.
@@ -25,14 +25,14 @@ pub enum Amendment {
     Frontier(FrontierPart),
 }
 
-/// Ends every right of `member` within `scope`, except those granted in knowledge of this statement.
+/// Ends every right of `member` within `scope`, except those from grants that have this statement in their causal past.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[cbor(map)]
 pub struct Revoke {
-    /// Whose rights end.
+    /// The member whose rights end.
     #[n(0)]
     pub member: AuthorKey,
-    /// Where; absent means the whole space.
+    /// The prefix within which rights end; absent means the whole space.
     #[n(1)]
     pub scope: Option<Prefix>,
     /// The last part of the accepted frontier; absent if no change is accepted.
@@ -81,7 +81,7 @@ impl Accepted {
         Self { item: ItemKey::of(document, actor), seq, hash: std::array::from_fn(|at| hash.0[at]) }
     }
 
-    /// Whether the actor's branch in `history` has this very change.
+    /// Returns true if the actor's branch in `history` contains this exact change.
     pub(crate) fn is_in(&self, history: &DocumentHistory, actor: Actor) -> bool {
         history
             .run_after(actor, self.seq.saturating_sub(1))
@@ -99,7 +99,7 @@ fn decode_entries<C>(d: &mut Decoder<'_>, ctx: &mut C) -> Result<Vec<Accepted>, 
 }
 
 impl Amendment {
-    /// The frontier part that it names, which must be in its past.
+    /// The frontier part that the amendment references, which must be in its causal past.
     pub(super) fn part(&self) -> Option<StatementId> {
         match self {
             Self::Revoke(revoke) => revoke.frontier,

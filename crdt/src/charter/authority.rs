@@ -1,7 +1,10 @@
-//! Titles, and which statements stand: rules 2 to 5 of `docs/charter-rules.md`.
+//! Titles and the evaluation of removals: rules 2 to 5 of `docs/charter-rules.md`.
 //!
-//! Statements are named by their position in the graph. The outcome for the whole charter is kept up to date. The
-//! outcome for an earlier past is computed on demand, from only the statements that can affect the question.
+//! A title is one source of a key's rights. A statement *stands* if it is still valid after all removals are applied,
+//! and is *struck* otherwise. A title is *live* if its statements stand and no standing removal ends it.
+//!
+//! Statements are identified by their position in the graph. The outcome for the whole charter is kept up to date. The
+//! outcome for an earlier past is computed on demand, from only the statements that can affect the query.
 
 mod carry;
 mod strata;
@@ -33,10 +36,10 @@ pub(super) struct Holder {
 /// One source of a key's rights.
 #[derive(Clone, Debug)]
 pub(super) struct Title {
-    /// Never empty. The last key holds the right.
+    /// The keys that held the title, in order. Never empty; the last key holds the right.
     pub(super) chain: Vec<Holder>,
     pub(super) right: Right,
-    /// The level at which it acts if nothing is removed.
+    /// The level at which the holder acts if nothing is removed.
     floor: Level,
     /// The rank of its last statement, which is the same on every node.
     pub(super) rank: Option<(u32, StatementId)>,
@@ -48,7 +51,7 @@ impl Title {
     }
 }
 
-/// What a statement does.
+/// The effect of a statement.
 #[derive(Clone, Debug)]
 pub(super) enum Act {
     Grant { member: AuthorKey, right: Right },
@@ -64,7 +67,7 @@ pub(super) enum Act {
 #[derive(Clone, Debug)]
 pub(super) struct Authorised {
     pub(super) act: Act,
-    /// The issuer's titles, of which one must hold. For a join, those of the invite's issuer.
+    /// The issuer's supporting titles, at least one of which must be valid. For a join, those of the invite's issuer.
     pub(super) support: Vec<TitleId>,
 }
 
@@ -87,14 +90,14 @@ struct Outcome {
     depth: Level,
 }
 
-/// See the module.
+/// The titles of all keys and the set of standing statements.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Authority {
     statements: Vec<Authorised>,
     titles: Vec<Title>,
     /// Every title that a key was ever given.
     given: BTreeMap<AuthorKey, Vec<TitleId>>,
-    /// The live ones. Keys without any are absent.
+    /// The live titles of each key. Keys without any are absent.
     live: BTreeMap<AuthorKey, Vec<TitleId>>,
     /// The revocations and successions that name a key.
     against: BTreeMap<AuthorKey, Vec<usize>>,
@@ -117,7 +120,7 @@ impl Authority {
         authority
     }
 
-    /// Adds the statement that `graph` took last.
+    /// Adds the statement most recently pushed to `graph`.
     pub(super) fn push(&mut self, graph: &Graph, statement: Authorised) {
         let (at, revision) = (self.statements.len(), self.revision());
         let act = statement.act.clone();
@@ -192,7 +195,8 @@ impl Authority {
         self.live = live;
     }
 
-    /// Rises whenever something that stood may have fallen, or the reverse. Zero until the first removal.
+    /// A counter that increases whenever the set of standing statements may have changed retroactively. Zero until the
+    /// first removal.
     pub(super) fn revision(&self) -> usize {
         self.pivots.len()
     }
@@ -218,14 +222,14 @@ impl Authority {
         self.outcome.links.contains_key(&at) || self.outcome.removals.contains_key(&at)
     }
 
-    /// Whether all statements of one of the key's titles stand, even if a removal has ended it.
+    /// Returns true if all statements of one of the key's titles stand, even if a removal has ended the title.
     pub(super) fn has_standing_admission(&self, key: AuthorKey) -> bool {
         self.given(key)
             .iter()
             .any(|id| self.title(*id).links().all(|link| self.outcome.links.contains_key(&link)))
     }
 
-    /// Roughly how many statements do not stand.
+    /// Approximate number of struck statements.
     pub(super) fn struck(&self) -> usize {
         self.statements.len().saturating_sub(self.outcome.links.len() + self.outcome.removals.len())
     }
@@ -239,7 +243,7 @@ impl Authority {
         self.against(key).filter(|at| matches!(self.statements[*at].act, Act::Succession { .. })).count()
     }
 
-    /// Whether a standing removal would end this right if `key` got it by a join.
+    /// Returns true if a standing removal would end this right, were `key` to gain it by a join.
     pub(super) fn bars(&self, key: AuthorKey, right: &Right) -> bool {
         self.against(key).filter(|at| self.stands(*at)).any(|at| match &self.statements[at].act {
             Act::Revoke { scope, .. } => is_within(right, scope.as_ref()),
@@ -247,7 +251,7 @@ impl Authority {
         })
     }
 
-    /// Those of `titles` that are live by the statements in `past`.
+    /// Returns those of `titles` that are live according to the statements in `past`.
     pub(super) fn live_within(&self, titles: &[TitleId], past: &Closure) -> Vec<TitleId> {
         let is_known = |id: &TitleId| self.title(*id).links().all(|link| past.contains(link));
         let mut titles: Vec<TitleId> = titles.iter().copied().filter(is_known).collect();
@@ -258,7 +262,8 @@ impl Authority {
         titles
     }
 
-    /// The titles on which a record by `key` that cites `past` rests: for each fitting right, the most senior few.
+    /// Returns the titles that support a record by `key` that cites `past`: the most senior few for each right that
+    /// `fits` accepts.
     pub(super) fn support(
         &self,
         key: AuthorKey,
@@ -277,7 +282,7 @@ impl Authority {
         titles
     }
 
-    /// The titles of an invite's issuer that support a join. None if the invite is closed or void by `past`.
+    /// Returns the titles of an invite's issuer that support a join. Empty if the invite is closed or void in `past`.
     pub(super) fn invite_support(&self, invite: usize, past: &Closure) -> Vec<TitleId> {
         if self.removals().any(|removal| past.contains(removal)) {
             let outcome = self.outcome_within([invite], past);
@@ -288,7 +293,7 @@ impl Authority {
         self.live_within(&self.statements[invite].support, past)
     }
 
-    /// An outcome that is right about `wanted` by the statements in `past`.
+    /// Evaluates the statements in `past`. The outcome is only guaranteed to be correct for `wanted`.
     fn outcome_within(&self, wanted: impl IntoIterator<Item = usize>, past: &Closure) -> Cow<'_, Outcome> {
         if self.pivots.iter().all(|pivot| past.contains(*pivot)) {
             return Cow::Borrowed(&self.outcome);
@@ -340,7 +345,7 @@ impl Authority {
         }
     }
 
-    /// Whether one of the two statements cites the other.
+    /// Returns true if either statement is in the causal past of the other.
     fn is_ordered(&self, removal: usize, other: usize) -> bool {
         self.ordered.get(&removal).is_some_and(|ordered| ordered.contains(other))
     }
@@ -359,7 +364,7 @@ impl Authority {
         })
     }
 
-    /// The removals that can end a title, seniority aside (rule 2).
+    /// The removals that can end a title, ignoring seniority (rule 2).
     fn threats(&self, title: &Title) -> impl Iterator<Item = usize> {
         title.chain.iter().flat_map(move |holder| {
             self.against(holder.key).filter(move |&removal| {

@@ -1,7 +1,8 @@
-//! Bounds on the size of a charter, arranged so that filling it cannot block a revocation.
+//! Size limits of a charter, designed so that filling it cannot block a revocation.
 //!
-//! Nodes can fill up with different statements, and a removal needs those that its issuer has. A full node therefore
-//! follows citations back from an admin's waiting removal, and admits exactly those IDs when a sync repeats them.
+//! Nodes can fill up with different statements, and a removal depends on those that its issuer has. A full node
+//! therefore follows citations back from an admin's waiting removal, and admits exactly those IDs when a sync sends
+//! them again.
 
 use std::collections::BTreeSet;
 
@@ -15,12 +16,14 @@ use crate::limits::{
 
 /// Multiple of the ordinary bounds that admins' removals and their past may reach.
 const ADMIN_FACTOR: usize = 3;
-/// The same for the past of founders' removals. It holds this node's charter and the founder's, both filled by admins.
+/// Multiple of the ordinary bounds that the past of founders' removals may reach. It fits both this node's charter and
+/// the founder's, even if admins have filled both.
 const FOUNDER_FACTOR: usize = 8;
-/// IDs past which a [`Past`] starts again, because an admin can cite statements that do not exist.
+/// Number of IDs at which a [`Past`] is cleared. The limit is needed because an admin can cite statements that do not
+/// exist.
 const PAST_IDS_MAX: usize = 4 * STATEMENTS_MAX;
 
-/// What waiting removals need. The founders' part is separate, so that no other admin can displace it.
+/// The missing dependencies of waiting removals. Founders have a separate set, so that other admins cannot displace it.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Needed {
     by_admins: Past,
@@ -32,7 +35,7 @@ pub(super) struct Needed {
 struct Past(BTreeSet<StatementId>);
 
 impl Past {
-    /// Adds the missing ones of `tips`, and their past as far as waiting statements show it.
+    /// Adds the missing `tips` and, through waiting statements, their missing ancestors.
     fn trace(&mut self, graph: &Graph, tips: &[StatementId]) {
         if self.0.len() >= PAST_IDS_MAX {
             self.0.clear();
@@ -49,11 +52,11 @@ impl Past {
 }
 
 impl Charter {
-    /// Whether a statement that `from` sends may be inserted.
+    /// Returns true if a statement sent by `from` may be inserted.
     ///
-    /// From a non-member, only one join of its own may wait for missing statements, or strangers could evict what
-    /// members sent. A removed key can backdate statements without end, so those are bounded too. They are not refused
-    /// outright, because two admins who revoked each other must both be heard.
+    /// A non-member may have only one waiting statement, its own join, or it could evict those that members sent. A
+    /// removed key can backdate any number of statements, so those are limited too. They are not rejected outright,
+    /// because when two admins revoke each other both revocations must be delivered.
     #[must_use]
     pub fn may_bring(&self, from: AuthorKey, statement: &Statement) -> bool {
         if self.is_member(from) {
@@ -66,9 +69,10 @@ impl Charter {
             || (statement.is_join_of(from) && !self.graph.awaits_join(from))
     }
 
-    /// Whether this is a removal that only a member may deliver, so that removed keys cannot use up [`REMOVALS_MAX`].
+    /// Returns true for a removal that only a member may deliver, so that removed keys cannot exhaust [`REMOVALS_MAX`].
     ///
-    /// The bound must not apply between members: two that had reached it with different statements would never converge.
+    /// The bound must not apply between members: two that had reached it with different statements would never
+    /// converge.
     pub(crate) fn is_excess_removal(&self, statement: &VerifiedStatement) -> bool {
         let issuer = statement.issuer;
         if !is_removal(statement) || !self.is_removed(issuer) {
@@ -81,7 +85,7 @@ impl Charter {
             || self.authority.removals().filter(is_own_and_struck).count() >= STRUCK_REMOVALS_OF_KEY_MAX
     }
 
-    /// Reserves room for what a statement cites, if it is an admin's removal or in the past of one.
+    /// Reserves capacity for a statement's dependencies, if it is an admin's removal or in the past of one.
     pub(super) fn reserve_past(&mut self, statement: &VerifiedStatement) {
         let removes = is_removal(statement) && self.has_reserve(statement);
         let is_founder = self.genesis.is_founder(statement.issuer);
@@ -93,7 +97,7 @@ impl Charter {
         }
     }
 
-    /// Checks that the charter has room for a statement.
+    /// Checks that the charter has capacity for a statement.
     pub(super) fn room_for(&self, statement: &VerifiedStatement) -> Result<(), InsertError> {
         let is_in = |past: &Past| past.0.contains(&statement.id());
         if self.fits(statement)
@@ -111,14 +115,14 @@ impl Charter {
     pub(super) fn charge(&mut self, statement: &VerifiedStatement) {
         self.needed.by_admins.0.remove(&statement.id());
         self.needed.by_founders.0.remove(&statement.id());
-        // A ticket holder can make an admin witness joins, so those must not use up its reserve.
+        // A ticket holder can make an admin witness joins, so joins must not consume the admin's reserve.
         if !self.fits(statement) && may_use_reserve(statement) {
             *self.reserve_used.entry(statement.issuer).or_default() += 1;
         }
         self.joins += usize::from(self.counts_as_join(statement));
     }
 
-    /// Whether the statement is within the ordinary bounds.
+    /// Returns true if the statement is within the ordinary bounds.
     fn fits(&self, statement: &VerifiedStatement) -> bool {
         let kind_fits = if is_removal(statement) {
             self.authority.removals().len() < REMOVALS_MAX
@@ -128,7 +132,7 @@ impl Charter {
         kind_fits && self.len() < STATEMENTS_MAX
     }
 
-    /// Whether the charter is below `factor` times the bounds on statements and removals.
+    /// Returns true if the charter is below `factor` times the bounds on statements and removals.
     fn is_below(&self, factor: usize) -> bool {
         self.len() < factor * STATEMENTS_MAX && self.authority.removals().len() < factor * REMOVALS_MAX
     }
@@ -141,10 +145,10 @@ impl Charter {
         }
     }
 
-    /// Whether the statement is part of a removal by an admin who has reserve left.
+    /// Returns true if the statement is part of a removal by an admin who has reserve left.
     fn has_reserve(&self, statement: &VerifiedStatement) -> bool {
         let issuer = statement.issuer;
-        // An admin can appoint more admins, each with a reserve, so the last room is the founders'.
+        // An admin can appoint more admins, each with a reserve, so only founders may use the last of the capacity.
         may_use_reserve(statement)
             && self.reserve_used.get(&issuer).is_none_or(|used| *used < STATEMENTS_RESERVE)
             && (self.is_below(ADMIN_FACTOR) || self.genesis.is_founder(issuer))

@@ -8,7 +8,7 @@ use crate::identity::{BadSignature, Identity};
 use crate::limits::{FRONTIER_PART_ENTRIES_MAX, TIPS_MAX};
 use crate::time::WallTime;
 
-/// Entries in the first part of a frontier, which must leave room for [`TIPS_MAX`] tips.
+/// Maximum entries in the first part of a frontier, which must also fit [`TIPS_MAX`] tips.
 const FIRST_PART_ENTRIES_MAX: usize = 24;
 
 /// A statement that lacks only its issuer's signature.
@@ -22,7 +22,7 @@ impl Draft {
         StatementId(self.0.signable().hash())
     }
 
-    /// Whether it is a frontier part, which has no effect by itself.
+    /// Returns true for a frontier part, which has no effect by itself.
     #[must_use]
     pub fn is_frontier(&self) -> bool {
         matches!(self.0.amendment.as_deref(), Some(Amendment::Frontier(_)))
@@ -34,7 +34,7 @@ impl Draft {
         self.0.to_bytes()
     }
 
-    /// Decodes what [`Self::to_bytes`] returns.
+    /// Decodes the output of [`Self::to_bytes`].
     ///
     /// # Errors
     /// [`StatementError`] if the bytes are not a statement.
@@ -42,10 +42,10 @@ impl Draft {
         Content::from_bytes(bytes).map(Self)
     }
 
-    /// Signs it.
+    /// Signs the draft.
     ///
     /// # Errors
-    /// [`BadSignature`] if it was drafted for another issuer, or is a join with a wrong signature inside.
+    /// [`BadSignature`] if it was drafted for another issuer, or is a join that contains an invalid signature.
     pub fn sign(mut self, issuer: &Identity) -> Result<VerifiedStatement, BadSignature> {
         self.0.statement.signature = issuer.sign(&self.0.signable());
         self.0.verify()

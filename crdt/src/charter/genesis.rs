@@ -1,4 +1,4 @@
-//! The beginning of a space: its name, its founders, and by its hash its identifier.
+//! The genesis record of a space: its name and founders. Its hash is the space ID.
 
 use minicbor::{Decode, Decoder, Encode, Encoder};
 
@@ -9,10 +9,10 @@ use crate::id::{AuthorKey, SpaceId};
 use crate::limits::FOUNDERS_MAX;
 use crate::time::WallTime;
 
-/// Why there can be no such genesis.
+/// An invalid genesis.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum GenesisError {
-    /// Nobody could ever act in the space.
+    /// The list of founders is empty.
     #[error("a space needs at least one founder")]
     NoFounder,
     /// Too many founders.
@@ -20,8 +20,8 @@ pub enum GenesisError {
     TooManyFounders,
 }
 
-/// Rules of a space that never change. This version knows none: an empty map keeps their place. A
-/// genesis with rules this version does not know is refused, since it could not be obeyed.
+/// Immutable rules of a space. This version defines none and encodes an empty map as a placeholder. A genesis with
+/// unknown rules is rejected, because the node could not enforce them.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Policy {}
 
@@ -61,8 +61,8 @@ pub struct Genesis {
 }
 
 impl Genesis {
-    /// A new space. The nonce makes two spaces of one name and moment different; founders are
-    /// sorted and doubles dropped.
+    /// Creates the genesis of a new space. The nonce distinguishes spaces with the same name and time. Founders are
+    /// sorted and deduplicated.
     ///
     /// # Errors
     /// [`GenesisError`] for no founder or more than [`FOUNDERS_MAX`].
@@ -86,17 +86,17 @@ impl Genesis {
         &self.name
     }
 
-    /// When its maker says it was made.
+    /// Creation time, by the creator's clock.
     pub fn time(&self) -> WallTime {
         self.time
     }
 
-    /// Admins of the whole space from the start, sorted.
+    /// The initial admins of the whole space, sorted.
     pub fn founders(&self) -> &[AuthorKey] {
         &self.founders
     }
 
-    /// Whether `author` is a founder.
+    /// Returns true if `author` is a founder.
     pub fn is_founder(&self, author: AuthorKey) -> bool {
         self.founders.binary_search(&author).is_ok()
     }
@@ -119,7 +119,7 @@ impl Genesis {
     }
 }
 
-/// The fields as they come, before the rules of [`Genesis::new`].
+/// The decoded fields, before [`Genesis::new`] validates them.
 #[derive(Decode)]
 #[cbor(map)]
 struct Fields {

@@ -1,7 +1,7 @@
-//! The DAG of statements: those in effect in causal order, those that wait, those that are void.
+//! The DAG of statements in effect, plus the waiting and void statements.
 //!
-//! Positions are places in the order in which statements took effect here. They differ between
-//! nodes; every verdict speaks of closures and identifiers only.
+//! A position is an index in the order in which statements took effect on this node. Positions differ between nodes, so
+//! results may depend only on closures and IDs.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -10,8 +10,8 @@ use super::{VerifiedStatement, VoidReason};
 use crate::id::{AuthorKey, StatementId};
 use crate::limits::{STATEMENTS_VOID_MAX, STATEMENTS_WAITING_MAX};
 
-/// Puts statements in an order in which each comes after those it cites. Of many that come in another one, most would
-/// have to wait, and not all of them may.
+/// Sorts statements topologically, each after those it cites. In another order most of a large batch would have to
+/// wait, and the waiting queue is bounded.
 pub(crate) fn causal_order(
     mut statements: BTreeMap<StatementId, VerifiedStatement>,
 ) -> Vec<VerifiedStatement> {
@@ -38,9 +38,9 @@ struct Entry {
     generation: u32,
 }
 
-/// Everything some statements cite, and what that cites, themselves included.
+/// A set of statements and everything they cite, transitively.
 pub(super) enum Closure {
-    /// All statements in effect: the common case of someone who knew what we know.
+    /// All statements in effect. This is the common case, in which the issuer knew the same statements as this node.
     All,
     /// One bit per position.
     Some(Bits),
@@ -72,11 +72,11 @@ impl Closure {
     }
 }
 
-/// A statement that waits.
+/// A statement that is waiting for its dependencies.
 #[derive(Debug, Clone)]
 struct Waiting {
     statement: VerifiedStatement,
-    /// How many of those it cites have not been judged.
+    /// Number of cited statements that have not been evaluated.
     missing: usize,
 }
 
@@ -88,7 +88,7 @@ pub(super) struct Graph {
     tips: BTreeSet<usize>,
     waiting: BTreeMap<StatementId, Waiting>,
     waiting_since: VecDeque<StatementId>,
-    /// For each statement that is not here, those that cite it and wait.
+    /// For each missing statement, the waiting statements that cite it.
     dependents: BTreeMap<StatementId, BTreeSet<StatementId>>,
     void: BTreeMap<StatementId, VoidReason>,
     void_since: VecDeque<StatementId>,
@@ -111,13 +111,12 @@ impl Graph {
         self.positions.get(&id).copied()
     }
 
-    /// The statement at a position this graph gave out.
+    /// The statement at a position returned by this graph.
     pub(super) fn statement(&self, position: usize) -> &VerifiedStatement {
         &self.entries[position].statement
     }
 
-    /// A place in an order that is the same on every node and never puts a statement before one it
-    /// cites.
+    /// Returns a sort key for a causal order that is the same on every node.
     pub(super) fn rank(&self, position: usize) -> (u32, StatementId) {
         let entry = &self.entries[position];
         (entry.generation, entry.statement.id())
@@ -135,7 +134,7 @@ impl Graph {
         self.void_since.iter().filter_map(|id| self.void.get(id).map(|reason| (*id, *reason)))
     }
 
-    /// Takes in a statement all of whose tips are in effect, and returns its position.
+    /// Appends a statement whose tips are all in effect, and returns its position.
     pub(super) fn push(&mut self, statement: VerifiedStatement) -> usize {
         let parents: Vec<usize> = statement.tips.iter().filter_map(|tip| self.position(*tip)).collect();
         let generation = parents.iter().map(|parent| self.entries[*parent].generation + 1).max();
@@ -149,7 +148,7 @@ impl Graph {
         position
     }
 
-    /// Remembers that `id` has no effect; past the bound the longest known is forgotten.
+    /// Records that `id` is void. At capacity, evicts the oldest void entry.
     pub(super) fn set_void(&mut self, id: StatementId, reason: VoidReason) {
         if self.void.insert(id, reason).is_none() {
             self.void_since.push_back(id);
@@ -161,18 +160,18 @@ impl Graph {
         }
     }
 
-    /// The first `max` tips that took effect here, sorted.
+    /// The `max` tips that took effect first on this node, sorted.
     pub(super) fn tips(&self, max: usize) -> Vec<StatementId> {
         self.sorted_ids(self.tips.iter().copied().take(max))
     }
 
-    /// Up to `max` statements to cite, sorted. If the tips are more than that, `needed` comes first, then the newest
-    /// tips. Issuers take turns, so that one key cannot displace the others.
+    /// Returns up to `max` statements to cite, sorted. If there are more tips than that, `needed` comes first, then the
+    /// newest tips. Tips are chosen round-robin by issuer, so that one key cannot displace the others.
     pub(super) fn citations(&self, max: usize, needed: impl Iterator<Item = usize>) -> Vec<StatementId> {
         if self.tips.len() <= max {
             return self.tips(max);
         }
-        // Positions do not show age in a charter that was loaded from a store.
+        // Sort by time, because positions do not reflect age in a charter loaded from a store.
         let mut newest: Vec<usize> = self.tips.iter().copied().collect();
         newest.sort_by_key(|at| Reverse((self.statement(*at).time.0, self.rank(*at))));
         let mut turns: BTreeMap<AuthorKey, usize> = BTreeMap::new();
@@ -227,13 +226,13 @@ impl Graph {
         self.waiting.get(&id).map(|waiting| &waiting.statement)
     }
 
-    /// Which of these have not been judged: absent, or waiting themselves. What those wait for in turn is not
-    /// followed, since whoever signs many that cite one another would decide how long that takes.
+    /// Returns the `tips` that are absent or waiting. The search is not transitive, because an attacker could make it
+    /// slow by signing a long chain of waiting statements.
     pub(super) fn missing(&self, tips: &[StatementId]) -> Vec<StatementId> {
         tips.iter().filter(|tip| !self.judged(**tip)).copied().collect()
     }
 
-    /// Whether a join of `member` waits.
+    /// Returns true if a join of `member` is waiting.
     pub(super) fn awaits_join(&self, member: AuthorKey) -> bool {
         self.waiting.values().any(|waiting| waiting.statement.is_join_of(member))
     }
@@ -243,7 +242,7 @@ impl Graph {
         self.dependents.keys().filter(absent).copied().collect()
     }
 
-    /// Keeps a statement until what it cites is here; past the bound the longest waiting is dropped.
+    /// Buffers a statement until its dependencies arrive. At capacity, drops the oldest waiting statement.
     pub(super) fn wait(&mut self, statement: VerifiedStatement) {
         let id = statement.id();
         let missing = self.missing(&statement.tips);
@@ -259,7 +258,7 @@ impl Graph {
         }
     }
 
-    /// Takes out the waiting statements that cite `judged` and nothing that is still missing.
+    /// Removes and returns the waiting statements whose last missing dependency was `judged`.
     pub(super) fn release(&mut self, judged: StatementId) -> Vec<VerifiedStatement> {
         let mut released = Vec::new();
         for id in self.dependents.remove(&judged).unwrap_or_default() {

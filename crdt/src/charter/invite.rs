@@ -1,4 +1,4 @@
-//! Joining by invite: what the joiner asks, what the witness checks, what the charter counts.
+//! Joining by invite: join requests, the witness's checks and the use count of each invite.
 
 use std::collections::BTreeSet;
 
@@ -10,65 +10,65 @@ use crate::id::{AuthorKey, SpaceId, StatementId};
 use crate::identity::{Identity, Signature};
 use crate::time::WallTime;
 
-/// What the charter knows about one invite.
+/// The state of one invite.
 #[derive(Debug, Clone)]
 pub struct InviteState {
     statement: StatementId,
     issuer: AuthorKey,
     time: WallTime,
     invite: Invite,
-    /// Position of each join, and who joined.
+    /// The position and member of each join.
     joins: Vec<(usize, AuthorKey)>,
     closed: bool,
 }
 
 impl InviteState {
-    /// The statement that opened it.
+    /// ID of the invite statement.
     pub fn statement(&self) -> StatementId {
         self.statement
     }
 
-    /// The admin who opened it.
+    /// The admin who issued the invite.
     pub fn issuer(&self) -> AuthorKey {
         self.issuer
     }
 
-    /// When, by the issuer's clock.
+    /// Time of issue, by the issuer's clock.
     pub fn time(&self) -> WallTime {
         self.time
     }
 
-    /// What it offers.
+    /// The terms of the invite.
     pub fn invite(&self) -> &Invite {
         &self.invite
     }
 
-    /// Who joined by it, as far as known here.
+    /// The members known to have joined by this invite.
     pub fn joined(&self) -> BTreeSet<AuthorKey> {
         self.joins.iter().map(|(_, member)| *member).collect()
     }
 
-    /// Whether it admits nobody any more: it was closed, or its issuer was removed.
+    /// Returns true if the invite was closed or its issuer was removed.
     pub fn is_closed(&self) -> bool {
         self.closed
     }
 
-    /// Whether as many joined as may.
+    /// Returns true if the invite has no uses left.
     pub fn is_used_up(&self) -> bool {
         self.used_up_within(&Closure::All, self.invite.invite_key)
     }
 
-    /// Whether more joined than may, which happens when joins on two sides of a partition meet.
+    /// Returns true if the use limit was exceeded, which can happen with joins on both sides of a partition.
     pub fn is_overrun(&self) -> bool {
         self.invite.uses.is_some_and(|uses| self.joined().len() > uses as usize)
     }
 
-    /// Whether `wall` lies past its end.
+    /// Returns true if the invite has expired at `wall`.
     pub fn is_expired(&self, wall: WallTime) -> bool {
         self.invite.expires.is_some_and(|expires| wall >= expires)
     }
 
-    /// Whether the joins within `cited` leave no room for `joiner`, who needs none if among them.
+    /// Returns true if the joins in `cited` leave no use for `joiner`. A key that has already joined needs none.
     pub(super) fn used_up_within(&self, cited: &Closure, joiner: AuthorKey) -> bool {
         let Some(uses) = self.invite.uses else {
             return false;
@@ -79,7 +79,7 @@ impl InviteState {
     }
 }
 
-/// Books what the statement at `position` does to invites.
+/// Updates the invite states for the statement at `position`.
 pub(super) fn apply(charter: &mut Charter, position: usize) {
     let statement = charter.graph.statement(position);
     match &statement.body {
@@ -111,7 +111,7 @@ pub(super) fn review(charter: &mut Charter) {
     }
 }
 
-/// What somebody with a ticket asks a member to witness.
+/// A ticket holder's request for a member to witness its join.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[cbor(map)]
 pub struct JoinRequest {
@@ -121,16 +121,16 @@ pub struct JoinRequest {
     /// The invite.
     #[n(1)]
     pub invite: StatementId,
-    /// Who asks.
+    /// The joining key.
     #[n(2)]
     pub member: AuthorKey,
-    /// What it calls itself.
+    /// The name that the joining node chose.
     #[n(3)]
     pub name: Label,
-    /// By the secret in the ticket, over [`Join::signable`].
+    /// Signature of [`Join::signable`] by the ticket's secret.
     #[n(4)]
     pub invite_signature: Signature,
-    /// By the asking node, over [`Join::signable`].
+    /// Signature of [`Join::signable`] by the joining node.
     #[n(5)]
     pub member_signature: Signature,
 }
@@ -152,31 +152,31 @@ impl JoinRequest {
     }
 }
 
-/// Why a join is not witnessed.
+/// The reason for refusing a join request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum JoinRefused {
     /// The request is for another space.
     #[error("the request is for space {0}")]
     ForeignSpace(SpaceId),
-    /// The invite is not known here. It may be on its way.
+    /// The invite is unknown to this node. It may not have arrived yet.
     #[error("the invite is unknown to this node, or has not reached it yet")]
     UnknownInvite,
-    /// A signature in the request is wrong.
+    /// A signature in the request is invalid.
     #[error("the request is not signed by the ticket's secret and the joining node")]
     BadSignature,
-    /// The ticket's own key asks to become a member.
+    /// The joining key is the ticket's own key.
     #[error("a ticket's own key cannot join")]
     InviteKeyJoins,
     /// An admin closed the invite.
     #[error("the invite was closed")]
     Closed,
-    /// Its time has passed by the clock of this node.
+    /// The invite has expired by this node's clock.
     #[error("the invite has expired")]
     Expired,
-    /// Nobody else may join by it.
+    /// The invite has no uses left.
     #[error("the invite has no uses left")]
     UsedUp,
-    /// This node has less than the invited right: ask another.
+    /// This node lacks the invited right. Another member may be able to witness the join.
     #[error("this node's role is too limited to approve the join; ask another member")]
     WitnessTooWeak,
 }
@@ -196,14 +196,14 @@ impl JoinRefused {
         }
     }
 
-    /// Whether another member, or this one later, may answer otherwise.
+    /// Returns true if the refusal is transient: a retry, later or with another member, may succeed.
     pub fn is_passing(self) -> bool {
         matches!(self, JoinRefused::UnknownInvite | JoinRefused::WitnessTooWeak)
     }
 }
 
 impl Charter {
-    /// Whether `member` has what this invite gives; not as long as the invite is unknown here.
+    /// Returns true if `member` has the right that this invite gives. False while the invite is unknown.
     pub fn has_joined(&self, member: AuthorKey, invite: StatementId) -> bool {
         self.invite(invite).is_some_and(|state| {
             let Invite { role, prefix, .. } = state.invite();
@@ -211,7 +211,7 @@ impl Charter {
         })
     }
 
-    /// Whether a removal keeps `member` from joining by this invite. Only a grant readmits such a key.
+    /// Returns true if a removal bars `member` from joining by this invite. Only a grant readmits such a key.
     pub(crate) fn is_barred(&self, member: AuthorKey, invite: StatementId) -> bool {
         self.invite(invite).is_some_and(|state| {
             let Invite { role, prefix, .. } = state.invite();
@@ -219,8 +219,8 @@ impl Charter {
         })
     }
 
-    /// Checks a request as the member `witness`, whose clock shows `wall`, and returns what the
-    /// witness is to issue: nothing if the asking node has what the invite gives.
+    /// Validates a request as the member `witness` at time `wall`. Returns the join statement to issue, or `None` if
+    /// the joining node already has the invited right.
     ///
     /// # Errors
     /// [`JoinRefused`] with the first reason found.

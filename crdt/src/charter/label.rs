@@ -1,4 +1,4 @@
-//! Names that people give to nodes and spaces.
+//! Human-readable names of nodes and spaces.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,19 +7,19 @@ use minicbor::{Decode, Decoder, Encode};
 
 use crate::limits::LABEL_BYTES_MAX;
 
-/// Why a text is no name of a node or a space.
+/// An invalid node or space name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum LabelError {
-    /// Nothing there.
+    /// The name is empty.
     #[error("name is empty")]
     Empty,
     /// Over 64 bytes.
     #[error("name is longer than {LABEL_BYTES_MAX} bytes")]
     TooLong,
-    /// White space at an end makes names that look equal differ.
+    /// Leading or trailing white space, which would make different names look equal.
     #[error("name starts or ends with white space")]
     OuterSpace,
-    /// Would garble or reorder what a terminal shows.
+    /// A character that would garble or reorder terminal output.
     #[error("name contains a control character")]
     Control,
 }
@@ -31,7 +31,7 @@ pub enum LabelError {
 pub struct Label(#[n(0)] String);
 
 impl Label {
-    /// Checks the rules above.
+    /// Validates `text` as a name.
     ///
     /// # Errors
     /// [`LabelError`] with the rule that is broken.

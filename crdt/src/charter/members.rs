@@ -1,11 +1,11 @@
-//! Who belongs to a space, by which statements.
+//! The members of a space and the statements that admitted them.
 
 use super::authority::TitleId;
 use super::{Charter, Label, Right, StatementBody};
 use crate::id::{AuthorKey, StatementId};
 use crate::time::WallTime;
 
-/// How somebody became a member first.
+/// The way in which a member was first admitted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Admitted {
     /// Named in the genesis.
@@ -14,7 +14,7 @@ pub enum Admitted {
     Granted {
         /// The grant.
         statement: StatementId,
-        /// The admin who gave it.
+        /// The admin who issued the grant.
         by: AuthorKey,
     },
     /// By an invite.
@@ -33,15 +33,15 @@ pub enum Admitted {
 /// One member of a space.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// Its key.
+    /// The member's key.
     pub key: AuthorKey,
     /// The name in the latest statement that names it. Not unique.
     pub name: Option<Label>,
-    /// What it may do, without rights that others imply.
+    /// The member's rights, omitting those that other rights imply.
     pub rights: Vec<Right>,
-    /// How it came in.
+    /// The member's first admission.
     pub admitted: Admitted,
-    /// When, by the clock of whoever issued that statement or made the genesis.
+    /// Time of admission, by the clock of the statement's issuer or the space's creator.
     pub since: WallTime,
 }
 
@@ -65,7 +65,7 @@ impl Charter {
         first.filter(|key| !self.is_member(*key)).collect()
     }
 
-    /// Whom a statement in effect gives a right, if anybody.
+    /// Returns the key that a grant or join in effect admits, or `None` for any other statement.
     pub(crate) fn admitted_by(&self, statement: StatementId) -> Option<AuthorKey> {
         match &self.statement(statement)?.body {
             StatementBody::Grant(grant) => Some(grant.member),
@@ -75,7 +75,7 @@ impl Charter {
     }
 }
 
-/// Describes a key by these titles. A successor inherits its predecessor's name and admission.
+/// Builds the member record of `key` from `titles`. A successor inherits its predecessor's name and admission.
 pub(super) fn member(charter: &Charter, key: AuthorKey, titles: &[TitleId]) -> Option<Member> {
     let mut origins: Vec<Option<usize>> =
         titles.iter().map(|title| charter.authority.title(*title).chain[0].link).collect();

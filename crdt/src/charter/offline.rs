@@ -1,6 +1,6 @@
 //! Keys that have rights but never run a node: an offline admin key, or the key in a bootstrap secret.
 //!
-//! Nobody should dial them, wait for them or report them as away. The mark changes no right, but a bootstrap
+//! Nodes should not dial them, wait for them or report them as away. The mark changes no right, but a bootstrap
 //! secret's key cannot be rotated.
 
 use super::authority::TitleId;
@@ -18,21 +18,21 @@ pub(super) fn marked_by(statement: &Statement) -> Option<AuthorKey> {
 }
 
 impl Charter {
-    /// Whether a key is marked as running no node. A struck grant marks nothing, so a revoked admin cannot hide a node.
+    /// Returns true if a key is marked as offline. A struck grant marks nothing, so a revoked admin cannot hide a node.
     pub fn is_offline_key(&self, key: AuthorKey) -> bool {
         let mut marks =
             self.offline_keys.range((key, StatementId([0; 32]))..=(key, StatementId([u8::MAX; 32])));
         marks.any(|(_, grant)| self.stands(*grant))
     }
 
-    /// Whether a title comes from a grant that marks its key as offline and does not make it an admin.
+    /// Returns true if a title comes from a grant that marks its key as offline and does not make it an admin.
     pub(super) fn is_bootstrap_title(&self, title: TitleId) -> bool {
         let title = self.authority.title(title);
         title.right.role < Role::Admin
             && title.links().any(|link| marked_by(self.graph.statement(link)).is_some())
     }
 
-    /// Whether the key of some invite is itself a member.
+    /// Returns true if the key of any invite is itself a member.
     pub(super) fn has_bootstrap_secret(&self) -> bool {
         self.invites().any(|state| self.is_member(state.invite().invite_key))
     }

@@ -1,4 +1,4 @@
-//! Roles, name prefixes, and what one right says about another.
+//! Roles, name prefixes and rights.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,7 +8,7 @@ use minicbor::{Decode, Decoder, Encode, Encoder};
 use crate::id::{DocumentName, IdError};
 use crate::limits::PREFIX_BYTES_MAX;
 
-/// What somebody may do: each role includes those before it.
+/// A level of access. Each role includes those before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Role {
     /// May read documents.
@@ -23,7 +23,7 @@ impl Role {
     /// Every role, weakest first.
     pub const ALL: [Role; 3] = [Role::Reader, Role::Writer, Role::Admin];
 
-    /// Name as people write it.
+    /// The role's name in text form.
     pub fn name(self) -> &'static str {
         match self {
             Role::Reader => "reader",
@@ -48,7 +48,7 @@ impl fmt::Display for Role {
     }
 }
 
-/// The text names no role.
+/// An unknown role name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("expected reader, writer or admin, found {0:?}")]
 pub struct RoleError(String);
@@ -80,21 +80,21 @@ impl<'b, C> Decode<'b, C> for Role {
     }
 }
 
-/// Why a text is no name prefix.
+/// An invalid name prefix.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PrefixError {
-    /// Nothing there; the whole space is said by leaving the prefix out.
+    /// The prefix is empty. Omit the prefix to mean the whole space.
     #[error("prefix is empty; leave it out to mean the whole space")]
     Empty,
-    /// No document name could start like this.
+    /// No valid document name starts with this prefix.
     #[error("no document name starts with this prefix: a name {0}")]
     MatchesNothing(&'static str),
 }
 
-/// How document names start that a right is limited to.
+/// A document name prefix that limits a right.
 ///
-/// Compared character by character, as `ls PREFIX` does: `team/` covers `team/a` and not `teams`;
-/// `team` covers both, so a right should end in `/`.
+/// It is compared character by character, as in `ls PREFIX`: `team/` covers `team/a` and not `teams`; `team` covers
+/// both, so a prefix should end in `/`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Encode)]
 #[cbor(transparent)]
 pub struct Prefix(#[n(0)] String);
@@ -158,17 +158,17 @@ impl fmt::Debug for Prefix {
 /// A role, in the whole space or in the documents whose names start with a prefix.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Right {
-    /// What may be done.
+    /// The level of access.
     pub role: Role,
-    /// Where; absent means everywhere.
+    /// The documents covered; absent means the whole space.
     pub prefix: Option<Prefix>,
 }
 
 impl Right {
-    /// What every founder holds.
+    /// The right of every founder.
     pub const FOUNDER: Right = Right { role: Role::Admin, prefix: None };
 
-    /// Whether this right includes `role` wherever `prefix` reaches.
+    /// Returns true if this right includes `role` on all of `prefix`.
     pub fn covers(&self, role: Role, prefix: Option<&Prefix>) -> bool {
         self.role >= role
             && match (&self.prefix, prefix) {
@@ -178,19 +178,19 @@ impl Right {
             }
     }
 
-    /// Whether this right includes `role` for `document`.
+    /// Returns true if this right includes `role` for `document`.
     pub fn allows(&self, role: Role, document: &DocumentName) -> bool {
         let reaches = |prefix: &Prefix| document.as_str().starts_with(prefix.as_str());
         self.role >= role && self.prefix.as_ref().is_none_or(reaches)
     }
 }
 
-/// Whether one of `rights` includes `role` wherever `prefix` reaches.
+/// Returns true if one of `rights` includes `role` on all of `prefix`.
 pub fn covers(rights: &[Right], role: Role, prefix: Option<&Prefix>) -> bool {
     rights.iter().any(|right| right.covers(role, prefix))
 }
 
-/// The rights that no other of them implies, sorted.
+/// Returns the rights that no other right in the list implies, sorted.
 pub(crate) fn strongest(rights: impl Iterator<Item = Right>) -> Vec<Right> {
     let mut kept: Vec<Right> = Vec::new();
     for right in rights {

@@ -1,4 +1,4 @@
-//! What removals mean for members and for their changes.
+//! The effect of removals on members and their changes.
 
 use std::collections::BTreeSet;
 
@@ -7,21 +7,22 @@ use super::{Accepted, Amendment, Charter, MissingTips, Role, VerifiedStatement};
 use crate::history::ItemKey;
 use crate::id::{AuthorKey, DocumentName, StatementId};
 
-/// What an incarnation's right to write rests on. It never changes, and is valid for the charter that made it.
+/// The titles that authorise an incarnation's writes. A warrant is immutable, and valid only for the charter that
+/// created it.
 #[derive(Clone, Debug)]
 pub struct Warrant {
     titles: Vec<TitleId>,
-    /// The removals in its past.
+    /// The removals in the incarnation's causal past.
     cited: Vec<usize>,
 }
 
-/// Where an actor's changes to a document stop standing.
+/// The limit that a removal sets on an actor's changes to a document.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Cutoff {
-    /// The last standing sequence number; zero if no change stands.
+    /// The last accepted sequence number; zero if no change is accepted.
     pub seq: u64,
-    /// The removal that accepts nothing later.
+    /// The removal that sets the limit.
     pub removal: StatementId,
 }
 
@@ -60,19 +61,19 @@ impl Charter {
         revocations.filter_map(|at| self.accepted(at, item)).max_by_key(|pin| (pin.seq, pin.hash))
     }
 
-    /// Whether a removal after the first `known` statements limits any title of `warrant`.
+    /// Returns true if a removal after the first `known` statements limits any title of `warrant`.
     pub(crate) fn limits(&self, warrant: &Warrant, known: usize) -> bool {
         let accepted = |removal| if removal < known { u64::MAX } else { 0 };
         warrant.titles.iter().any(|title| self.authority.carry(&[*title], &warrant.cited, &accepted).0 == 0)
     }
 
-    /// Whether the statement is authorised and no standing removal strikes it.
+    /// Returns true if the statement is authorised and no standing removal strikes it.
     #[must_use]
     pub fn stands(&self, statement: StatementId) -> bool {
         self.graph.position(statement).is_some_and(|at| self.authority.stands(at))
     }
 
-    /// Rises whenever rights may have been taken back or restored. Zero until the first removal.
+    /// A counter that increases whenever rights may have been removed or restored. Zero until the first removal.
     pub(crate) fn revision(&self) -> usize {
         self.authority.revision()
     }
@@ -84,14 +85,17 @@ impl Charter {
         standing.map(|at| self.graph.statement(at).id()).collect()
     }
 
-    /// Whether `key` was admitted once and has no right left.
+    /// Returns true if `key` was once admitted and has no right left.
     #[must_use]
     pub fn is_removed(&self, key: AuthorKey) -> bool {
         !self.is_member(key) && !self.authority.given(key).is_empty()
     }
 
-    /// Whether documents are synced with `peer`. After a removal, a stranger may be a removed host under a new key.
-    /// Bootstrapped hosts show the space's ID to strangers, so there too a greeting proves nothing.
+    /// Returns true if documents may be synced with `peer`.
+    ///
+    /// Non-members are excluded after any removal, because one may be a removed host under a new key. They are also
+    /// excluded if the space has a bootstrap secret: bootstrapped hosts reveal the space ID, so knowing it proves
+    /// nothing.
     pub(crate) fn syncs_with(&self, peer: AuthorKey) -> bool {
         self.is_member(peer) || (self.revision() == 0 && !self.has_bootstrap_secret())
     }
@@ -107,7 +111,7 @@ impl Charter {
         self.ending(key).into_iter().max_by_key(|at| self.graph.rank(*at)).map(|at| self.graph.statement(at))
     }
 
-    /// The statements that show a removed key its removal and nothing later, in causal order.
+    /// Returns the statements that prove to a removed key that it was removed, and nothing later, in causal order.
     pub(crate) fn proof_of_removal(&self, key: AuthorKey) -> impl Iterator<Item = StatementId> {
         let past = self.graph.reach(&self.ending(key));
         let statements = self.graph.statements().enumerate();

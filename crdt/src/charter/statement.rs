@@ -1,4 +1,4 @@
-//! Statements: what is signed, how it travels, and the proof that its signatures were checked.
+//! Charter statements: their signed content, wire encoding and signature verification.
 
 use std::ops::Deref;
 
@@ -17,42 +17,42 @@ use crate::time::WallTime;
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[cbor(map)]
 pub struct Grant {
-    /// Who receives it.
+    /// The key that receives the right.
     #[n(0)]
     pub member: AuthorKey,
-    /// What may be done.
+    /// The granted role.
     #[n(1)]
     pub role: Role,
-    /// Where; absent means in the whole space.
+    /// The documents covered; absent means the whole space.
     #[n(2)]
     pub prefix: Option<Prefix>,
-    /// What to call the member.
+    /// The member's name.
     #[n(3)]
     pub name: Option<Label>,
 }
 
-/// Lets whoever holds the secret half of `invite_key` join, with a witness.
+/// Allows any holder of the private key for `invite_key` to join through a witness.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[cbor(map)]
 pub struct Invite {
-    /// Public half of the secret in the ticket.
+    /// Public key of the ticket's secret.
     #[n(0)]
     pub invite_key: AuthorKey,
-    /// What those who join may do.
+    /// The role given to joining members.
     #[n(1)]
     pub role: Role,
-    /// Where; absent means in the whole space.
+    /// The documents covered; absent means the whole space.
     #[n(2)]
     pub prefix: Option<Prefix>,
-    /// How many may join; absent means any number. Concurrent joins can exceed it.
+    /// Maximum number of joins; absent means unlimited. Concurrent joins can exceed it.
     #[n(3)]
     pub uses: Option<u32>,
-    /// Until when, by the clock of the witness; absent means for ever.
+    /// Expiry time, by the witness's clock; absent means no expiry.
     #[n(4)]
     pub expires: Option<WallTime>,
 }
 
-/// Ends an invite: who knows this witnesses no further join.
+/// Closes an invite. A node that has this statement witnesses no further joins by that invite.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[cbor(map)]
 pub struct CloseInvite {
@@ -61,8 +61,8 @@ pub struct CloseInvite {
     pub invite: StatementId,
 }
 
-/// Admits `member` by an invite. Its issuer is the witness, who checked the invite's expiry by its
-/// clock and the number of joins it knew.
+/// Admits `member` by an invite. The issuer is the witness, which checked the invite's expiry against its own clock and
+/// the use limit against the joins it knew.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[cbor(map)]
 pub struct Join {
@@ -72,16 +72,16 @@ pub struct Join {
     /// The invite's key, so that the signature can be checked before the invite is known.
     #[n(1)]
     pub invite_key: AuthorKey,
-    /// Who joins.
+    /// The joining key.
     #[n(2)]
     pub member: AuthorKey,
-    /// What the member calls itself.
+    /// The name that the member chose.
     #[n(3)]
     pub name: Label,
-    /// By the invite's secret, over [`Join::signable`].
+    /// Signature of [`Join::signable`] by the invite's secret.
     #[n(4)]
     pub invite_signature: Signature,
-    /// By the member, over [`Join::signable`].
+    /// Signature of [`Join::signable`] by the member.
     #[n(5)]
     pub member_signature: Signature,
 }
@@ -110,7 +110,7 @@ impl Join {
     }
 }
 
-/// What a statement says.
+/// The content of a statement.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum StatementBody {
     /// Gives a right.
@@ -124,10 +124,10 @@ pub enum StatementBody {
 }
 
 impl StatementBody {
-    /// Stands in for an [`Amendment`]: the close of an invite that cannot exist.
+    /// Placeholder body for an [`Amendment`]: the close of an invite that cannot exist.
     pub(super) const INERT: Self = Self::CloseInvite(CloseInvite { invite: StatementId([0; 32]) });
 
-    /// Name of the kind, stable, for people and logs.
+    /// Stable name of the kind, for display and logs.
     pub fn kind(&self) -> &'static str {
         match self {
             StatementBody::Grant(_) => "grant",
@@ -137,7 +137,7 @@ impl StatementBody {
         }
     }
 
-    /// The invite it speaks of, which what it cites must hold.
+    /// The invite that the statement references, which must be in its causal past.
     pub(super) fn invite(&self) -> Option<StatementId> {
         match self {
             StatementBody::CloseInvite(close) => Some(close.invite),
@@ -206,7 +206,7 @@ fn sign_right(signable: Signable, role: Role, prefix: &Option<Prefix>) -> Signab
     sign_option(signable, prefix.as_ref().map(|prefix| prefix.as_str().as_bytes()))
 }
 
-/// An optional field is a number of fields, 0 or 1, and then that field.
+/// Appends an optional field as a count, 0 or 1, followed by the field.
 pub(super) fn sign_option(signable: Signable, field: Option<&[u8]>) -> Signable {
     match field {
         None => signable.number(0),
@@ -214,19 +214,20 @@ pub(super) fn sign_option(signable: Signable, field: Option<&[u8]>) -> Signable 
     }
 }
 
-/// Why bytes are no statement this node can use.
+/// An error from decoding or verifying a statement.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StatementError {
-    /// No such message, or a field breaks its bounds.
+    /// The encoding is malformed, or a field exceeds its limit.
     #[error(transparent)]
     Codec(#[from] CodecError),
-    /// More bytes than any statement of this version has.
+    /// The statement exceeds this version's size limit.
     #[error("a statement of {0} bytes exceeds the limit of {STATEMENT_BYTES_MAX}")]
     TooLong(usize),
-    /// Made by a newer version. Nobody's offence: what cites it waits until this node is updated.
+    /// The statement was made by a newer version. This is not a protocol violation; statements that cite it wait until
+    /// this node is upgraded.
     #[error("unknown kind {0} of statement, made by a newer version")]
     UnknownKind(u32),
-    /// A signature does not match.
+    /// A signature is invalid.
     #[error(transparent)]
     Signature(#[from] BadSignature),
 }
@@ -243,24 +244,24 @@ impl StatementError {
     }
 }
 
-/// One signed statement, as received: nothing about it has been checked but its form.
+/// A signed statement as received. Only its encoding has been checked.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Statement {
     /// The space it belongs to.
     pub space: SpaceId,
-    /// Who says it.
+    /// The signing key.
     pub issuer: AuthorKey,
     /// The statements it cites, sorted and distinct.
     pub tips: Vec<StatementId>,
-    /// When its issuer says it was made.
+    /// Time of issue, by the issuer's clock.
     pub time: WallTime,
-    /// What it says.
+    /// The content.
     pub body: StatementBody,
-    /// By the issuer, over [`Statement::signable`].
+    /// Signature of [`Statement::signable`] by the issuer.
     pub signature: Signature,
 }
 
-/// How a statement travels: the body as bytes of its own, so that an unknown kind is recognised.
+/// The wire format of a statement. The body is nested as bytes, so that an unknown kind can be recognised.
 #[derive(Encode, Decode)]
 #[cbor(map)]
 struct Envelope {
@@ -289,12 +290,12 @@ pub(crate) fn decode_tips<'b, C>(
 }
 
 impl Statement {
-    /// Whether it is a join of `member`.
+    /// Returns true for a join of `member`.
     pub(crate) fn is_join_of(&self, member: AuthorKey) -> bool {
         matches!(&self.body, StatementBody::Join(join) if join.member == member)
     }
 
-    /// Signs a statement. `tips` are sorted, doubles dropped, and cut to [`TIPS_MAX`].
+    /// Signs a statement. `tips` are sorted, deduplicated and truncated to [`TIPS_MAX`].
     pub fn sign(
         issuer: &Identity,
         space: SpaceId,
@@ -311,7 +312,7 @@ impl Statement {
         statement
     }
 
-    /// The bytes that the issuer signs and whose hash names the statement.
+    /// The bytes that the issuer signs. Their hash is the statement ID.
     pub fn signable(&self) -> Signable {
         self.body.sign_into(self.signable_head())
     }
@@ -325,12 +326,12 @@ impl Statement {
         tips.number(self.time.0.cast_unsigned())
     }
 
-    /// Its name: the hash of what was signed.
+    /// The statement ID: the hash of the signed bytes.
     pub fn id(&self) -> StatementId {
         StatementId(self.signable().hash())
     }
 
-    /// The form in messages and stores.
+    /// Encodes the statement for the wire and the store.
     pub fn to_bytes(&self) -> Vec<u8> {
         self.encode_with(self.body.number(), self.body.to_bytes())
     }
@@ -347,11 +348,11 @@ impl Statement {
         })
     }
 
-    /// Reads that form. Fields of newer versions are skipped; a newer kind is an error of its own.
-    /// That includes an [`Amendment`], which [`VerifiedStatement::from_bytes`] reads.
+    /// Decodes a statement without checking signatures. Unknown fields are skipped. An unknown kind is a distinct
+    /// error, and so is an [`Amendment`], which only [`VerifiedStatement::from_bytes`] decodes.
     ///
     /// # Errors
-    /// [`StatementError`], except for signatures, which are not looked at.
+    /// [`StatementError`], but never for a signature.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, StatementError> {
         let Content { statement, amendment } = Content::from_bytes(bytes)?;
         amendment.map_or(Ok(statement), |amendment| Err(StatementError::UnknownKind(amendment.number())))
@@ -360,7 +361,7 @@ impl Statement {
     /// Checks every signature: the issuer's, and those inside a join.
     ///
     /// # Errors
-    /// [`BadSignature`] when one does not match.
+    /// [`BadSignature`] if one is invalid.
     pub fn verify(self) -> Result<VerifiedStatement, BadSignature> {
         Content { statement: self, amendment: None }.verify()
     }
@@ -383,7 +384,7 @@ impl Content {
         let body =
             if amendment.is_some() { StatementBody::INERT } else { StatementBody::from_bytes(kind, &body)? };
         let content = Self { statement: Statement { space, issuer, tips, time, body, signature }, amendment };
-        // A sender can encode more tightly than this node, which must be able to read its own form back.
+        // The sender's encoding can be shorter than this node's, which must also fit the limit to be readable later.
         match content.amendment.as_ref().map(|_| content.to_bytes().len()) {
             Some(stored) if stored > STATEMENT_BYTES_MAX => Err(StatementError::TooLong(stored)),
             _ => Ok(content),
@@ -421,7 +422,7 @@ impl Content {
 
 /// A statement whose signatures were checked.
 ///
-/// Look at [`Self::amendment`] before `body`: for an amendment, `body` is the close of an all-zero invite, which has no
+/// Check [`Self::amendment`] before `body`: for an amendment, `body` is the close of an all-zero invite, which has no
 /// effect.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct VerifiedStatement {
@@ -430,13 +431,13 @@ pub struct VerifiedStatement {
 }
 
 impl VerifiedStatement {
-    /// What it says, if [`StatementBody`] does not list its kind.
+    /// The content, if [`StatementBody`] does not list its kind.
     #[must_use]
     pub fn amendment(&self) -> Option<&Amendment> {
         self.content.amendment.as_deref()
     }
 
-    /// The form in messages and stores.
+    /// Encodes the statement for the wire and the store.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         self.content.to_bytes()
@@ -448,15 +449,15 @@ impl VerifiedStatement {
         self.content.signable()
     }
 
-    /// Reads and checks the form in messages and stores.
+    /// Decodes a statement and checks its signatures.
     ///
     /// # Errors
-    /// [`StatementError`] when the form or a signature is wrong.
+    /// [`StatementError`] if the encoding or a signature is invalid.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, StatementError> {
         Ok(Content::from_bytes(bytes)?.verify()?)
     }
 
-    /// Its name.
+    /// The statement ID.
     pub fn id(&self) -> StatementId {
         self.id
     }

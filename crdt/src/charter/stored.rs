@@ -7,7 +7,7 @@ use crate::store::tables::{SpaceRecord, record, walk_prefix};
 use crate::store::{StoreError, StoreRead, Table};
 
 impl Charter {
-    /// Reads and verifies the statements of a space. Beside a running replica, pass a snapshot.
+    /// Reads and verifies the statements of a space. While a replica is running, pass a snapshot.
     ///
     /// # Errors
     /// [`StoreError`], also if a statement is damaged or cites one that is missing.
@@ -30,8 +30,8 @@ impl Charter {
         Ok(charter)
     }
 
-    /// Adds a statement that was admitted before, whatever the bounds: they depend on the order of arrival. Returns
-    /// false if it cannot be judged.
+    /// Adds a previously admitted statement, ignoring the size limits because they depend on arrival order. Returns
+    /// false if it belongs to another space or cites a missing statement.
     pub(crate) fn restore(&mut self, statement: VerifiedStatement) -> bool {
         if statement.space != self.space || !self.graph.missing(&statement.tips).is_empty() {
             return false;

@@ -1,4 +1,4 @@
-//! What the charter promises, at its surface.
+//! Tests of the charter's public interface.
 
 mod forms;
 mod joins;
@@ -70,7 +70,7 @@ fn join(charter: &Charter, invite: StatementId, secret: u8, member: u8) -> State
     })
 }
 
-/// Signs `body` whether it has an effect or not, citing what `charter` knows.
+/// Signs `body`, citing the tips of `charter`, even if the statement would be void.
 fn say(charter: &Charter, issuer: u8, body: StatementBody) -> VerifiedStatement {
     let tips = charter.tips_for(who(issuer).key());
     Statement::sign(&who(issuer), charter.space(), tips, TIME, body).verify().unwrap()
@@ -270,7 +270,7 @@ fn a_peer_is_sent_what_it_lacks_in_causal_order() {
     let mut source = charter();
     let ids: Vec<StatementId> =
         (2..10).map(|member| add(&mut source, 1, grant(member, Role::Reader, ""))).collect();
-    // Each cites the one before it; what is not known here is passed over.
+    // Each statement cites the previous one. Unknown tips are ignored.
     let unknown = StatementId([9; 32]);
     let sent: Vec<StatementId> = source.beyond(&[unknown, ids[3], ids[1]]).map(|s| s.id()).collect();
     assert_eq!(sent, ids[4..]);
@@ -288,7 +288,7 @@ fn a_peer_is_sent_what_it_lacks_in_causal_order() {
 fn more_tips_than_may_be_cited_still_carry_the_own_right() {
     let mut hub = charter();
     let base = add(&mut hub, 1, grant(2, Role::Admin, ""));
-    // Many concurrent statements, all resting on the first.
+    // Many concurrent statements that all cite the first.
     for n in 0..TIPS_MAX as i64 + 20 {
         let body = grant(3, Role::Reader, "");
         let tips = vec![base];

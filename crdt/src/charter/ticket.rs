@@ -22,13 +22,13 @@ const PREFIX: &str = "starling-ticket-";
 const VERSION: u8 = 0;
 const CHECKSUM_BYTES: usize = 4;
 
-/// Why a text is no ticket.
+/// An invalid ticket.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TicketError {
-    /// Something else altogether.
+    /// The text does not contain a ticket.
     #[error("invalid ticket: a ticket starts with `{PREFIX}{VERSION}:`")]
     NotATicket,
-    /// More text than any ticket has.
+    /// The text exceeds the size limit of a ticket.
     #[error("invalid ticket: longer than {TICKET_TEXT_BYTES_MAX} bytes")]
     TooLong,
     /// Made by a newer version.
@@ -37,20 +37,21 @@ pub enum TicketError {
     /// Characters are missing, added or changed.
     #[error("the ticket is truncated or mistyped: copy all of it again")]
     Mistyped,
-    /// Unharmed, but its content makes no sense.
+    /// The checksum matches, but the content does not decode.
     #[error("malformed ticket: {0}")]
     Malformed(#[from] CodecError),
 }
 
-/// What a new node needs to join a space. Whoever holds it can read the space's gossip and join
-/// within the invite's bounds: it is handed over like a password.
+/// The credentials and addresses that a new node needs to join a space.
+///
+/// Treat it like a password: any holder can read the space's gossip and join within the invite's limits.
 #[derive(Clone, Encode, Decode)]
 #[cbor(map)]
 pub struct Ticket {
-    /// The space's beginning, from which its identifier follows.
+    /// The space's genesis, which determines its ID.
     #[n(0)]
     pub genesis: Genesis,
-    /// Opens the space's gossip.
+    /// The key that decrypts the space's gossip.
     #[n(1)]
     pub epoch_key: EpochKey,
     /// The invite.
@@ -58,7 +59,7 @@ pub struct Ticket {
     pub invite: StatementId,
     #[n(3)]
     invite_secret: InviteSecret,
-    /// Where members were reachable when the ticket was made; at most 16.
+    /// Addresses of members when the ticket was created; at most 16.
     #[cbor(n(4), decode_with = "decode_addresses")]
     pub addresses: Vec<Address>,
 }
@@ -68,7 +69,7 @@ pub struct Ticket {
 struct InviteSecret(#[cbor(n(0), with = "crate::seal::secret_bytes")] Zeroizing<[u8; 32]>);
 
 impl Ticket {
-    /// A ticket for an invite whose secret is `secret`. Addresses past the bound are left out.
+    /// Creates a ticket for an invite whose secret is `secret`. Addresses beyond the limit are dropped.
     pub fn new(
         genesis: Genesis,
         epoch_key: EpochKey,
@@ -85,7 +86,7 @@ impl Ticket {
         Identity::from_seed(&self.invite_secret.0)
     }
 
-    /// The one line of text: secret, so wiped when dropped.
+    /// Encodes the ticket as one line of text. The text is secret, so it is zeroed on drop.
     pub fn to_text(&self) -> Zeroizing<String> {
         let mut bytes = Zeroizing::new(vec![VERSION]);
         bytes.extend_from_slice(&Zeroizing::new(encode(self)));
@@ -95,10 +96,10 @@ impl Ticket {
         Zeroizing::new(format!("{PREFIX}{VERSION}:{}", encoded.as_str()))
     }
 
-    /// Reads that line. Line breaks, quote marks and surrounding text, as mail clients add them, are ignored.
+    /// Parses a ticket, ignoring the line breaks, quote marks and surrounding text that mail clients add.
     ///
     /// # Errors
-    /// [`TicketError`] with what is wrong.
+    /// [`TicketError`] if the text contains no valid ticket.
     pub fn parse(text: &str) -> Result<Self, TicketError> {
         pasted::find(text, Self::parse_exact)
     }
@@ -140,7 +141,7 @@ impl fmt::Debug for Ticket {
     }
 }
 
-/// Against typing errors only, so four bytes are enough.
+/// Detects only typing errors, so four bytes are enough.
 fn checksum(content: &[u8]) -> [u8; CHECKSUM_BYTES] {
     let [a, b, c, d, ..] = <[u8; 32]>::from(Sha256::digest(content));
     [a, b, c, d]

@@ -1,4 +1,4 @@
-//! Whether a statement takes effect: decided by its closure alone.
+//! Authorisation of a statement, which depends only on its closure.
 
 use super::authority::{Act, Authorised};
 use super::graph::Closure;
@@ -9,32 +9,32 @@ use super::{
 use crate::id::{AuthorKey, StatementId};
 use crate::limits::TITLE_KEYS_MAX;
 
-/// Why a statement has no effect. It never will have: what it cites is fixed.
+/// The reason why a statement is void. It is permanent, because the statement's causal past is fixed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum VoidReason {
-    /// It cites a statement without effect, which no honest node does, or names an invalid frontier.
+    /// The statement cites a void statement, which no honest node does, or references an invalid frontier.
     #[error("it cites a statement that has no effect")]
     CitesVoid,
-    /// By what it cites, its issuer was no admin where it grants, invites, closes or revokes, or had no title to
-    /// pass to a new key.
+    /// In the statement's causal past, the issuer was not an admin of the affected prefix, or had no title to pass to a
+    /// new key.
     #[error("its issuer is not an admin according to the statements it cites")]
     NotAdmin,
-    /// By what it cites there is no such invite.
+    /// The invite is not in the statement's causal past.
     #[error("its invite is not among the statements it cites")]
     UnknownInvite,
-    /// The signature in the join is by another key than the invite's.
+    /// The join is signed by a key other than the invite's.
     #[error("the join is not signed by the invite's key")]
     WrongInviteKey,
-    /// The invite's key joins itself: everyone with the ticket would be that member.
+    /// The joining key is the invite's own key, so every ticket holder would be that member.
     #[error("an invite's own key cannot join")]
     InviteKeyJoins,
-    /// By what it cites, its issuer lacks the right the invite gives, and cannot witness.
+    /// In the join's causal past, the witness lacks the invited right.
     #[error("the member that approved the join lacks the invited role")]
     WitnessTooWeak,
-    /// By what it cites, the invite was closed.
+    /// In the join's causal past, the invite was closed.
     #[error("the invite was already closed")]
     InviteClosed,
-    /// By what it cites, the invite had been used as often as it may be.
+    /// In the join's causal past, the invite had no uses left.
     #[error("the invite had no uses left")]
     InviteUsedUp,
 }
@@ -56,7 +56,7 @@ impl VoidReason {
 }
 
 impl Charter {
-    /// The verdict on a statement all of whose tips were judged before (rule 1).
+    /// Authorises a statement whose tips have all been evaluated (rule 1).
     pub(super) fn judge(&self, statement: &VerifiedStatement) -> Result<Authorised, VoidReason> {
         let cited = self.cited(&statement.tips).map_err(|_| VoidReason::CitesVoid)?;
         let issuer = statement.issuer;
@@ -100,7 +100,7 @@ impl Charter {
                     || self.authority.links_of(to).any(|link| cited.contains(link));
                 support
                     .retain(|title| !is_named && self.authority.title(*title).chain.len() < TITLE_KEYS_MAX);
-                // Every host has a bootstrap secret's key, and retiring it would strike the joins that it approved.
+                // Every host has a bootstrap secret's key, and rotating it would strike the joins that it approved.
                 support.retain(|title| !self.is_bootstrap_title(*title));
                 Act::Succession { from: issuer, to }
             }

@@ -1,4 +1,4 @@
-//! Peers this node will not talk to, for a time or for good.
+//! Temporary and permanent peer blocks, and persistence of peer records.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,10 +8,10 @@ use crate::id::AuthorKey;
 use crate::limits::PEERS_BLOCKED_MAX;
 use crate::time::{Moment, Now, WallTime};
 
-/// Why a peer is not blocked.
+/// An error from blocking a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BlockError {
-    /// The bound is reached.
+    /// The block list is full.
     #[error("the block list is full ({PEERS_BLOCKED_MAX} peers); unblock some first")]
     TooMany,
     /// A node cannot block itself.
@@ -20,11 +20,11 @@ pub enum BlockError {
 }
 
 impl ConnectPolicy {
-    /// Blocks a peer, for `duration` or for good. It is disconnected at the next tick. A block for
-    /// good is not shortened by one for a time.
+    /// Blocks a peer for `duration`, or permanently if it is `None`. The peer is disconnected at the next tick. An
+    /// existing block is never shortened.
     ///
     /// # Errors
-    /// [`BlockError`] when it is this node, or too many are blocked.
+    /// [`BlockError`] if the peer is this node, or the block list is full.
     pub fn block(
         &mut self,
         now: Moment,
@@ -45,7 +45,7 @@ impl ConnectPolicy {
         Ok(())
     }
 
-    /// Lets a peer in again, and dials it soon. Returns whether it was blocked.
+    /// Unblocks a peer and resets its backoff. Returns true if it was blocked.
     pub fn unblock(&mut self, now: Moment, peer: AuthorKey) -> bool {
         let was = self.blocked.remove(&peer).is_some();
         if was {
@@ -59,17 +59,17 @@ impl ConnectPolicy {
         was
     }
 
-    /// Whether a peer is blocked now.
+    /// Returns true if the peer is blocked at `now`.
     pub fn is_blocked(&self, now: Moment, peer: AuthorKey) -> bool {
         self.blocked.get(&peer).is_some_and(|until| until.is_none_or(|until| until > now))
     }
 
-    /// The blocked peers, with the end of each block that has one.
+    /// The blocked peers, each with its expiry time if the block is temporary.
     pub fn blocked(&self) -> impl Iterator<Item = (AuthorKey, Option<Moment>)> + '_ {
         self.blocked.iter().map(|(peer, until)| (*peer, *until))
     }
 
-    /// Ends the blocks whose time has passed.
+    /// Removes expired blocks.
     pub(super) fn expire_blocks(&mut self, now: Moment) {
         let over: Vec<AuthorKey> = self
             .blocked()
@@ -81,24 +81,24 @@ impl ConnectPolicy {
         }
     }
 
-    /// Whether there is anything to store.
+    /// Returns true if any peer record needs to be stored.
     pub fn has_changed(&self) -> bool {
         self.known.has_changed()
     }
 
-    /// Whose record changed since this was last asked: to be stored with the step's other effects.
+    /// Returns the peers whose records changed since the last call, to be stored in this step.
     pub fn take_changed(&mut self) -> BTreeSet<AuthorKey> {
         self.known.take_changed()
     }
 
-    /// Counts every peer as changed: what was taken for storing may not have been stored.
+    /// Marks every peer as changed, because records taken earlier may not have been stored.
     pub fn forget_stored(&mut self) {
         self.known.mark_all();
         self.blocked.keys().for_each(|peer| self.known.mark(*peer));
     }
 
-    /// What is worth storing about a peer: its addresses, its last contact, its block. Nothing when
-    /// it was forgotten and what is stored may be deleted.
+    /// Returns the record to store for a peer. `None` means that the peer was forgotten and its stored record can be
+    /// deleted.
     pub fn record(&self, now: Now, peer: AuthorKey) -> Option<PeerRecord> {
         let block = self.blocked.get(&peer);
         if block.is_none() && !self.known.holds(peer) {
@@ -116,14 +116,14 @@ impl ConnectPolicy {
         })
     }
 
-    /// As [`Self::record`], in the form that is stored.
+    /// Like [`Self::record`], but in the stored format.
     pub(crate) fn stored(&self, now: Now, peer: AuthorKey) -> Option<StoredPeer> {
         let PeerRecord { addresses, last_contact, blocked, blocked_until } = self.record(now, peer)?;
         let reached = self.known.proven(peer).map(|_| true);
         Some(StoredPeer { addresses, last_contact, blocked, blocked_until, reached })
     }
 
-    /// As [`Self::restore`], from the form that is stored.
+    /// Like [`Self::restore`], but from the stored format.
     pub(crate) fn restore_stored(&mut self, now: Now, peer: AuthorKey, stored: StoredPeer) {
         let StoredPeer { addresses, last_contact, blocked, blocked_until, reached } = stored;
         self.restore(now, peer, PeerRecord { addresses, last_contact, blocked, blocked_until });
@@ -132,7 +132,7 @@ impl ConnectPolicy {
         }
     }
 
-    /// Takes in what was stored about a peer. A block that ended meanwhile is not restored.
+    /// Restores a stored peer record. An expired block is not restored.
     pub fn restore(&mut self, now: Now, peer: AuthorKey, record: PeerRecord) {
         if peer == self.own {
             return;

@@ -1,4 +1,4 @@
-//! Peers met or heard of, with where they may be dialled.
+//! The address book of known peers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,47 +13,49 @@ use crate::id::AuthorKey;
 use crate::limits::{ADDRESSES_MAX, PEERS_BLOCKED_MAX, PEERS_KNOWN_MAX};
 use crate::time::{Moment, Now, WallTime};
 
-/// For how long an address counts by its source without being heard of again. Twice the longest period of
-/// beacons, which name all of a member's addresses.
+/// Time for which an address keeps the rank of its source without being seen again. It is twice the longest heartbeat
+/// interval; heartbeats list all of a member's addresses.
 const ADDRESS_TRUSTED: Duration = Duration::from_secs(2 * 60 * 60);
 
-/// Added to the back-off of a member behind NAT that could not be dialled. Only its own network can reach it.
+/// Added to the backoff of a member behind NAT that could not be dialled. Only its own network can reach it.
 const BEHIND_NAT_PAUSE: Duration = Duration::from_secs(60 * 60);
 
-/// Where an address comes from, the most trusted last. When a peer has too many addresses, the
-/// least trusted, then the longest unheard of is dropped; one unheard of for two hours counts as stored.
+/// The source of an address, from least to most trusted.
+///
+/// If a peer has too many addresses, the least trusted is dropped, then the least recently seen. An address not seen
+/// for two hours ranks as stored.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum AddressSource {
-    /// The store: true some time ago.
+    /// Loaded from the store, and possibly stale.
     Stored,
-    /// A node both have met, by what it was told.
+    /// Reported by a node that has met both peers.
     Directory,
-    /// Found on the local network, where anybody may answer for anybody.
+    /// Discovered on the local network, where any host can claim any identity.
     LocalNetwork,
-    /// A beacon of the peer.
+    /// A heartbeat of the peer.
     Beacon,
     /// The peer itself, over a connection.
     Connection,
-    /// A dial that worked.
+    /// A successful dial.
     Dialled,
     /// The operator.
     Operator,
 }
 
-/// What is stored about a peer between runs.
+/// The persistent state of a peer.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
 #[cbor(map)]
 pub struct PeerRecord {
-    /// Where it may be dialled, best first; at most 16.
+    /// The peer's addresses, best first; at most 16.
     #[cbor(n(0), decode_with = "decode_addresses")]
     pub addresses: Vec<Address>,
-    /// When a connection with it last stood, by this node's clock.
+    /// Time of the last connection, by this node's clock.
     #[n(1)]
     pub last_contact: Option<WallTime>,
-    /// Whether it is blocked.
+    /// True if the peer is blocked.
     #[n(2)]
     pub blocked: bool,
-    /// Until when; absent means for good.
+    /// Expiry time of the block; absent means permanent.
     #[n(3)]
     pub blocked_until: Option<WallTime>,
 }
@@ -79,21 +81,21 @@ pub(crate) struct StoredPeer {
 struct Known {
     addresses: BTreeMap<Address, (AddressSource, Moment)>,
     last_contact: Option<WallTime>,
-    /// When anything was last learned of it.
+    /// Time of the last update to this entry.
     fresh: Moment,
     retry: Retry,
-    /// Until when its connection is not closed for being one too many, and a return shows that it needs it.
+    /// The peer is exempt from pruning until this time. An inbound connection before then extends the exemption.
     spared_until: Moment,
     /// The relayed addresses in its last heartbeat.
     relayed: Vec<Address>,
-    /// Whether it has ever announced any.
+    /// True if the peer has ever announced a relayed address.
     behind_nat: bool,
-    /// Whether a dial has ever reached it.
+    /// True if a dial has ever reached the peer.
     reached: bool,
 }
 
 impl Known {
-    /// Adds or refreshes one address; whether it is new.
+    /// Adds or refreshes an address. Returns true if it was added.
     fn add(&mut self, address: &Address, source: AddressSource, now: Moment) -> bool {
         if let Some((held, seen)) = self.addresses.get_mut(address) {
             *held = (*held).max(source);
@@ -120,12 +122,12 @@ impl Known {
 #[derive(Debug, Clone, Default)]
 pub(super) struct KnownPeers {
     peers: BTreeMap<AuthorKey, Known>,
-    /// Whose record differs from what was last taken for storing.
+    /// Peers whose records changed since they were last taken for storing.
     changed: BTreeSet<AuthorKey>,
 }
 
 impl KnownPeers {
-    /// When a peer with an address may be dialled next, and how many dials failed before.
+    /// Returns the earliest time for the next dial and the failure count, if the peer has an address.
     pub(super) fn prospect(&self, peer: AuthorKey) -> Option<(Moment, u32)> {
         let known = self.peers.get(&peer).filter(|known| !known.addresses.is_empty())?;
         let is_futile = known.behind_nat && known.retry.failures() > 1 && !known.reached;
@@ -133,7 +135,7 @@ impl KnownPeers {
         Some((known.retry.due() + pause, known.retry.failures()))
     }
 
-    /// The back-off of a peer that this node has dialled successfully before.
+    /// The backoff of a peer that this node has dialled successfully before.
     pub(super) fn proven(&self, peer: AuthorKey) -> Option<&Retry> {
         self.peers.get(&peer).filter(|known| known.reached).map(|known| &known.retry)
     }
@@ -153,7 +155,7 @@ impl KnownPeers {
         }
     }
 
-    /// The addresses at which a dial has reached a peer, and of which it has been heard lately.
+    /// The recently seen addresses at which a dial has reached a peer.
     pub(super) fn answers_at(&self, now: Moment, peer: AuthorKey) -> impl Iterator<Item = &Address> {
         let addresses = self.peers.get(&peer).into_iter().flat_map(|known| &known.addresses);
         addresses
@@ -192,8 +194,8 @@ impl KnownPeers {
         self.peers.get(&peer).and_then(|known| known.last_contact)
     }
 
-    /// Learns addresses; whether one is new. At the bound the stalest peer that need not be kept
-    /// makes room.
+    /// Records addresses, and returns true if the peer may now be worth dialling. At capacity, evicts the stalest peer
+    /// that `keep` does not protect.
     pub(super) fn learn(
         &mut self,
         now: Moment,
@@ -229,7 +231,7 @@ impl KnownPeers {
         new || source == AddressSource::Operator
     }
 
-    /// A connection stands; returns how many dials had failed before.
+    /// Records a connection. Returns the number of preceding failed dials.
     pub(super) fn on_contact(&mut self, now: Now, peer: AuthorKey, keep: impl Fn(&AuthorKey) -> bool) -> u32 {
         if !self.has_room(peer, keep) {
             return 0;
@@ -242,14 +244,14 @@ impl KnownPeers {
         failures
     }
 
-    /// Its connection is closed for being one too many.
+    /// Records that the peer's connection was pruned.
     pub(super) fn on_pruned(&mut self, now: Moment, peer: AuthorKey) {
         if let Some(known) = self.peers.get_mut(&peer) {
             known.spared_until = now + PRUNE_RETURN_MAX;
         }
     }
 
-    /// It dialled this node, perhaps because it has hardly anybody else.
+    /// Records an inbound connection. Soon after pruning, it suggests that the peer has few others.
     pub(super) fn on_inbound(&mut self, now: Moment, peer: AuthorKey) {
         if let Some(known) = self.peers.get_mut(&peer).filter(|known| known.spared_until > now) {
             known.spared_until = now + SPARED_TIME;
@@ -288,15 +290,15 @@ impl KnownPeers {
         known.last_contact = known.last_contact.max(last_contact);
     }
 
-    /// Notes that the record of `peer` is to be stored anew. If nobody takes them, further ones are
-    /// not noted: what is stored is then older than need be, and nothing worse.
+    /// Marks the record of `peer` as dirty. If the dirty set is full the mark is dropped, which only leaves the stored
+    /// record stale.
     pub(super) fn mark(&mut self, peer: AuthorKey) {
         if self.changed.len() < PEERS_KNOWN_MAX + PEERS_BLOCKED_MAX {
             self.changed.insert(peer);
         }
     }
 
-    /// Notes that nobody knows what of these is stored.
+    /// Marks every record as dirty.
     pub(super) fn mark_all(&mut self) {
         let all: Vec<AuthorKey> = self.peers.keys().copied().collect();
         all.into_iter().for_each(|peer| self.mark(peer));
@@ -314,7 +316,7 @@ impl KnownPeers {
         self.peers.contains_key(&peer)
     }
 
-    /// Whether there is room for what is known of `peer`; the stalest other makes some if need be.
+    /// Returns true if `peer` fits in the table, evicting the stalest unprotected peer if necessary.
     fn has_room(&mut self, peer: AuthorKey, keep: impl Fn(&AuthorKey) -> bool) -> bool {
         if self.peers.len() < PEERS_KNOWN_MAX || self.peers.contains_key(&peer) {
             return true;

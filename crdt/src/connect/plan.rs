@@ -1,4 +1,4 @@
-//! One round of decisions: whom to disconnect, whom to dial, when to look again.
+//! One tick of the connection policy: disconnects, dials and the next wake-up.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,30 +15,31 @@ use crate::jitter::{between, shuffle};
 use crate::limits::{CONNECTIONS_INBOUND_MAX, DEGREE_HIGH, DEGREE_TARGET, DIALS_MAX};
 use crate::time::Moment;
 
-/// Connections up to which members that need theirs are spared. Above it places run out, and they take turns with
-/// those who find none.
+/// Connection count up to which pruning exemptions apply. Above it, slots are scarce, and exempt members take turns
+/// with those that cannot connect.
 const SPARING_MAX: usize = CONNECTIONS_INBOUND_MAX - DEGREE_HIGH;
 
-/// Dials that a stranded node may have under way beyond [`DIALS_MAX`], which unreachable members may have used up.
+/// Extra concurrent dials for a stranded node, because dials to unreachable members may occupy all of [`DIALS_MAX`].
 const REDIALS_MAX: usize = 4;
-/// Least time between two such dials.
+/// Minimum interval between a stranded node's redials.
 const REDIAL_SPACING: Duration = Duration::from_millis(500);
-/// How long a node with few peers counts as stranded after it has lost one. They may all be in the same shop.
+/// Time for which a node with few peers counts as stranded after losing one. Its remaining peers may all be at its own
+/// site.
 const STRANDED_TIME: Duration = Duration::from_secs(30 * 60);
 
-/// Somebody who could be dialled.
+/// A target that could be dialled.
 struct Candidate {
     target: DialTarget,
     due: Moment,
     failures: u32,
 }
 
-/// Whom it makes sense to dial now.
+/// The kind of connection that the node needs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Lack {
-    /// Connections are lacking: anybody wanted.
+    /// Below the target degree: dial any wanted peer.
     Connections,
-    /// Connections enough: only somebody who may be behind a partition.
+    /// At the target degree: dial only peers that may be behind a partition.
     Bridges,
 }
 
@@ -76,9 +77,10 @@ fn disconnect_blocked(policy: &mut ConnectPolicy, now: Moment) -> Vec<ConnectAct
     due.into_iter().map(|peer| ConnectAction::Disconnect { peer, reason }).collect()
 }
 
-/// Closes some of too many connections, those with nobody wanted first. Seeds stay: the operator
-/// chose them, and through them others find us. So do members that came back at once when they were closed:
-/// they would do so for ever, and be suspect to everyone each time.
+/// Closes some excess connections, non-members first.
+///
+/// Seeds are exempt, because the operator chose them and other nodes find this one through them. So are members that
+/// redialled right after being pruned: they would flap indefinitely and become suspect each time.
 fn prune(policy: &mut ConnectPolicy, now: Moment, rng: &mut ChaCha8Rng) -> Vec<ConnectAction> {
     let excess = excess(policy);
     if excess == 0 || policy.prune_next > now {
@@ -99,7 +101,7 @@ fn prune(policy: &mut ConnectPolicy, now: Moment, rng: &mut ChaCha8Rng) -> Vec<C
     loose.into_iter().map(|peer| ConnectAction::Disconnect { peer, reason }).collect()
 }
 
-/// Connections that may be closed, and from when on.
+/// The connections that may be pruned, each with the earliest time to do so.
 fn loose(policy: &ConnectPolicy) -> impl Iterator<Item = (AuthorKey, Moment)> + '_ {
     let seeds: BTreeSet<AuthorKey> = policy.seeds.values().filter_map(|seed| seed.peer).collect();
     let spares = policy.connected.len() <= SPARING_MAX;
@@ -122,7 +124,7 @@ fn excess(policy: &ConnectPolicy) -> usize {
     dispensable(policy).count().saturating_sub(policy.closing.len()).saturating_sub(DEGREE_HIGH)
 }
 
-/// Everyone who could be dialled for what is lacking, due or not.
+/// Returns every target that could meet the need, whether or not its dial is due.
 fn candidates(policy: &ConnectPolicy, now: Moment, lack: Lack) -> Vec<Candidate> {
     let free = |peer: AuthorKey| {
         !policy.connected.contains_key(&peer)
@@ -154,27 +156,27 @@ fn candidates(policy: &ConnectPolicy, now: Moment, lack: Lack) -> Vec<Candidate>
         Lack::Bridges => policy.wanted.away().for_each(&mut add),
     }
     if lack == Lack::Connections && may_lack_a_hub(policy) {
-        // One may be a revoked hub whose address leads to its replacement, or that replacement, whose admission this
-        // node has yet to hear of.
+        // A non-member may be a revoked hub whose address leads to its replacement, or that replacement, whose
+        // admission has not reached this node yet.
         policy.known.reached().filter(|peer| !policy.wanted.contains(*peer)).for_each(&mut add);
     }
     found
 }
 
-/// Whether some member is not connected, and neither this node nor a neighbour is well connected.
+/// Returns true if some member is not connected, and neither this node nor a neighbour is well connected.
 fn may_lack_a_hub(policy: &ConnectPolicy) -> bool {
     !policy.well_connected
         && !policy.connected.values().any(|connection| connection.wanted && connection.dispensable)
         && policy.wanted.peers().any(|peer| !policy.connected.contains_key(&peer))
 }
 
-/// Whether a seed with this peer behind it, if any is known, is worth a dial for what is lacking.
+/// Returns true if dialling a seed could meet the need. `peer` is the peer last reached there, if any.
 fn serves(policy: &ConnectPolicy, lack: Lack, peer: Option<AuthorKey>) -> bool {
     let bridges = |peer: AuthorKey| peer != policy.own && !policy.wanted.is_present(peer);
     lack == Lack::Connections || peer.is_none_or(bridges)
 }
 
-/// What is lacking, and how many dials it is worth now, those under way not counted.
+/// Returns the current need and the number of additional dials that it justifies.
 fn need(policy: &ConnectPolicy, now: Moment) -> (Lack, usize) {
     match DEGREE_TARGET.saturating_sub(policy.degree()) {
         0 => (Lack::Bridges, usize::from(policy.bridge_next <= now)),
@@ -182,8 +184,8 @@ fn need(policy: &ConnectPolicy, now: Moment) -> (Lack, usize) {
     }
 }
 
-/// Dials who is due, those that failed least first. Returns when another dial may be due; results of
-/// dials wake the policy anyway. Members are gone through only when there is room for a dial.
+/// Dials the due targets, fewest failures first, and returns the time at which another dial may be due. Dial results
+/// wake the policy anyway. Members are scanned only if a dial slot is free.
 fn dial(
     policy: &mut ConnectPolicy,
     now: Moment,
@@ -213,14 +215,14 @@ fn dial(
             let next = if due > dials { Some(policy.bridge_next) } else { later };
             next.map(|next| next.max(policy.bridge_next))
         }
-        // Whoever is left waits for a dial under way to end.
+        // The remaining candidates wait for a dial in flight to finish.
         Lack::Connections if dials == worth || dials == slots => None,
         _ => later,
     }
 }
 
-/// While this node is stranded, dials its seeds and the peers it has reached before with a short back-off. Returns
-/// when the next such dial is due.
+/// While this node is stranded, dials its seeds and previously reached peers with a short backoff. Returns the time of
+/// the next redial.
 fn redial(
     policy: &mut ConnectPolicy,
     now: Moment,
@@ -251,7 +253,7 @@ fn redial(
     Some(policy.redial_next)
 }
 
-/// Dials at most `room` of these, those that failed least first.
+/// Dials at most `room` of the candidates, fewest failures first.
 fn dial_some(
     policy: &mut ConnectPolicy,
     now: Moment,
@@ -262,7 +264,7 @@ fn dial_some(
     shuffle(rng, &mut candidates);
     candidates.sort_by_key(|candidate| candidate.failures);
     let mut dialled = Vec::new();
-    // Two seeds, or a seed and a known peer, may be one peer: one dial is enough.
+    // Two seeds, or a seed and a known peer, may be the same peer. Dial it only once.
     let mut aimed: BTreeSet<AuthorKey> = BTreeSet::new();
     for Candidate { target, .. } in candidates {
         if dialled.len() == room {
@@ -280,8 +282,8 @@ fn dial_some(
     dialled
 }
 
-/// The addresses at which connected peers have answered. Shops use the same private addresses, so a dial to one in
-/// another shop would reach a neighbour, which takes repeated dials for a cloned key.
+/// The addresses at which connected peers were reached. Sites reuse private addresses, so a dial to a peer at another
+/// site could reach a neighbour, which would mistake repeated dials for a cloned key.
 fn taken_addresses(policy: &ConnectPolicy, now: Moment) -> BTreeSet<&Address> {
     policy.connected.keys().flat_map(|peer| policy.known.answers_at(now, *peer)).collect()
 }
@@ -298,7 +300,7 @@ fn action(policy: &ConnectPolicy, now: Moment, target: &DialTarget) -> ConnectAc
     ConnectAction::Dial { target: target.clone(), peer, addresses }
 }
 
-/// The next moment at which time alone changes what to do.
+/// The next time at which a timer expires.
 fn next_wakeup(policy: &ConnectPolicy, next_dial: Option<Moment>) -> Option<Moment> {
     let dials = policy.dialling.values().copied().min();
     let blocks = policy.blocked.values().copied().flatten().min();

@@ -1,4 +1,4 @@
-//! When to try again: exponential back-off with jitter, capped, for ever.
+//! Capped exponential backoff with jitter and no limit on attempts.
 
 use std::time::Duration;
 
@@ -8,15 +8,15 @@ use crate::jitter::between;
 use crate::planted::is_planted;
 use crate::time::Moment;
 
-/// Delay after the first failure: a restart of the other side is over in about that time.
+/// Delay after the first failure, about as long as a peer takes to restart.
 pub const RETRY_FIRST: Duration = Duration::from_millis(250);
-/// Longest delay: a cut of any length is found healed within a minute. A peer that is gone for good
-/// costs one attempt in 30 to 60 seconds.
+/// Maximum delay, so that a healed partition is detected within a minute. A peer that is gone permanently costs one
+/// attempt every 30 to 60 seconds.
 pub const RETRY_MAX: Duration = Duration::from_secs(60);
-/// Longest delay while this node is stranded, for targets that are likely to work.
+/// Maximum delay while this node is stranded, for targets that are likely to work.
 pub(super) const RETRY_STRANDED_MAX: Duration = Duration::from_secs(3);
-/// Least time between two resets of one back-off by others, so that a peer that announces a new
-/// address with every beacon does not make everyone dial all the time.
+/// Minimum interval between backoff resets triggered by peers, so that a peer that announces a new address in every
+/// heartbeat cannot cause constant dialling.
 const RESET_SPACING_MIN: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub(super) struct Retry {
     failures: u32,
     due: Moment,
     reset: Option<Moment>,
-    /// When a stranded node tries again; absent unless the last attempt failed.
+    /// Time of the next attempt for a stranded node; absent unless the last attempt failed.
     urgent: Option<Moment>,
 }
 
@@ -41,8 +41,8 @@ impl Retry {
         self.failures
     }
 
-    /// Doubles the delay. The jitter takes away up to half, so that peers that lost each other at
-    /// one moment do not dial in step.
+    /// Records a failure and doubles the delay. Jitter subtracts up to half, so that peers that disconnected together
+    /// do not redial in lockstep.
     pub(super) fn fail(&mut self, now: Moment, rng: &mut ChaCha8Rng) {
         let doubled = RETRY_FIRST.saturating_mul(1 << self.failures.min(16));
         let delay = doubled.min(RETRY_MAX);
@@ -55,7 +55,7 @@ impl Retry {
         }
     }
 
-    /// A connection ended that was `stable` for a while, or never was.
+    /// Records a lost connection. A `stable` one resets the failure count first.
     pub(super) fn lose(&mut self, now: Moment, rng: &mut ChaCha8Rng, stable: bool) {
         if stable {
             self.failures = 0;
@@ -63,13 +63,13 @@ impl Retry {
         self.fail(now, rng);
     }
 
-    /// Nobody failed, but another connection is not needed for a while.
+    /// Postpones the next attempt by `pause` and clears the failure count.
     pub(super) fn rest(&mut self, now: Moment, pause: Duration) {
         self.failures = 0;
         (self.due, self.urgent) = (now + pause, None);
     }
 
-    /// There is reason to hope: starts over within `spread`, unless that happened just before.
+    /// Resets the backoff and schedules an attempt within `spread`, unless it was reset recently.
     pub(super) fn hope(&mut self, now: Moment, rng: &mut ChaCha8Rng, spread: Duration) {
         let too_soon = self.reset.is_some_and(|last| now.since(last) < RESET_SPACING_MIN);
         if !too_soon {
@@ -78,7 +78,7 @@ impl Retry {
         }
     }
 
-    /// The operator says so: starts over at once.
+    /// Resets the backoff unconditionally and makes an attempt due immediately.
     pub(super) fn start_over(&mut self, now: Moment) {
         *self = Self { failures: 0, due: now, reset: Some(now), urgent: None };
     }

@@ -1,4 +1,4 @@
-//! What the connect policy promises: single decisions first, then networks on virtual time.
+//! Tests of the connection policy: single decisions, and whole networks in virtual time.
 
 mod leaves;
 mod network;
@@ -42,7 +42,7 @@ struct Wanted {
     away: bool,
 }
 
-/// Lets the policy decide when exactly these are wanted.
+/// Sets the wanted peers to exactly `wanted`, then ticks.
 fn tick(
     policy: &mut ConnectPolicy,
     now: Moment,
@@ -129,7 +129,7 @@ fn a_removed_seed_is_dialled_no_more_and_its_connection_stays() {
     let mut policy = ConnectPolicy::new(OWN);
     policy.add_seed(at(0.0), address("seed:1")).unwrap();
     tick(&mut policy, at(0.0), &mut rng(), &[]);
-    // While a dial is under way.
+    // Remove the seed while a dial is in flight.
     assert!(policy.remove_seed(&address("seed:1")) && !policy.remove_seed(&address("seed:1")));
     policy.on_peer_up(now(0.1), &mut rng(), key(1), &Direction::Outbound(seed("seed:1")));
     assert!(tick(&mut policy, at(0.1), &mut rng(), &[]).is_empty() && policy.is_connected(key(1)));
@@ -172,7 +172,7 @@ fn where_another_answers_than_the_peer_dialled_the_dial_has_failed() {
     let mut policy = knowing(1..2);
     let mut rng = rng();
     let target = DialTarget::Peer(key(1));
-    // The address belongs to this node by now, then to a stranger.
+    // The address moves to this node, then to a non-member.
     for (seconds, there) in [(1.0, OWN), (2.0, key(9))] {
         assert_eq!(
             targets(&tick(&mut policy, at(seconds), &mut rng, &wanted([1]))),
@@ -198,7 +198,7 @@ fn dials_stop_at_the_degree_and_few_run_at_once() {
     }
     let second = targets(&tick(&mut policy, at(1.2), &mut rng, &members));
     assert_eq!(second.len(), DEGREE_TARGET - DIALS_MAX);
-    // Strangers do not count: they carry nothing of ours.
+    // Non-members do not count towards the degree, because they carry none of this node's spaces.
     for stranger in 1_000..1_010 {
         connect(&mut policy, 1.3, stranger);
     }
@@ -237,7 +237,7 @@ fn a_dial_nobody_reports_on_is_taken_as_failed() {
     assert!(tick(&mut policy, at(30.0), &mut rng(), &wanted([1])).is_empty());
     assert!(tick(&mut policy, at(31.0), &mut rng(), &wanted([1])).is_empty(), "back-off first");
     assert_eq!(tick(&mut policy, at(31.3), &mut rng(), &wanted([1])).len(), 1);
-    // A late word about the first dial is about the second as far as anyone can tell.
+    // A late result of the first dial is indistinguishable from a result of the second.
     policy.on_dial_failed(at(31.4), &mut rng(), &DialTarget::Peer(key(1)));
     policy.on_dial_failed(at(31.4), &mut rng(), &DialTarget::Peer(key(1)));
     assert_eq!(tick(&mut policy, at(32.0), &mut rng(), &wanted([1])).len(), 1);
@@ -342,7 +342,7 @@ fn blocked_peers_are_disconnected_and_not_dialled_until_unblocked() {
     assert!(policy.is_blocked(at(60.9), key(2)) && !policy.is_blocked(at(61.0), key(2)));
     assert_eq!(policy.next_wakeup(), Some(at(61.0)));
     assert_eq!(targets(&tick(&mut policy, at(61.0), &mut rng, &members)), [DialTarget::Peer(key(2))]);
-    // It slips in: it is sent away again.
+    // A blocked peer that connects anyway is disconnected again.
     connect(&mut policy, 62.0, 1);
     assert_eq!(tick(&mut policy, at(62.0), &mut rng, &members), expected);
     policy.on_peer_down(at(62.1), &mut rng, key(1));
@@ -374,7 +374,7 @@ fn too_many_connections_are_closed_slowly_strangers_first_and_seeds_never() {
     let total = DEGREE_HIGH as u64 + 10;
     (1..total).for_each(|n| connect(&mut policy, 0.0, n));
     (0..total).for_each(|n| policy.on_connectivity(at(0.0), key(n), true));
-    // The last two are no members.
+    // The last two are not members.
     let members: Vec<Wanted> = (0..total - 2).map(|n| Wanted { peer: key(n), away: false }).collect();
     let mut rng = rng();
     assert!(tick(&mut policy, at(59.0), &mut rng, &members).is_empty(), "too young");
@@ -406,7 +406,7 @@ fn records_restore_addresses_and_blocks_across_a_restart() {
     };
     let (first, second) = (store(&before, 1), store(&before, 2));
     assert_eq!(first.last_contact, Some(WallTime(WALL + 5_000)));
-    // The monotonic clock starts anew, the wall clock is 20 s further.
+    // The monotonic clock restarts, and the wall clock has advanced by 20 s.
     let restart = Now { monotonic: Moment(7), wall: WallTime(WALL + 30_000) };
     let mut after = ConnectPolicy::new(OWN);
     after.restore(restart, key(1), first.clone());

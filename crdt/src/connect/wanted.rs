@@ -1,21 +1,20 @@
-//! Whom this node wants to be connected with, kept up to date change by change: a fleet of hundreds
-//! must not be gone through each time one of its members comes or goes.
+//! The set of peers that this node wants to connect to. It is updated incrementally, to avoid scanning a fleet of
+//! hundreds on each membership change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::id::AuthorKey;
 
-/// The members of this node's spaces. The bound is the charters': nobody else gets in.
+/// The members of this node's spaces. The charters bound its size.
 #[derive(Debug, Clone, Default)]
 pub(super) struct WantedPeers {
-    /// Each with whether it is away.
+    /// Maps each member to true if it is away.
     peers: BTreeMap<AuthorKey, bool>,
     away: BTreeSet<AuthorKey>,
 }
 
 impl WantedPeers {
-    /// Notes a member and whether it is away. Returns whether that is a reason to look whom to dial:
-    /// it is new, or was there a moment ago.
+    /// Adds or updates a member. Returns true if a dial may be needed: the member is new or has just become away.
     pub(super) fn insert(&mut self, peer: AuthorKey, away: bool) -> bool {
         let was_away = self.peers.insert(peer, away);
         if was_away == Some(away) {
@@ -29,7 +28,7 @@ impl WantedPeers {
         was_away.is_none_or(|was_away| away && !was_away)
     }
 
-    /// Forgets a member. Returns whether it was one.
+    /// Removes a member. Returns true if it was in the set.
     pub(super) fn remove(&mut self, peer: AuthorKey) -> bool {
         self.away.remove(&peer);
         self.peers.remove(&peer).is_some()
@@ -39,7 +38,7 @@ impl WantedPeers {
         self.peers.contains_key(&peer)
     }
 
-    /// Whether this is a member that is not away.
+    /// Returns true for a member that is not away.
     pub(super) fn is_present(&self, peer: AuthorKey) -> bool {
         self.peers.get(&peer) == Some(&false)
     }
@@ -48,7 +47,7 @@ impl WantedPeers {
         self.peers.keys().copied()
     }
 
-    /// Those who are away, ordered by key.
+    /// The away members, ordered by key.
     pub(super) fn away(&self) -> impl Iterator<Item = AuthorKey> + '_ {
         self.away.iter().copied()
     }

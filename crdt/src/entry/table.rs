@@ -14,7 +14,7 @@ use crate::planted::is_planted;
 use crate::time::{Moment, Now, WallTime};
 
 const SKEW_MS: i64 = CLOCK_SKEW_MAX.as_millis() as i64;
-/// Longest signed body: a value, a name, and room for the fields of newer versions.
+/// Maximum size of a signed body: a value, a name and a margin for fields of newer versions.
 const BODY_BYTES_MAX: usize = VALUE_BYTES_MAX + 1_024;
 /// A forward step of the wall clock above this moves the deadlines. The monotonic clock stops during a suspend.
 const CLOCK_STEP_MS: i64 = 1_000;
@@ -27,24 +27,24 @@ pub(crate) type Digest = [u64; BUCKETS];
 
 pub(crate) type SlotKey = (DocumentName, AuthorKey);
 
-/// How a version reached this node.
+/// The path by which a version reached this node.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Source {
     Local,
     Gossip,
-    /// From a neighbour, where it had this long to live.
+    /// Synced from a neighbour, with its remaining lifetime there.
     Sync {
         remaining_ms: u32,
     },
 }
 
-/// Why a version was not taken.
+/// The reason for rejecting a version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Rejection {
     Invalid,
     /// From the future, or expired, by more than the tolerated skew.
     Untimely,
-    /// This or a later version is held.
+    /// This or a later version is already present.
     Stale,
     TooManyNames,
     TooManyPuts,
@@ -55,7 +55,7 @@ struct Slot {
     /// None once it has expired.
     deadline: Option<Moment>,
     forget_at: Moment,
-    /// Whether gossip has carried it through this node.
+    /// True once the version has been gossiped through this node.
     gossiped: bool,
 }
 
@@ -75,7 +75,7 @@ struct Usage {
     puts: Bucket,
 }
 
-/// The caller checks write rights, which also bounds the number of authors.
+/// The entries of one space. The caller checks write rights, which also bounds the number of authors.
 #[derive(Default)]
 pub(crate) struct Table {
     slots: BTreeMap<SlotKey, Slot>,
@@ -105,7 +105,7 @@ impl Table {
         Some(Entry { author, value, modified: version.modified, ttl: version.ttl(), deadline })
     }
 
-    /// The version that follows the author's previous one.
+    /// Builds the author's next version of an entry.
     pub(crate) fn next_version(&self, now: WallTime, author: AuthorKey, put: Put) -> Version {
         let Put { name, value, ttl_ms } = put;
         let previous = self.slots.get(&(name.clone(), author));
@@ -120,7 +120,7 @@ impl Table {
         next
     }
 
-    /// Takes a version in. One that came by sync is accepted once more from gossip, so that it is forwarded.
+    /// Inserts a version. One that arrived by sync is accepted once more from gossip, so that it is forwarded.
     pub(crate) fn insert(
         &mut self,
         now: Now,
@@ -164,7 +164,7 @@ impl Table {
         usage.puts.take(now, rate, 1).map_err(|_| Rejection::TooManyPuts)
     }
 
-    /// Expires and forgets what is due.
+    /// Expires entries and drops versions whose retention has ended.
     pub(crate) fn tick(&mut self, now: Now) {
         let offset = now.wall.0.saturating_sub_unsigned(now.monotonic.0 / 1_000);
         if offset.saturating_sub(std::mem::replace(&mut self.clock_offset_ms, offset)) > CLOCK_STEP_MS {
@@ -191,7 +191,7 @@ impl Table {
         }
     }
 
-    /// The names that may show something else than at the last call.
+    /// Returns the names whose visible value may have changed since the last call.
     pub(crate) fn take_touched(&mut self) -> BTreeSet<DocumentName> {
         std::mem::take(&mut self.touched)
     }
@@ -240,12 +240,13 @@ fn after_ms(now: Now, ms: i64) -> Moment {
     now.monotonic + Duration::from_millis(u64::try_from(ms).unwrap_or(0))
 }
 
-/// When `span_ms` after the signed time has passed on every tolerated clock.
+/// The time at which `span_ms` has passed since the signed time on every clock within the tolerated skew.
 fn latest_end(now: Now, version: &Version, span_ms: u32) -> Moment {
     after_ms(now, version.lead_ms(now.wall).saturating_add(i64::from(span_ms) + SKEW_MS))
 }
 
-/// A neighbour's claim about the remaining time counts only within the skew around the signed expiry.
+/// Computes the local expiry time. A neighbour's claimed remaining time is clamped to within the skew of the signed
+/// expiry.
 fn deadline(now: Now, version: &Version, source: Source) -> Moment {
     let ttl = i64::from(version.ttl_ms);
     let claimed = match source {

@@ -1,4 +1,4 @@
-//! The signed messages of confirmation over several hops: a request that is gossiped, and its acknowledgements.
+//! Signed messages for multi-hop write confirmation: a gossiped request and its acknowledgements.
 
 use std::ops::Deref;
 
@@ -12,24 +12,24 @@ use crate::id::{AuthorKey, SpaceId};
 use crate::identity::{Identity, Signature, verify};
 use crate::presence::{BeaconError, Progress, ShortKey};
 
-/// Documents in one request. Further ones wait for the next.
+/// Maximum documents in one request. The rest wait for the next request.
 pub(crate) const REQUEST_DOCUMENTS_MAX: usize = 64;
-/// Longest body of an acknowledgement, with room for fields of newer versions.
+/// Maximum size of an acknowledgement's body, with a margin for fields of newer versions.
 pub(crate) const ACK_BYTES_MAX: usize = 1_024;
 
-/// Asks members whether they hold some changes durably.
+/// A request for members to confirm that they have stored some changes durably.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[cbor(map)]
 pub struct ConfirmRequest {
-    /// The author's heartbeat counter and a serial number. The pair rises with every request, across restarts too.
+    /// The author's heartbeat counter and a serial number. The pair increases with every request, also across restarts.
     #[n(0)]
     pub(crate) number: (u64, u64),
-    /// Who is to answer.
+    /// The members that should respond.
     #[n(1)]
     pub(crate) targets: Vec<ShortKey>,
     #[cbor(n(2), decode_with = "decode_documents")]
     pub(crate) documents: Vec<DocumentHeads>,
-    /// The fingerprint of the author's items, if it asks about the whole space.
+    /// The fingerprint of the author's items, if the request covers the whole space.
     #[n(3)]
     pub(crate) items: Option<u64>,
 }
@@ -41,17 +41,17 @@ fn decode_documents<C>(
     decode_list(d, ctx, REQUEST_DOCUMENTS_MAX, "documents")
 }
 
-/// A member's answer to a [`ConfirmRequest`].
+/// A member's response to a [`ConfirmRequest`].
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[cbor(map)]
 pub struct Ack {
     /// The author of the request.
     #[n(0)]
     pub(crate) to: AuthorKey,
-    /// The digest of the request, so that the answer cannot be used for another one.
+    /// The digest of the request, so that the response cannot be replayed for another one.
     #[cbor(n(1), with = "minicbor::bytes")]
     pub(crate) request: [u8; 32],
-    /// Whether the whole space is held, then each document in order.
+    /// One flag for the whole space, then one per document in order. True means stored durably.
     #[n(2)]
     pub(crate) held: Vec<bool>,
     #[n(3)]
@@ -60,7 +60,7 @@ pub struct Ack {
 
 /// A message that can be signed.
 pub trait Body: Encode<()> + for<'b> Decode<'b, ()> {
-    /// Separates its signatures from all others.
+    /// The domain separation tag for this message's signatures.
     const DOMAIN: &'static str;
 }
 
@@ -72,7 +72,7 @@ impl Body for Ack {
     const DOMAIN: &'static str = "starling/confirm-ack";
 }
 
-/// A signed message as it travels. The body is signed as bytes, so newer versions can add fields to it.
+/// The wire format of a signed message. The body is signed as bytes, so newer versions can add fields to it.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub(crate) struct Envelope {
     #[n(0)]
@@ -103,7 +103,7 @@ impl<T: Body> Signed<T> {
         Self { envelope, digest: signable.hash(), body }
     }
 
-    /// It can fail in the same ways as a heartbeat, with the same consequences for the sender.
+    /// Checks the signature and decodes the body. Errors and penalties are the same as for a heartbeat.
     pub(crate) fn verify(space: SpaceId, envelope: Envelope) -> Result<Self, BeaconError> {
         let signable = signable::<T>(space, envelope.author, &envelope.body);
         verify(envelope.author, &signable, &envelope.signature)?;

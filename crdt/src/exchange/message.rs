@@ -1,4 +1,4 @@
-//! The messages of an exchange: requests, answered once each.
+//! Anti-entropy messages. Each request gets exactly one response.
 
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Decoder, Encode};
@@ -11,14 +11,15 @@ use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, Position, SpaceId, S
 use crate::incarnation::Incarnation;
 use crate::limits::EXCHANGE_FRAME_BYTES_MAX;
 
-/// Version of the exchange this node speaks.
+/// Version of the anti-entropy protocol that this node implements.
 pub const EXCHANGE_VERSION: u32 = 0;
 
-/// Elements of a list whose elements may be empty, and take up to 500 bytes of memory all the same: two million of them fit
-/// into a frame. No honest list is as long, since a statement or a delta takes 128 bytes at least, and fewer of all else are
-/// sent. A longer one is refused.
+/// Maximum length of a list whose elements may be empty on the wire.
+///
+/// Two million such elements fit in a frame, and each can take 500 bytes of memory. No honest list reaches the limit: a
+/// statement or delta takes at least 128 bytes, and other lists are shorter.
 const LISTED_MAX: usize = EXCHANGE_FRAME_BYTES_MAX / 128;
-/// Characters of a reason that are read: a peer chose them, and people are shown them.
+/// Maximum characters decoded from a refusal reason, which is untrusted text shown to users.
 const REASON_CHARS_MAX: usize = 256;
 
 fn decode_listed<'b, C, T: Decode<'b, C>>(
@@ -32,26 +33,27 @@ fn decode_reason<C>(d: &mut Decoder<'_>, _: &mut C) -> Result<String, minicbor::
     Ok(d.str()?.chars().filter(|c| !c.is_control()).take(REASON_CHARS_MAX).collect())
 }
 
-/// What one node asks another.
+/// A request to a peer.
 #[derive(Clone, PartialEq, Debug, Encode, Decode)]
 pub enum Request {
-    /// Which spaces have we in common, and are they equal?
+    /// Finds the shared spaces and compares their fingerprints.
     #[n(0)]
     Hello(#[n(0)] Vec<Greeting>),
-    /// Which statements do I lack?
+    /// Requests the statements that the requester lacks.
     #[n(1)]
     Statements {
         /// The space.
         #[n(0)]
         space: SpaceId,
-        /// The asker's tips: it holds these and everything they cite.
+        /// The requester's tips. It has these and everything they cite.
         #[n(1)]
         tips: Vec<StatementId>,
-        /// How many of those it lacks it was sent already since it named these tips.
+        /// Number of statements already received for these tips, which the responder skips.
         #[n(2)]
         after: u64,
     },
-    /// Here are statements you lack, encoded one by one: an unknown kind does not spoil the rest.
+    /// Pushes statements that the responder lacks. They are encoded separately, so that an unknown kind does not affect
+    /// the rest.
     #[n(2)]
     TakeStatements {
         /// The space.
@@ -61,65 +63,66 @@ pub enum Request {
         #[cbor(n(1), decode_with = "decode_listed")]
         statements: Vec<ByteVec>,
     },
-    /// Which of these ranges of items are equal?
+    /// Compares the fingerprints of item ranges.
     #[n(3)]
     Reconcile {
         /// The space.
         #[n(0)]
         space: SpaceId,
-        /// Salts every fingerprint of this exchange.
+        /// The salt for every fingerprint in this reconciliation.
         #[n(1)]
         salt: u64,
-        /// The asker's ranges, as tiles of all keys.
+        /// The requester's ranges, as tiles of the whole key space.
         #[n(2)]
         ranges: Tiles,
     },
-    /// Send me these runs.
+    /// Requests runs of changes.
     #[n(4)]
     Fetch {
         /// The space.
         #[n(0)]
         space: SpaceId,
-        /// What is wanted.
+        /// The runs to fetch.
         #[n(1)]
         wants: Vec<Want>,
-        /// Bytes of deltas that the asker's line carries in time: what is longer comes alone, when nothing else is left.
+        /// Bytes of deltas that the requester's link can carry before the timeout. A larger delta is sent alone, after
+        /// all others.
         #[n(2)]
         bytes_max: Option<u64>,
     },
-    /// You lack these runs: fetch them.
+    /// Offers runs that the responder lacks and should fetch.
     #[n(5)]
     Offer {
         /// The space.
         #[n(0)]
         space: SpaceId,
-        /// The items, as the offering node holds them.
+        /// The sender's state of each item.
         #[n(1)]
         items: Vec<OfferedItem>,
     },
-    /// Witness this join: an encoded join request.
+    /// Asks the responder to witness an encoded join request.
     #[n(6)]
     Join(#[n(0)] ByteVec),
-    /// Do you hold these changes durably?
+    /// Checks that the responder has stored changes durably.
     #[n(7)]
     Confirm {
         /// The space.
         #[n(0)]
         space: SpaceId,
-        /// Documents and the heads asked about.
+        /// The documents and heads to confirm.
         #[cbor(n(1), decode_with = "decode_listed")]
         documents: Vec<DocumentHeads>,
-        /// Everything: the fingerprint of the asker's items.
+        /// The fingerprint of the requester's items, to confirm the whole space.
         #[n(2)]
         items: Option<u64>,
     },
-    /// How do you stand, and what are these items?
+    /// Requests the responder's sync status and the names of some items.
     #[n(8)]
     Look(#[n(0)] Look),
 }
 
 impl Request {
-    /// The space it is about, if it is about one.
+    /// The space that the request concerns, if any.
     pub fn space(&self) -> Option<SpaceId> {
         match self {
             Self::Statements { space, .. }
@@ -134,86 +137,86 @@ impl Request {
     }
 }
 
-/// What comes back.
+/// A response to a request.
 #[derive(Clone, PartialEq, Debug, Encode, Decode)]
 pub enum Response {
-    /// To `Hello`: the spaces in common, as the answering node holds them.
+    /// Response to `Hello`: the shared spaces, with the responder's fingerprints.
     #[n(0)]
     Hello(#[n(0)] Vec<Greeting>),
-    /// To `Statements`.
+    /// Response to `Statements`.
     #[n(1)]
     Statements {
-        /// What the asker lacks, each after those it cites.
+        /// The statements that the requester lacks, in causal order.
         #[cbor(n(0), decode_with = "decode_listed")]
         statements: Vec<ByteVec>,
-        /// Those of the asker's tips that the answering node lacks.
+        /// The requester's tips that the responder lacks.
         #[n(1)]
         lacking: Vec<StatementId>,
-        /// There are more than fit: ask again, with the same tips.
+        /// True if the response is truncated. Repeat the request with the same tips.
         #[n(2)]
         more: bool,
-        /// The answering node's tips.
+        /// The responder's tips.
         #[n(3)]
         tips: Vec<StatementId>,
     },
-    /// To `TakeStatements` and `Offer`.
+    /// Response to `TakeStatements` and `Offer`.
     #[n(2)]
     Done,
-    /// To `Reconcile`: one answer per range, in order; none where the fingerprints are equal.
+    /// Response to `Reconcile`: one entry per range, in order; `None` if the fingerprints are equal.
     #[n(3)]
     Ranges(#[cbor(n(0), decode_with = "decode_listed")] Vec<Option<RangeAnswer>>),
-    /// To `Fetch`: deltas, each after those it rests on.
+    /// Response to `Fetch`: deltas in causal order.
     #[n(4)]
     Deltas {
-        /// Incarnations the asker cannot know.
+        /// Incarnations that the requester does not have yet.
         #[n(0)]
         incarnations: Vec<Incarnation>,
-        /// The deltas, encoded one by one: a malformed one does not spoil the rest.
+        /// The deltas, encoded separately so that a malformed one does not affect the rest.
         #[cbor(n(1), decode_with = "decode_listed")]
         deltas: Vec<ByteVec>,
-        /// There are more than fit: ask again.
+        /// True if the response is truncated. Repeat the request.
         #[n(2)]
         more: bool,
     },
-    /// To `Join`: the charter's statements that make the asker a member.
+    /// Response to `Join`: the statements that make the requester a member.
     #[n(5)]
     Joined(#[cbor(n(0), decode_with = "decode_listed")] Vec<ByteVec>),
-    /// To `Confirm`: whether everything is held, then each of the documents, in order.
+    /// Response to `Confirm`: one flag for the whole space, then one per document in order.
     #[n(6)]
     Confirmed(#[n(0)] Vec<bool>),
-    /// To `Look`.
+    /// Response to `Look`.
     #[n(9)]
     Looked(#[n(0)] Standing),
-    /// Not now.
+    /// A temporary refusal.
     #[n(7)]
     Busy {
-        /// When to ask again, in milliseconds.
+        /// Delay before retrying, in milliseconds.
         #[n(0)]
         retry_after_ms: u32,
     },
-    /// Not at all.
+    /// A permanent refusal.
     #[n(8)]
     Refused {
         /// Stable code.
         #[n(0)]
         code: RefusalCode,
-        /// In words, for the operator on the other side.
+        /// An explanation for the requester's operator.
         #[cbor(n(1), decode_with = "decode_reason")]
         reason: String,
     },
 }
 
-/// Why a peer refuses.
+/// The reason why a peer refuses a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 #[cbor(index_only)]
 pub enum RefusalCode {
-    /// It does not hold the space, or the asker is no member: an outsider learns no difference.
+    /// The responder does not have the space, or the requester is not a member. An outsider cannot distinguish the two.
     #[n(0)]
     NotAdmitted,
     /// The message is malformed.
     #[n(1)]
     Malformed,
-    /// The message is of a version or kind it does not know.
+    /// The message has an unknown version or kind.
     #[n(2)]
     Unsupported,
     /// The join is refused.
@@ -221,10 +224,10 @@ pub enum RefusalCode {
     JoinRefused,
 }
 
-/// One space in a `Hello`. The tag tells only those who hold the space which one it is.
+/// One space in a `Hello`. Only nodes that have the space can identify it from the tag.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Greeting {
-    /// Hash of space, asker and asked.
+    /// Hash of the space, the requester and the responder.
     #[cbor(n(0), with = "minicbor::bytes")]
     pub tag: [u8; 16],
     /// Fingerprint of the charter's statements.
@@ -235,8 +238,7 @@ pub struct Greeting {
     pub items: u64,
 }
 
-/// The tag of a space in a greeting: it tells those who hold the space, and only them, that it is
-/// spoken of.
+/// Computes the tag of a space in a greeting. Only nodes that have the space can recognise it.
 pub fn greeting_tag(space: SpaceId, asker: AuthorKey, asked: AuthorKey) -> [u8; 16] {
     let hash = Signable::new("starling/greeting").bytes(&space.0).bytes(&asker.0).bytes(&asked.0).hash();
     let mut tag = [0; 16];
@@ -244,21 +246,21 @@ pub fn greeting_tag(space: SpaceId, asker: AuthorKey, asked: AuthorKey) -> [u8; 
     tag
 }
 
-/// The answer for a range that differs.
+/// The response for a range that differs.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub enum RangeAnswer {
-    /// The answering node's parts of the range, which tile it.
+    /// The responder's subranges, which cover the range exactly.
     #[n(0)]
     Parts(#[n(0)] Tiles),
-    /// All its items in the range.
+    /// All of the responder's items in the range.
     #[n(1)]
     Items(#[n(0)] Vec<OfferedItem>),
 }
 
-/// An item by key: no names travel before they are wanted.
+/// The state of an item, identified by key so that names are only sent on demand.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct OfferedItem {
-    /// Its key.
+    /// The item's key.
     #[n(0)]
     pub key: ItemKey,
     /// Highest clean sequence number.
@@ -269,32 +271,32 @@ pub struct OfferedItem {
     pub hash: [u8; 8],
 }
 
-/// A run that is wanted.
+/// A run of changes to fetch.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Encode, Decode)]
 pub struct Want {
-    /// Its item.
+    /// The item's key.
     #[n(0)]
     pub key: ItemKey,
-    /// The last sequence number already held; 0 asks for the incarnation as well.
+    /// The last sequence number that the requester has; 0 also requests the incarnation.
     #[n(1)]
     pub after: u64,
 }
 
-/// A question how a node stands.
+/// A request for a node's sync status in a space.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Look {
     /// The space.
     #[n(0)]
     pub space: SpaceId,
-    /// Items to be named.
+    /// The item keys to resolve to names.
     #[n(1)]
     pub items: Vec<ItemKey>,
 }
 
-/// How a node stands in a space.
+/// A node's sync status in a space.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Standing {
-    /// Its last commit.
+    /// Position of the node's last commit.
     #[n(0)]
     pub position: Position,
     /// Fingerprint of its statements.
@@ -303,12 +305,12 @@ pub struct Standing {
     /// Fingerprint of its items.
     #[n(2)]
     pub items: u64,
-    /// Of the items asked about, in order, what those are that it holds.
+    /// The name of each requested item, in order; `None` if the node does not have it.
     #[cbor(n(3), decode_with = "decode_listed")]
     pub named: Vec<Option<ItemName>>,
 }
 
-/// What an item is of.
+/// The document and actor of an item.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct ItemName {
     /// The document.
@@ -330,35 +332,35 @@ pub struct DocumentHeads {
     pub heads: Vec<ChangeHash>,
 }
 
-/// Why a message could not be read.
+/// An error from decoding a message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MessageError {
-    /// It is of a version this node does not speak.
+    /// The message has an unsupported version.
     #[error("the message is of version {found}; this node speaks version {EXCHANGE_VERSION}")]
     Version {
         /// The version found.
         found: u32,
     },
-    /// It is malformed, or of a kind that a newer node knows.
+    /// The message is malformed or of an unknown kind.
     #[error(transparent)]
     Codec(#[from] CodecError),
 }
 
 impl MessageError {
-    /// Whether a newer node may say this in good faith.
+    /// Returns true if an honest node of a newer version could have sent the message.
     pub fn is_newer(&self) -> bool {
         matches!(self, Self::Version { .. } | Self::Codec(CodecError::UnknownKind { .. }))
     }
 }
 
-/// Encodes a message behind its version.
+/// Encodes a message with a version prefix.
 pub fn encode_message<T: Encode<()>>(message: &T) -> Vec<u8> {
     let mut bytes = codec::encode(&EXCHANGE_VERSION);
     bytes.extend_from_slice(&codec::encode(message));
     bytes
 }
 
-/// Decodes a message behind its version.
+/// Decodes a message with a version prefix.
 ///
 /// # Errors
 /// [`MessageError`].

@@ -1,4 +1,4 @@
-//! Notices: one-way exchange requests, answered with `Done`.
+//! Notices: one-way requests to a neighbour, acknowledged with `Done`.
 //!
 //! They share their numbering with [`super::Request`]. A 0.1 node refuses them as unsupported, without a penalty.
 
@@ -12,12 +12,12 @@ use crate::presence::{Liveness, Progress, View};
 use crate::proof::ForkProof;
 use crate::seal::EpochKey;
 
-/// Signed items in one notice. As many of the longest heartbeats fit into a frame.
+/// Maximum signed items in one notice. This many heartbeats of maximum size fit in a frame.
 pub(crate) const NOTICE_ITEMS_MAX: usize = 128;
 
 #[derive(Clone, PartialEq, Debug, Encode, Decode)]
 pub(crate) enum Notice {
-    /// Acknowledgements on their way to whoever asked, each with the hops it has made.
+    /// Acknowledgements being forwarded to the requester, each with its hop count.
     #[n(16)]
     Acks {
         #[n(0)]
@@ -25,7 +25,7 @@ pub(crate) enum Notice {
         #[cbor(n(1), decode_with = "decode_items")]
         acks: Vec<(Envelope, u8)>,
     },
-    /// What the sender knows about the members.
+    /// The sender's membership view.
     #[n(17)]
     View {
         #[n(0)]
@@ -33,7 +33,8 @@ pub(crate) enum Notice {
         #[n(1)]
         view: View,
     },
-    /// Heartbeats that the receiver's view lacked, each with its age in milliseconds and the sender's opinion.
+    /// Heartbeats that the receiver's view lacked, each with its age in milliseconds and the sender's view of the
+    /// member's liveness.
     #[n(18)]
     Heartbeats {
         #[n(0)]
@@ -41,7 +42,7 @@ pub(crate) enum Notice {
         #[cbor(n(1), decode_with = "decode_items")]
         heartbeats: Vec<(ByteVec, u64, Liveness)>,
     },
-    /// The sender has fetched changes by anti-entropy, which gossip will not bring, and now holds this much.
+    /// The sender's progress after fetching changes by anti-entropy, which gossip will not deliver.
     #[n(20)]
     Fetched(#[n(0)] SpaceId, #[n(1)] Progress),
     /// A digest of the sender's expiring entries. A receiver that differs replies with its own.
@@ -62,7 +63,7 @@ pub(crate) enum Notice {
         #[cbor(n(1), decode_with = "decode_items")]
         entries: Vec<(Envelope, u32)>,
     },
-    /// Whether the sender could do without this connection.
+    /// True if the sender can spare this connection.
     #[n(19)]
     WellConnected(#[n(0)] bool),
     /// The sender's gossip key, and the hash of the removals that it covers.
@@ -75,7 +76,7 @@ pub(crate) enum Notice {
         #[n(2)]
         key: EpochKey,
     },
-    /// A proof that the receiver may lack.
+    /// A fork proof that the receiver may lack.
     #[n(33)]
     Fork {
         #[n(0)]

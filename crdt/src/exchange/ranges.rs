@@ -1,11 +1,11 @@
-//! Range reconciliation over the items of a space.
+//! Range-based set reconciliation over the items of a space.
 //!
-//! The asker sends fingerprints of ranges, at first of [`RANGE_PARTS`] that hold everything: both sides know
-//! already that something differs. Where they differ the answering side splits its range
-//! into as many parts, or lists its items when they are few; the asker splits the parts that differ again
-//! before it asks about them, so each round trip goes two levels down. After at most log₆₄ of the
-//! number of items rounds the asker knows every item that differs. The idea is range-based set
-//! reconciliation (A. Meyer, "Range-Based Set Reconciliation", 2022); the numbers are those of
+//! The requester starts with fingerprints of [`RANGE_PARTS`] ranges that cover all keys, because both sides already
+//! know that something differs. The responder splits each differing range into as many parts, or lists its items if
+//! they are few. The requester splits the differing parts again, so each round trip descends two levels. For n items,
+//! it knows every difference after at most log₆₄ n rounds.
+//!
+//! The algorithm is from A. Meyer, "Range-Based Set Reconciliation", 2022. The parameters are explained in
 //! `docs/decisions/0034-fewer-bytes-in-ranges-and-rows.md`.
 
 use std::collections::BTreeMap;
@@ -19,27 +19,29 @@ use crate::store::tables::FrontierRecord;
 const RANGE_PARTS: usize = 8;
 /// A range with at most this many items is listed instead of split.
 const LISTED_ITEMS_MAX: usize = 8;
-/// The same for an asker that holds nothing there, so that all of them must be listed sooner or later. That many
-/// in each of [`RANGES_MAX`] ranges are half of an exchange frame.
+/// The listing threshold if the requester has no items in the range, so that all must be listed eventually. This many
+/// in each of [`RANGES_MAX`] ranges fill half a frame.
 const LISTED_TO_NOTHING_MAX: usize = 32;
 /// The fingerprint of a range without items.
 const NOTHING: u32 = 0;
-/// Items gathered in one reconciliation of which the other side has more, after which it ends, and as many of which it
-/// has less, past which further ones are left out: it may never take them, and they must not hide what is lacked here.
-/// The rest is found by the next one.
+/// Maximum wants, and maximum offers, in one reconciliation. The next one finds the rest.
+///
+/// Reaching the limit on wants ends the reconciliation. Excess offers are only dropped, because the peer may never
+/// fetch them and they must not hide items that this node lacks.
 const DIFFERENCES_MAX: usize = 65_536;
-/// Requests of one reconciliation, so that a peer that lies about its parts cannot keep it going.
+/// Maximum requests in one reconciliation, so that a dishonest peer cannot prolong it indefinitely.
 const ROUNDS_MAX: usize = 256;
-/// How often an item is hashed in one reconciliation, on average. Honest parts are eighths, so a billion items end
-/// within ten; parts that hardly shrink come of a lie, and would have everything hashed in each round.
+/// Maximum average number of times that an item is hashed in one reconciliation. Honest parts are eighths, so ten
+/// levels cover a billion items. Dishonest parts that barely shrink would otherwise cause a full rehash in every round.
 const HASHED_TIMES_MAX: usize = 12;
-/// Items from which on that is counted: fewer cost nothing, and many may come while this goes on.
+/// Minimum item count used for the hashing budget. Small sets are cheap, and items may arrive during the
+/// reconciliation.
 const HASHED_ITEMS_MIN: usize = 4_096;
 
-/// A range of keys: from the first on, and before the second; none: to the end.
+/// A half-open range of keys. An end of `None` is unbounded.
 type Span = (ItemKey, Option<ItemKey>);
 
-/// An item's key and its share in the fingerprints of the ranges that hold it.
+/// An item's key and its term in the fingerprint of any range that contains it.
 type Print = (ItemKey, u32);
 
 fn offered(key: ItemKey, item: &Item) -> OfferedItem {
@@ -61,33 +63,33 @@ fn sum(prints: &[Print]) -> u32 {
     prints.iter().fold(NOTHING, |sum, (_, print)| sum.wrapping_add(*print))
 }
 
-/// The items of a range in at most so many parts of about the same size.
+/// Splits the items of a range into at most `most` parts of about equal size.
 fn parts(mine: &[Print], most: usize) -> Tiles {
     let size = mine.len().div_ceil(most).max(1);
     let mut parts = mine.chunks(size);
     let first = parts.next().map_or(NOTHING, sum);
-    // Before each further part lies the last item of the part before it.
+    // Cut between each part's first item and the last item of the previous part.
     let rest = parts
         .enumerate()
         .map(|(index, part)| (cut_between(mine[(index + 1) * size - 1].0, part[0].0), sum(part)));
     Tiles::split(first, rest)
 }
 
-/// An item of which the other side has less, or none.
+/// An item on which the peer is behind, or that it lacks entirely.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Less {
-    /// As this side holds it.
+    /// This node's state of the item.
     pub mine: OfferedItem,
-    /// The other side's sequence number; 0: it has none.
+    /// The peer's sequence number; 0 if it lacks the item.
     pub theirs: u64,
 }
 
-/// How many items lie in the ranges asked about: an answer looks at each of them.
+/// Counts the items in the requested ranges, which measures the cost of responding.
 pub fn items_asked(items: &Items, asked: &Tiles) -> usize {
     asked.ranges().iter().map(|range| items.range(range.start, range.end).count()).sum()
 }
 
-/// Answers each range from `items`, in one pass over them; none where they are equal.
+/// Builds the response for each range in one pass over `items`; `None` if the fingerprints are equal.
 pub fn answer_ranges(items: &Items, salt: u64, asked: &Tiles) -> Vec<Option<RangeAnswer>> {
     asked.ranges().iter().map(|range| answer_range(items, salt, range)).collect()
 }
@@ -105,44 +107,44 @@ fn answer_range(items: &Items, salt: u64, range: &RangeFingerprint) -> Option<Ra
     Some(RangeAnswer::Items(listed.collect()))
 }
 
-/// What to ask about a range that differs: its parts, or all of it where few items are.
+/// Returns the ranges to request for a differing range: its parts, or the whole range if it has few items.
 fn questions(mine: &[Print], span: Span, most: usize) -> Vec<RangeFingerprint> {
     let most = if mine.len() <= LISTED_ITEMS_MAX { 1 } else { most };
-    // Its cuts lie between items of the range, and so inside it.
+    // The cuts lie between items of the range, so they are always inside it.
     parts(mine, most).parts(span).unwrap_or_default()
 }
 
-/// The asker's side of one reconciliation.
+/// The requester's state in one reconciliation.
 #[derive(Clone, Debug)]
 pub struct Reconciliation {
     salt: u64,
     rounds: usize,
-    /// Differences after which it ends, whatever they are.
+    /// Limit on wants plus offers; reaching it ends the reconciliation.
     most: usize,
-    /// Wants after which it ends, and offers past which it leaves further ones out.
+    /// Separate limit on wants and on offers. Reaching it for wants ends the reconciliation; excess offers are dropped.
     each_most: usize,
-    /// Items it may still hash.
+    /// Remaining hashing budget, in items.
     hashes: usize,
-    /// Ranges to ask about, disjoint and rising.
+    /// Ranges still to compare, disjoint and ascending.
     open: Vec<RangeFingerprint>,
     asked: Vec<RangeFingerprint>,
-    /// Items of which the other side has more, with its sequence number.
+    /// Items on which the peer is ahead, with its sequence number.
     pub wants: BTreeMap<ItemKey, u64>,
-    /// Items of which the other side has less, or none.
+    /// Items on which the peer is behind, or that it lacks entirely.
     pub offers: Vec<Less>,
-    /// Items whose tips have equal numbers and different hashes: somebody equivocated.
+    /// Items whose tips have equal sequence numbers and different hashes, which indicates a fork.
     pub forked: Vec<ItemKey>,
 }
 
 impl Reconciliation {
-    /// Starts with everything. Equal salts on both sides make fingerprints comparable; a fresh salt
-    /// each time makes a chance collision heal at the next try.
+    /// Starts a reconciliation of all keys. Both sides must use the same salt. With a fresh salt each time, a chance
+    /// collision is corrected by the next reconciliation.
     pub fn new(items: &Items, salt: u64) -> Self {
         Self::within(items, salt, None, usize::MAX)
     }
 
-    /// Starts with one range of keys, from the first one on and before the second, or with everything; ends
-    /// when `most` differences are known.
+    /// Starts a reconciliation of a half-open key range, or of all keys for `None`. It ends once `most` differences are
+    /// known.
     pub fn within(items: &Items, salt: u64, range: Option<(ItemKey, Option<ItemKey>)>, most: usize) -> Self {
         let span = range.unwrap_or((ItemKey::LOWEST, None));
         let mine = prints(items, salt, span);
@@ -165,24 +167,24 @@ impl Reconciliation {
         self.salt
     }
 
-    /// Whether there is nothing left to ask.
+    /// Returns true if no ranges are left to request, or a limit is reached.
     pub fn is_done(&self) -> bool {
         let (wants, found) = (self.wants.len(), self.wants.len() + self.offers.len());
         let found_enough = wants >= self.each_most || found >= self.most;
         self.open.is_empty() || found_enough || self.rounds >= ROUNDS_MAX || self.hashes == 0
     }
 
-    /// Whether everything was compared, as far as the other side answered truly: all that it has more of is known.
+    /// Returns true if every range was compared. If the peer responded honestly, all wants are then known.
     pub fn is_complete(&self) -> bool {
         self.open.is_empty() && self.asked.is_empty()
     }
 
-    /// The ranges asked about last, as long as they were not answered.
+    /// Returns the ranges of the last request if it is still unanswered.
     pub fn repeat_ranges(&self) -> Option<Tiles> {
         if self.asked.is_empty() { None } else { Tiles::of(&self.asked) }
     }
 
-    /// The next ranges to ask about; none when every difference is known.
+    /// Returns the ranges for the next request, or `None` if the reconciliation is done.
     pub fn next_ranges(&mut self) -> Option<Tiles> {
         if self.is_done() {
             return None;
@@ -193,8 +195,8 @@ impl Reconciliation {
         self.repeat_ranges()
     }
 
-    /// Takes the answers to the ranges asked about last. Parts that do not tile the range asked about, items
-    /// outside it, and answers beyond it, are ignored: a lying peer costs only itself an exchange.
+    /// Applies the response to the last request. Parts that do not cover their range exactly, items outside it and
+    /// surplus entries are ignored, so a dishonest peer spoils only its own session.
     pub fn take_answers(&mut self, items: &Items, answers: Vec<Option<RangeAnswer>>) {
         let asked = std::mem::take(&mut self.asked);
         let mut differing = Vec::new();
@@ -205,21 +207,22 @@ impl Reconciliation {
                 Some(RangeAnswer::Items(theirs)) => self.take_items(items, range, theirs),
             }
         }
-        // Many that differ are asked about whole: their parts would not fit into one question.
+        // If many ranges differ, split them less or not at all, so that they fit in one request.
         let most = (RANGES_MAX / differing.len().max(1)).clamp(1, RANGE_PARTS);
         for (span, mine) in differing {
             self.open.extend(questions(&mine, span, most));
         }
     }
 
-    /// Which parts of a range differ, with what is held here of each.
+    /// Returns the parts of a range that differ, each with the local items in it.
     fn differing(
         &mut self,
         items: &Items,
         range: &RangeFingerprint,
         parts: &Tiles,
     ) -> Vec<(Span, Vec<Print>)> {
-        // A peer that answers with the whole range again would keep us asking for ever.
+        // Require at least two parts: a peer that returned the whole range could keep the reconciliation going
+        // indefinitely.
         let parts = parts.parts((range.start, range.end)).unwrap_or_default();
         if !(2..=RANGE_PARTS).contains(&parts.len()) {
             return Vec::new();

@@ -1,49 +1,49 @@
-//! Ranges of item keys as they travel: fingerprints parted by cuts.
+//! Compact wire encoding of key ranges and their fingerprints.
 //!
-//! A list of ranges with both their ends would tell most keys twice, and 16 bytes of each where three
-//! tell neighbours apart. So ranges are told as the tiles of a whole that both sides know: in a question
-//! of all keys, in an answer of the range that was asked about. A tile without a fingerprint is a gap, of which nothing
-//! is said. A cut is a key without the zero bytes at its end.
+//! Sending both ends of each range would repeat most keys, and use 16 bytes where three distinguish neighbours. Ranges
+//! are therefore sent as *tiles*: adjacent pieces of a span that both sides know. The span is the whole key space in a
+//! request, and the requested range in a response. A tile without a fingerprint is a *gap* and is not compared. The
+//! boundary between two tiles is a *cut*, encoded as a key without its trailing zero bytes.
 //!
-//! Promises: tiles, made or decoded, rise, have at most [`RANGES_MAX`] fingerprints among them and are the
-//! only way to tell what they tell. Leaves out whether they lie within the whole, which
-//! only [`Tiles::parts`] can know.
+//! Tiles are always ascending and canonical, and have at most [`RANGES_MAX`] fingerprints. Only [`Tiles::parts`] checks
+//! that they lie within the span.
 
 use minicbor::encode::Write;
 use minicbor::{Decode, Decoder, Encode, Encoder, decode};
 
 use crate::history::ItemKey;
 
-/// Ranges in one message, so that question and answer stay far below an exchange frame.
+/// Maximum ranges in one message, so that request and response stay far below the frame size limit.
 pub const RANGES_MAX: usize = 1_024;
-/// Elements of their array: with a gap before, between and behind them, and a cut between each two tiles.
+/// Maximum length of the encoded array: the ranges, a gap before, between and after them, and a cut between adjacent
+/// tiles.
 const ELEMENTS_MAX: u64 = 2 * (2 * RANGES_MAX as u64 + 1) - 1;
 
 /// A range of keys and the fingerprint of the items in it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RangeFingerprint {
-    /// First key.
+    /// Inclusive lower bound.
     pub start: ItemKey,
-    /// First key after it; none: the end.
+    /// Exclusive upper bound; `None` is unbounded.
     pub end: Option<ItemKey>,
-    /// Salted sum over the items in it; 0 over none.
+    /// Salted sum over the items in the range; 0 if it is empty.
     pub fingerprint: u32,
 }
 
-/// Disjoint ranges in rising order with their fingerprints, as tiles of a whole; by default one gap.
+/// Disjoint, ascending ranges with their fingerprints, as tiles of a span. The default is a single gap.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Tiles {
-    /// The fingerprint of the tile at the beginning of the whole; none: a gap.
+    /// The fingerprint of the first tile; `None` for a gap.
     first: Option<u32>,
-    /// Every further tile, behind the cut at which it begins.
+    /// The remaining tiles, each with the cut at which it starts.
     rest: Vec<(ItemKey, Option<u32>)>,
 }
 
 impl Tiles {
-    /// The tiles of all keys among which are these ranges; none when the ranges are too many or do not rise.
+    /// Converts ranges to tiles of the whole key space. Returns `None` if they are too many or not ascending.
     pub fn of(ranges: &[RangeFingerprint]) -> Option<Self> {
         let mut tiles = Vec::with_capacity(2 * ranges.len() + 1);
-        // Where the tiles so far end; none: at the end of all keys.
+        // End of the tiles so far; `None` at the end of the key space.
         let mut reached = Some(ItemKey::LOWEST);
         for range in ranges {
             let from = reached?;
@@ -62,19 +62,18 @@ impl Tiles {
         (ranges.len() <= RANGES_MAX).then(|| Self { first, rest: tiles.collect() })
     }
 
-    /// A range in parts: the fingerprint of the first, then each cut with the fingerprint of what follows it. The
-    /// cuts rise.
+    /// Builds tiles without gaps from the first part's fingerprint, then each further part's cut and fingerprint. The
+    /// cuts must ascend.
     pub(super) fn split(first: u32, rest: impl Iterator<Item = (ItemKey, u32)>) -> Self {
         Self { first: Some(first), rest: rest.map(|(cut, print)| (cut, Some(print))).collect() }
     }
 
-    /// The ranges, if the whole is all keys.
+    /// Returns the ranges, taking the span to be the whole key space.
     pub fn ranges(&self) -> Vec<RangeFingerprint> {
         self.within((ItemKey::LOWEST, None)).collect()
     }
 
-    /// The parts of the range from the first key on and before the second; none unless they tile it:
-    /// with a gap, or with a cut that is not inside.
+    /// Returns the parts of a half-open range, or `None` if there is a gap or a cut outside the range.
     pub fn parts(&self, (start, end): (ItemKey, Option<ItemKey>)) -> Option<Vec<RangeFingerprint>> {
         let inside = |cut: ItemKey| start < cut && end.is_none_or(|end| cut < end);
         let gap = self.first.is_none() || self.rest.iter().any(|(_, print)| print.is_none());
@@ -93,7 +92,7 @@ impl Tiles {
         })
     }
 
-    /// Puts another tile behind the last one.
+    /// Appends a tile.
     fn push(&mut self, cut: ItemKey, tile: Option<u32>) -> Result<(), &'static str> {
         let last = self.rest.last().copied().unwrap_or((ItemKey::LOWEST, self.first));
         if cut <= last.0 {
@@ -107,7 +106,7 @@ impl Tiles {
     }
 }
 
-/// The shortest cut between two keys: it lies above the first and not above the second.
+/// Returns the shortest cut with `below < cut <= above`.
 pub(super) fn cut_between(below: ItemKey, above: ItemKey) -> ItemKey {
     let common = below.0.iter().zip(&above.0).take_while(|(below, above)| below == above).count();
     let mut cut = above;
@@ -176,7 +175,7 @@ mod tests {
         RangeFingerprint { start: key(start), end: end.map(key), fingerprint }
     }
 
-    /// Ranges of one key each, each with a gap behind it, from key 1 on.
+    /// Single-key ranges starting at key 1, each followed by a gap.
     fn scattered(count: u32) -> Vec<RangeFingerprint> {
         let at = |number: u32| key(&number.to_be_bytes());
         let ranges = (0..count).map(|number| RangeFingerprint {
@@ -238,7 +237,7 @@ mod tests {
         }
         let long = [&[0x83, 1, 0x51][..], &[1; 17], &[2]].concat();
         assert!(decode::<Tiles>(&long, "tiles").is_err(), "a cut longer than a key");
-        // As many tiles as would fit with gaps between them, but without gaps.
+        // Without gaps, too many ranges can fit within the limit on array length.
         let many = |count: u32| {
             let cut = |number: u32| [&[0x44][..], &(256 * number + 1).to_be_bytes(), &[2]].concat();
             let length = u16::try_from(2 * count + 1).unwrap().to_be_bytes();

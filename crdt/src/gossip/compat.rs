@@ -1,4 +1,4 @@
-//! The screening entry point of 0.1.
+//! The gossip validation entry point of release 0.1.
 
 use super::{ScreenedFrame, ScreenedMessage, Screener};
 use crate::codec::CodecError;

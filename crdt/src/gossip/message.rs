@@ -1,4 +1,4 @@
-//! The gossip frames and exchange requests added since 0.1, and their screened forms.
+//! The gossip frames and peer requests added since 0.1, and their validated forms.
 
 use std::time::Duration;
 
@@ -38,7 +38,7 @@ impl ExtendedFrame {
     }
 }
 
-/// Any gossip payload, after every check that needs no history.
+/// Any gossip payload after stateless validation.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 #[expect(clippy::large_enum_variant, reason = "nearly all are frames, so a box would only cost")]
@@ -51,29 +51,29 @@ pub enum ScreenedMessage {
     Entry(Signed<Version>),
 }
 
-/// A neighbour's one-way request, after every check that needs no history.
+/// A neighbour's one-way request after stateless validation.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum ScreenedNotice {
-    /// Acknowledgements, each with the hops it has made.
+    /// Acknowledgements, each with its hop count.
     Acks(SpaceId, Vec<(Signed<Ack>, u8)>),
-    /// What the neighbour knows about the members.
+    /// The neighbour's membership view.
     View(SpaceId, View),
     /// Heartbeats that this node has missed.
     Heartbeats(SpaceId, Vec<Hearsay>),
-    /// The neighbour has fetched changes, and now holds this much.
+    /// The neighbour's progress after fetching changes.
     Fetched(SpaceId, Progress),
-    /// A digest of its expiring entries, and whether that replies to ours.
+    /// A digest of the neighbour's expiring entries, and true if it is a reply to this node's digest.
     EntryDigest(SpaceId, Box<Digest>, bool),
     /// Expiring entries, each with its remaining milliseconds.
     Entries(SpaceId, Vec<(Signed<Version>, u32)>),
-    /// Whether the neighbour could do without this connection.
+    /// True if the neighbour can spare this connection.
     WellConnected(bool),
-    /// The neighbour's gossip key, after the hash of the removals that it covers.
+    /// The hash of a set of removals, and the neighbour's gossip key that covers them.
     GossipKey(SpaceId, [u8; 32], EpochKey),
     /// A proven fork.
     Fork(Box<VerifiedFork>),
-    /// It is refused.
+    /// The notice was rejected.
     Refused(Refused),
 }
 
@@ -118,7 +118,7 @@ impl ScreenedNotice {
         })
     }
 
-    /// The space it is about, if it is about one.
+    /// The space that the notice concerns, if any.
     pub fn space(&self) -> Option<SpaceId> {
         match self {
             Self::Fetched(space, _)

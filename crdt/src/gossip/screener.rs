@@ -1,4 +1,4 @@
-//! Opening and checking, on any thread: everything that needs no history.
+//! Decryption and stateless validation of network input, on any thread.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -19,42 +19,42 @@ use crate::incarnation::{Incarnation, IncarnationFault, VerifiedIncarnation};
 use crate::presence::VerifiedBeacon;
 use crate::seal::{self, EpochKey};
 
-/// What a screener knows, shared with the replica that teaches it.
+/// The keys and incarnations that the replica shares with its screener.
 #[derive(Default)]
 struct Known {
     topics: BTreeMap<Topic, (SpaceId, EpochKey)>,
     incarnations: BTreeMap<Actor, VerifiedIncarnation>,
 }
 
-/// Incarnations a screener remembers. Past it the smallest are forgotten; the replica then verifies
-/// their deltas itself, from the store.
+/// Capacity of the incarnation cache. The lowest actor IDs are evicted first; the replica then verifies their deltas
+/// itself, from the store.
 const INCARNATIONS_MAX: usize = 4_096;
 
-/// Opens and checks what comes from the network, on any thread. Clones share what they know.
+/// Stateless validator that decrypts and checks network input on any thread. Clones share their keys and cache.
 #[derive(Clone, Default)]
 pub struct Screener {
     known: Arc<RwLock<Known>>,
 }
 
 impl Screener {
-    /// Teaches it a space's key.
+    /// Registers a space's key and returns its topic.
     pub fn learn_space(&self, space: SpaceId, key: EpochKey) -> Topic {
         let topic = seal::topic(space, &key);
         self.learn_key(topic, space, key);
         topic
     }
 
-    /// Sets the only key that opens gossip on a topic.
+    /// Sets the only key that decrypts gossip on a topic.
     pub(crate) fn learn_key(&self, topic: Topic, space: SpaceId, key: EpochKey) {
         self.write(|known| known.topics.insert(topic, (space, key)));
     }
 
-    /// Lets it forget the space of a topic.
+    /// Unregisters a topic.
     pub fn forget_space(&self, topic: Topic) {
         self.write(|known| known.topics.remove(&topic));
     }
 
-    /// Teaches it an incarnation.
+    /// Adds an incarnation to the cache.
     pub fn learn_incarnation(&self, incarnation: VerifiedIncarnation) {
         self.write(|known| {
             known.incarnations.insert(incarnation.actor(), incarnation);
@@ -65,17 +65,17 @@ impl Screener {
     }
 
     fn write<T>(&self, change: impl FnOnce(&mut Known) -> T) -> T {
-        // Inserting into maps leaves nothing half done, so a poisoned lock is still good.
+        // A map update leaves no partial state, so a poisoned lock is safe to use.
         change(&mut self.known.write().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// The incarnation of an actor, if it is remembered.
+    /// The incarnation of an actor, if it is cached.
     pub fn incarnation(&self, actor: Actor) -> Option<VerifiedIncarnation> {
         let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
         known.incarnations.get(&actor).cloned()
     }
 
-    /// Checks a certificate, unless the very same is remembered: a young one comes with each of its deltas.
+    /// Verifies a certificate unless an identical one is cached. A recent certificate arrives with each of its deltas.
     fn verified(&self, brought: Incarnation) -> Result<VerifiedIncarnation, IncarnationFault> {
         match self.incarnation(brought.claimed_actor()) {
             Some(known) if *known.certificate() == brought => Ok(known),
@@ -87,7 +87,7 @@ impl Screener {
         self.known.read().unwrap_or_else(PoisonError::into_inner).topics.get(&topic).cloned()
     }
 
-    /// Opens and checks a gossip payload.
+    /// Decrypts and validates a gossip payload.
     pub fn screen_message(&self, topic: Topic, payload: &[u8]) -> (Option<SpaceId>, ScreenedMessage) {
         let refused = |why| ScreenedMessage::Frame(ScreenedFrame::Refused(why));
         let Some((space, key)) = self.space(topic) else { return (None, refused(Refused::UnknownTopic)) };
@@ -152,7 +152,7 @@ impl Screener {
         }
     }
 
-    /// Reads and checks an answer of an exchange.
+    /// Decodes and validates an anti-entropy response.
     pub fn screen_answer(&self, bytes: &[u8]) -> ScreenedAnswer {
         match decode_message(bytes) {
             Ok(Response::Deltas { incarnations, deltas, more }) => {
@@ -180,24 +180,24 @@ impl Screener {
         }
     }
 
-    /// Reads and checks a question of an exchange.
+    /// Decodes and validates an anti-entropy request.
     ///
     /// # Errors
-    /// [`MessageError`] when it cannot be read.
+    /// [`MessageError`] if it cannot be decoded.
     pub fn screen_request(&self, bytes: &[u8]) -> Result<ScreenedRequest, MessageError> {
         Ok(self.screen(decode_message(bytes)?))
     }
 
-    /// Reads and checks a notice.
+    /// Decodes and validates a notice.
     pub(crate) fn screen_notice(&self, bytes: &[u8]) -> Result<ScreenedNotice, MessageError> {
         let screened = ScreenedNotice::screen(decode_message(bytes)?, |space| self.holds(space));
         Ok(screened.unwrap_or_else(ScreenedNotice::Refused))
     }
 
-    /// Checks a question that was read already.
+    /// Validates a decoded request.
     pub fn screen(&self, request: Request) -> ScreenedRequest {
         match request {
-            // Signatures are checked only for spaces held here: nobody else's cost anything.
+            // Check signatures only for this node's spaces, so that requests for other spaces cost nothing.
             Request::TakeStatements { space, statements } => ScreenedRequest::TakeStatements {
                 space,
                 statements: if self.holds(space) { screened(&statements) } else { Vec::new() },

@@ -1,4 +1,4 @@
-//! Beacons: what a node says about itself, small and signed.
+//! Heartbeats: small signed messages in which a node reports its own status.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -14,17 +14,17 @@ use crate::identity::{BadSignature, Identity, Signature, verify};
 use crate::limits::{BEACON_BYTES_MAX, BEACON_LOST_MAX};
 use crate::time::WallTime;
 
-/// What a node knows about itself when it speaks.
+/// The status that a node reports in its heartbeat.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[cbor(map)]
 pub struct Facts {
-    /// What the node calls itself.
+    /// The node's name.
     #[n(0)]
     pub name: Label,
     /// Version of its software.
     #[n(1)]
     pub version: Label,
-    /// Where it can be dialled; at most 16.
+    /// Addresses at which it can be dialled; at most 16.
     #[cbor(n(2), decode_with = "decode_addresses")]
     pub addresses: Vec<Address>,
     /// Fingerprint of its statements.
@@ -44,47 +44,47 @@ pub struct Facts {
     pub commit: u64,
 }
 
-/// A neighbour the sender was connected with and is no longer.
+/// A loss report: the sender's connection to a neighbour broke.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 #[cbor(map)]
 pub struct Lost {
-    /// Who.
+    /// The lost neighbour.
     #[n(0)]
     pub author: AuthorKey,
-    /// The highest counter heard from it: a beacon with a higher one refutes the loss.
+    /// The neighbour's highest known counter. A heartbeat with a higher one refutes the report.
     #[n(1)]
     pub counter: u64,
 }
 
-/// One beacon as received: nothing about it has been checked but its form.
+/// A heartbeat as received. Only its encoding has been checked.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[cbor(map)]
 pub struct Beacon {
-    /// The space it speaks in.
+    /// The space.
     #[n(0)]
     pub space: SpaceId,
-    /// Who speaks.
+    /// The sender.
     #[n(1)]
     pub author: AuthorKey,
-    /// Rises with every beacon of this author, across restarts too.
+    /// Increases with every heartbeat of this author, also across restarts.
     #[n(2)]
     pub counter: u64,
-    /// About the sender.
+    /// The sender's status.
     #[n(3)]
     pub facts: Facts,
-    /// When to expect the next one, in milliseconds.
+    /// Expected time until the next heartbeat, in milliseconds.
     #[n(4)]
     pub period_ms: u32,
-    /// The sender is about to stop.
+    /// True if the sender is about to stop.
     #[n(5)]
     pub leaving: bool,
-    /// Neighbours it just lost; at most 16.
+    /// Neighbours that the sender has just lost; at most 16.
     #[cbor(n(6), decode_with = "decode_lost")]
     pub lost: Vec<Lost>,
-    /// By the sender's clock; for people only.
+    /// Send time by the sender's clock, for display only.
     #[n(7)]
     pub time: WallTime,
-    /// By the author, over [`Beacon::signable`].
+    /// Signature of [`Beacon::signable`] by the author.
     #[n(8)]
     pub signature: Signature,
 }
@@ -93,13 +93,13 @@ fn decode_lost<'b, C>(d: &mut Decoder<'b>, ctx: &mut C) -> Result<Vec<Lost>, min
     decode_list(d, ctx, BEACON_LOST_MAX, "lost neighbours")
 }
 
-/// Why bytes are no beacon.
+/// An error from decoding or verifying a heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BeaconError {
-    /// No such message, or a field breaks its bounds.
+    /// The encoding is malformed, or a field exceeds its limit.
     #[error(transparent)]
     Codec(#[from] CodecError),
-    /// More bytes than any beacon has.
+    /// The heartbeat exceeds the size limit.
     #[error("heartbeat of {0} bytes exceeds the limit of {BEACON_BYTES_MAX}")]
     TooLong(usize),
     /// The signature does not match.
@@ -138,15 +138,15 @@ impl Beacon {
         lost.number(self.time.0.cast_unsigned())
     }
 
-    /// The form in messages.
+    /// Encodes the heartbeat.
     pub fn to_bytes(&self) -> Vec<u8> {
         encode(self)
     }
 
-    /// Reads that form. Fields of newer versions are skipped.
+    /// Decodes a heartbeat without checking its signature. Unknown fields are skipped.
     ///
     /// # Errors
-    /// [`BeaconError`], except for the signature, which is not looked at.
+    /// [`BeaconError`], but never for the signature.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, BeaconError> {
         if bytes.len() > BEACON_BYTES_MAX {
             return Err(BeaconError::TooLong(bytes.len()));
@@ -164,21 +164,20 @@ impl Beacon {
     }
 }
 
-/// A beacon whose signature was checked, or was just made. Clones share it: it is kept for every member
-/// of a space until the next one comes.
+/// A heartbeat with a valid signature. Clones share one allocation, because each member's latest heartbeat is retained.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct VerifiedBeacon(Arc<Beacon>);
 
 impl VerifiedBeacon {
-    /// Reads and checks a beacon.
+    /// Decodes a heartbeat and checks its signature.
     ///
     /// # Errors
-    /// [`BeaconError`] when the form or the signature is wrong.
+    /// [`BeaconError`] if the encoding or the signature is invalid.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, BeaconError> {
         Ok(Beacon::from_bytes(bytes)?.verify()?)
     }
 
-    /// Signs `beacon` as its author; what its `author` and `signature` held is overwritten.
+    /// Signs a heartbeat, overwriting its `author` and `signature` fields.
     pub fn sign(mut beacon: Beacon, author: &Identity) -> Self {
         beacon.author = author.key();
         beacon.signature = author.sign(&beacon.signable());

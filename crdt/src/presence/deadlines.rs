@@ -1,4 +1,4 @@
-//! When time alone changes the state of a member.
+//! The timer queue for member state timeouts.
 
 use std::collections::BTreeSet;
 
@@ -6,32 +6,31 @@ use super::Sighting;
 use crate::id::AuthorKey;
 use crate::time::Moment;
 
-/// When each member is looked at next: at its deadline or before, since most deadlines are put off long before
-/// they come.
+/// The next check time of each member. Most deadlines are postponed long before they expire, so entries are updated
+/// lazily and may be earlier than the deadline.
 #[derive(Debug, Default)]
 pub(super) struct Deadlines(BTreeSet<(Moment, AuthorKey)>);
 
 impl Deadlines {
-    /// When somebody is looked at next.
+    /// The earliest check time.
     pub(super) fn next(&self) -> Option<Moment> {
         self.0.first().map(|(at, _)| *at)
     }
 
-    /// Whom to look at by now, and since when.
+    /// Pops the earliest check that is due, with its scheduled time.
     pub(super) fn take(&mut self, now: Moment) -> Option<(Moment, AuthorKey)> {
         self.next().filter(|at| *at <= now)?;
         self.0.pop_first()
     }
 
-    /// Whether the deadline of a member that was to be looked at `at` this time has come. If it was put off, the
-    /// member is looked at again then.
+    /// Returns true if the member's deadline had expired at its check time `at`. A postponed deadline is rescheduled.
     pub(super) fn has_come(&mut self, at: Moment, author: AuthorKey, sighting: &mut Sighting) -> bool {
         sighting.looked_at = sighting.deadline.filter(|deadline| *deadline > at);
         self.0.extend(sighting.looked_at.map(|later| (later, author)));
         sighting.looked_at.is_none() && sighting.deadline.is_some()
     }
 
-    /// Sees to it that a member is looked at no later than at its deadline.
+    /// Schedules a check of the member no later than its deadline.
     pub(super) fn meet(&mut self, author: AuthorKey, sighting: &mut Sighting) {
         if let Some(deadline) = sighting.deadline
             && sighting.looked_at.is_none_or(|looked_at| deadline < looked_at)
@@ -43,7 +42,7 @@ impl Deadlines {
         }
     }
 
-    /// Forgets everybody but these.
+    /// Drops the checks of all keys not in `members`.
     pub(super) fn keep_only(&mut self, members: &BTreeSet<AuthorKey>) {
         self.0.retain(|(_, author)| members.contains(author));
     }

@@ -1,27 +1,27 @@
-//! Doubt in one's own eyes: who misjudged others lately, or could not look, waits longer before it says
-//! that somebody is away.
+//! Local health awareness: adaptive suspicion timeouts.
 //!
-//! As Lifeguard does (Dadgar, Phillips and Currey, "Lifeguard: SWIM-ing with Situational Awareness", 2017):
-//! when everybody seems to go, the trouble is often at the node that looks. And whoever came back from a
-//! doubt just now gets longer the next time, so a flapping link is told as few changes as it can be.
+//! A node that was recently paused or reported lost waits longer before marking others away, because when many peers
+//! seem to fail, the observer is often at fault. This follows Lifeguard (Dadgar, Phillips and Currey, "Lifeguard:
+//! SWIM-ing with Situational Awareness", 2017). A member that recently recovered from suspicion also gets a longer
+//! timeout, so a flapping link causes few state changes.
 
 use std::time::Duration;
 
 use super::SUSPECT_FOR;
 use crate::time::Moment;
 
-/// How often the patience with everybody may have grown; each time by [`SUSPECT_FOR`].
+/// Maximum local health penalty. Each step adds [`SUSPECT_FOR`] to the timeout for all members.
 const UNWELL_MAX: u32 = 3;
-/// Without a further sign of being unwell, the patience shrinks by one step after this long.
+/// Time without further trouble after which the health penalty drops by one step.
 const RECOVERY: Duration = Duration::from_secs(30);
-/// A deadline met later than this says that this node stood still: asleep, stopped or starved.
+/// A timer that fires later than this indicates that the node was paused: suspended, stopped or starved of CPU.
 const STANDSTILL: Duration = Duration::from_secs(1);
-/// How often the patience with one member may have doubled.
+/// Maximum doublings of one member's suspicion timeout.
 const DOUBTS_MAX: u32 = 2;
-/// A member that was not doubted for so long is trusted as before.
+/// Time without a recovery after which a member's timeout returns to normal.
 const DOUBTS_FORGOTTEN: Duration = Duration::from_secs(60);
 
-/// How well this node has judged lately.
+/// This node's local health penalty.
 #[derive(Debug, Default)]
 pub(super) struct Health {
     unwell: u32,
@@ -29,18 +29,18 @@ pub(super) struct Health {
 }
 
 impl Health {
-    /// Something says that this node is unwell.
+    /// Raises the penalty by one step.
     pub(super) fn worsens(&mut self, now: Moment) {
         self.unwell = (self.steps(now) + 1).min(UNWELL_MAX);
         self.since = now;
     }
 
-    /// Whether so late a look says that this node stood still.
+    /// Returns true if a timer is so late that this node must have been paused.
     pub(super) fn stood_still(now: Moment, due: Moment) -> bool {
         now.since(due) > STANDSTILL
     }
 
-    /// How long a suspect has to show itself.
+    /// The suspicion timeout for a member.
     pub(super) fn patience(&self, now: Moment, doubts: &Doubts) -> Duration {
         SUSPECT_FOR * (1 + self.steps(now)) * (1 << doubts.steps(now))
     }
@@ -51,7 +51,7 @@ impl Health {
     }
 }
 
-/// How often one member came back from being doubted or away, lately.
+/// The count of one member's recent recoveries from the suspect or away state.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Doubts {
     cleared: u32,
@@ -59,7 +59,7 @@ pub(super) struct Doubts {
 }
 
 impl Doubts {
-    /// It showed itself after all.
+    /// Records a recovery.
     pub(super) fn clear(&mut self, now: Moment) {
         self.cleared = (self.steps(now) + 1).min(DOUBTS_MAX);
         self.last = now;

@@ -1,7 +1,7 @@
-//! What is known of members across restarts: how each stood, since when, and its last beacon.
+//! Persistence of each member's state and last heartbeat across restarts.
 //!
-//! A member that was there when this node stopped is suspect when it starts again, and has as long to show
-//! itself as one whose beacons stopped. Who was away or had left still is, since when it was.
+//! A member that was alive or suspect at shutdown is suspect after a restart, with the same time to respond as one
+//! whose heartbeats stopped. Away and left members keep their state and its start time.
 
 use minicbor::{Decode, Encode};
 
@@ -9,33 +9,33 @@ use super::{BEACONS_MISSED, Presence, Reason, SUSPECT_FOR, Seen, State, Verified
 use crate::id::AuthorKey;
 use crate::time::{Moment, Now, WallTime};
 
-/// A member as the store remembers it.
+/// The stored state of a member.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[cbor(map)]
 pub struct SightingRecord {
-    /// How it stood.
+    /// The membership state.
     #[n(0)]
     pub state: State,
-    /// Why.
+    /// The reason for the state.
     #[n(1)]
     pub reason: Reason,
-    /// Since when, by this node's clock.
+    /// Start time of the state, by this node's clock.
     #[n(2)]
     pub since: WallTime,
-    /// When its last beacon came, by this node's clock.
+    /// Arrival time of the last heartbeat, by this node's clock.
     #[n(3)]
     pub heard: Option<WallTime>,
-    /// That beacon, encoded.
+    /// The last heartbeat, encoded.
     #[cbor(n(4), with = "minicbor::bytes")]
     pub beacon: Option<Vec<u8>>,
-    /// How far its clock was ahead of this node's then, in milliseconds.
+    /// The member's clock minus this node's at that heartbeat, in milliseconds.
     #[n(5)]
     pub clock_offset_ms: Option<i64>,
 }
 
 impl Presence {
-    /// Takes in what the store remembers of a member. Of whom this node has heard since, it says nothing
-    /// new; a beacon that does not hold is left out. Who is no member is to be removed from the store.
+    /// Restores a member's stored state, unless newer information has already arrived. An invalid heartbeat is dropped.
+    /// The record of a non-member is marked for deletion.
     pub fn remember(&mut self, now: Now, author: AuthorKey, record: SightingRecord) {
         let Some(sighting) = self.members.get_mut(&author) else {
             self.news.insert(author);
@@ -66,8 +66,8 @@ impl Presence {
         }
     }
 
-    /// What the store is to remember of those of whom there is news, or of everybody of whom anything is
-    /// new; nothing for who is no member any more.
+    /// Takes the member records to store, as selected by `everybody`. `None` means that a former member's record should
+    /// be deleted.
     pub fn take_news(&mut self, now: Now, everybody: Everybody) -> Vec<(AuthorKey, Option<SightingRecord>)> {
         let mut news = std::mem::take(&mut self.news);
         if everybody == Everybody::Too {
@@ -81,8 +81,8 @@ impl Presence {
         news.into_iter().map(told).collect()
     }
 
-    /// Goes on as `before`, in place of one that was just read from the store: after a commit of which nobody
-    /// knows whether it happened. What that commit said is told again, and so is everything else.
+    /// Replaces this freshly loaded state with `before` after an uncertain commit. All records are marked to be stored
+    /// again.
     pub fn resume(&mut self, before: Self) {
         let gone = std::mem::replace(self, before);
         self.news.extend(gone.news);
@@ -95,18 +95,18 @@ impl Presence {
         self.voice.counter = self.voice.counter.max(floor);
     }
 
-    /// Whether there is news that the store does not know.
+    /// Returns true if any state change has not been stored.
     pub fn has_news(&self) -> bool {
         !self.news.is_empty()
     }
 }
 
-/// Whether those are meant, too, of whom only the figures are new.
+/// Selects the member records to store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Everybody {
-    /// Only those whose state changed.
+    /// Only members whose state changed.
     Not,
-    /// All of them.
+    /// Also members with any other update, such as a new heartbeat.
     Too,
 }
 
@@ -128,7 +128,7 @@ fn wall_of(now: Now, age: std::time::Duration) -> WallTime {
 }
 
 impl Seen {
-    /// A time before this process, as the wall clock had it; one in the future counts as now.
+    /// Converts a stored wall-clock time. A time in the future counts as now.
     fn long_ago(now: Now, wall: WallTime) -> Self {
         let before = u64::try_from(now.wall.0.saturating_sub(wall.0)).unwrap_or(0);
         Self { at: now.monotonic, before: std::time::Duration::from_millis(before) }

@@ -1,4 +1,4 @@
-//! What confirmations tell about members, and how a silent member is made to show itself.
+//! Membership updates from write confirmations, and probing of unresponsive members.
 
 use std::time::Duration;
 
@@ -7,22 +7,22 @@ use crate::id::AuthorKey;
 use crate::limits::BEACON_LOST_MAX;
 use crate::time::Moment;
 
-/// How long a member may leave requests unanswered before it is suspected: the longest connection timeout, so that a
-/// neighbour of the member normally reports it first.
+/// Time for which a member may leave requests unanswered before it is suspected. It equals the longest connection
+/// timeout, so that a neighbour of the member normally reports it first.
 const UNANSWERED_MAX: Duration = Duration::from_secs(30);
 
 impl Presence {
-    /// A member has said what it holds.
+    /// Records the progress that a member has reported.
     pub(crate) fn on_progress(&mut self, now: Moment, author: AuthorKey, progress: Progress) {
         let Some(seen) = self.members.get_mut(&author) else { return };
         seen.confirmed = Some((progress, now));
-        // It was only slow. A prompt would make it send a heartbeat to the whole fleet.
+        // The member was only slow. Cancel the prompt, which would make it send a heartbeat to the whole fleet.
         if seen.unanswered_since.take().is_some() && self.voice.lost.get(&author) == Some(&0) {
             self.voice.unsay(author);
         }
     }
 
-    /// A member has not acknowledged a request for a while. It may run 0.1, or be behind a node that does; its
+    /// Handles a member that has not acknowledged a request in time. It may run 0.1, or be behind a node that does; its
     /// heartbeat then serves as the acknowledgement.
     pub(crate) fn on_unanswered(&mut self, now: Moment, author: AuthorKey) -> Option<StateChange> {
         let seen = self.members.get_mut(&author)?;
@@ -34,8 +34,8 @@ impl Presence {
         None
     }
 
-    /// Suspects a member and reports it lost. It is only prompted if it is connected, or if the report would not fit
-    /// into the next heartbeat and leave it too little time to answer.
+    /// Suspects a member and reports it lost. It is only prompted if it is connected, or if the next heartbeat is full
+    /// of reports: a delayed report would leave it too little time to refute.
     pub(super) fn challenge(
         &mut self,
         now: Moment,
@@ -52,7 +52,8 @@ impl Presence {
         self.enter(author, now, State::Suspect, reason)
     }
 
-    /// Asks a member for a heartbeat. Every version answers a loss report with counter 0, and none believes it.
+    /// Prompts a member for a heartbeat by sending a loss report with counter 0. Every version responds to such a
+    /// report, and none suspects the member because of it.
     fn prompt(&mut self, now: Moment, author: AuthorKey) {
         self.voice.report(author, 0, now);
     }

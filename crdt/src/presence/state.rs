@@ -1,4 +1,4 @@
-//! What a member's state can be, why, and what is known about it.
+//! Membership states, their reasons and the record kept for each member.
 
 use std::time::Duration;
 
@@ -11,26 +11,26 @@ use crate::bucket::Bucket;
 use crate::id::AuthorKey;
 use crate::time::Moment;
 
-/// Whether a member is there.
+/// The membership state of a member.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Encode, Decode)]
 #[cbor(index_only)]
 pub enum State {
-    /// Connected, or heard of lately.
+    /// Connected, or recently heard from.
     #[n(0)]
     Alive,
-    /// Perhaps gone: it has a few seconds to show itself.
+    /// Possibly down. The member has a few seconds to refute this.
     #[n(1)]
     Suspect,
-    /// Gone, until heard of again.
+    /// Considered down until it is heard from again.
     #[n(2)]
     Away,
-    /// It said that it stops.
+    /// The member announced that it is stopping or leaving the space.
     #[n(3)]
     Left,
 }
 
 impl State {
-    /// Name as people see it.
+    /// The state's display name.
     pub fn name(self) -> &'static str {
         match self {
             State::Alive => "alive",
@@ -41,31 +41,31 @@ impl State {
     }
 }
 
-/// Why a member is in its state.
+/// The reason for a member's state.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Encode, Decode)]
 pub enum Reason {
-    /// Nothing was ever heard of it.
+    /// The member has never been heard from.
     #[n(0)]
     NeverHeard,
-    /// It is connected directly.
+    /// The member is directly connected.
     #[n(1)]
     Connected,
-    /// A beacon of it came.
+    /// A heartbeat arrived.
     #[n(2)]
     Heard,
-    /// The connection with it broke.
+    /// The connection to the member broke.
     #[n(3)]
     ConnectionLost,
-    /// This member reported that its connection with it broke.
+    /// The given neighbour reported the member lost.
     #[n(4)]
     ReportedLost(#[n(0)] AuthorKey),
-    /// Its beacons stopped.
+    /// The member's heartbeats stopped.
     #[n(5)]
     Silent,
-    /// It said that it stops.
+    /// The member sent a leave announcement.
     #[n(6)]
     Farewell,
-    /// It was there when this node stopped or lost its last connection, and was not heard of since.
+    /// The member was up when this node stopped or lost its last connection, and has not been heard from since.
     #[n(7)]
     Remembered,
 }
@@ -89,44 +89,44 @@ impl Reason {
 /// A member's state changed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StateChange {
-    /// Whose.
+    /// The member.
     pub author: AuthorKey,
-    /// Before.
+    /// The previous state.
     pub from: State,
-    /// After.
+    /// The new state.
     pub to: State,
-    /// Why.
+    /// The reason for the new state.
     pub reason: Reason,
 }
 
 impl StateChange {
-    /// Whether it is no more than a doubt that comes up or is cleared: the member was and is counted on.
+    /// Returns true for a transition between alive and suspect, in either direction.
     pub fn is_doubt(&self) -> bool {
         let counted_on = |state| matches!(state, State::Alive | State::Suspect);
         counted_on(self.from) && counted_on(self.to)
     }
 }
 
-/// When something was seen, which may have been before this process.
+/// The time of an observation, which may predate this process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Seen {
-    /// When, or when this process learned of it.
+    /// Time of the observation, or at which this process learned of it.
     pub(super) at: Moment,
-    /// How long before that.
+    /// Age of the observation at `at`.
     pub(super) before: Duration,
 }
 
 impl Seen {
-    /// How long ago it was.
+    /// Time elapsed since the observation.
     pub fn age(&self, now: Moment) -> Duration {
         now.since(self.at) + self.before
     }
 }
 
-/// How much of a space a node holds.
+/// A node's replication progress in a space.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Progress {
-    /// Of its items.
+    /// Fingerprint of the node's items.
     #[n(0)]
     pub(crate) fingerprint: u64,
     #[n(1)]
@@ -135,49 +135,49 @@ pub struct Progress {
     pub(crate) changes: u64,
 }
 
-/// What is known about one member.
+/// The membership record of one member.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Sighting {
-    /// Whether it is there.
+    /// The membership state.
     pub state: State,
-    /// Since when.
+    /// Start time of the state.
     pub since: Seen,
-    /// Why.
+    /// The reason for the state.
     pub reason: Reason,
-    /// When its last beacon came.
+    /// Arrival time of the last heartbeat.
     pub heard: Option<Seen>,
-    /// That beacon.
+    /// The last heartbeat.
     pub beacon: Option<VerifiedBeacon>,
-    /// How far its clock was ahead of this node's when that beacon came, in milliseconds. A beacon that was
-    /// on its way for long makes a clock look late.
+    /// The member's clock minus this node's when the last heartbeat arrived, in milliseconds. Transit delay makes the
+    /// member's clock look slow.
     pub clock_offset_ms: Option<i64>,
-    /// When time alone changes the state.
+    /// Time at which the current state times out.
     pub(super) deadline: Option<Moment>,
-    /// When it is looked at: at the deadline or before.
+    /// The scheduled check time, at or before the deadline.
     pub(super) looked_at: Option<Moment>,
-    /// It was given more time because this node had stood still.
+    /// Set once the suspicion timeout has been restarted because this node was paused.
     pub(super) spared: bool,
-    /// Something is new since the store was told.
+    /// Set if the record has changed since it was last stored.
     pub(super) fresh: bool,
-    /// When it was last shown a beacon of its own above those it sends.
+    /// Time of the last counter correction sent to the member.
     pub(super) corrected: Option<Moment>,
     pub(super) doubts: Doubts,
-    /// Beacons that it may still send.
+    /// Rate limiter for the member's heartbeats.
     pub(super) beacons: Bucket,
-    /// What it has confirmed to hold since its last beacon, and when.
+    /// The progress that the member has confirmed since its last heartbeat, and the time of that confirmation.
     pub(crate) confirmed: Option<(Progress, Moment)>,
-    /// Since when it has left confirmation requests unanswered.
+    /// Time since which confirmation requests have gone unanswered.
     pub(super) unanswered_since: Option<Moment>,
-    /// Its beacon came from a neighbour's view. If gossip brings it too, it must still be forwarded.
+    /// Set if the heartbeat came from a neighbour's view. If it also arrives by gossip, it must still be forwarded.
     pub(super) second_hand: bool,
-    /// It was connected when this node stopped, and has not been heard directly since.
+    /// Set if the member was connected when this node stopped, and has not been heard from directly since.
     pub(super) former_neighbour: bool,
-    /// Reports of its loss since its last beacon or connection.
+    /// Number of loss reports since the member's last heartbeat or connection.
     pub(super) loss_reports: u8,
 }
 
 impl Sighting {
-    /// Of a member of which nothing was heard yet.
+    /// Creates the record of a member with no heartbeat yet.
     pub(super) fn new(now: Moment, state: State, reason: Reason) -> Self {
         Self {
             state,
@@ -201,18 +201,18 @@ impl Sighting {
         }
     }
 
-    /// Highest counter heard.
+    /// The highest heartbeat counter received, or 0.
     pub fn counter(&self) -> u64 {
         self.beacon.as_ref().map_or(0, |beacon| beacon.counter)
     }
 
-    /// Whether gossip has not brought a beacon with this counter, or a later one, before.
+    /// Returns true if no heartbeat with this or a higher counter has arrived by gossip.
     pub(crate) fn is_news(&self, counter: u64) -> bool {
         counter > self.counter() || (self.second_hand && counter == self.counter())
     }
 
     pub(super) fn take_beacon(&mut self, beacon: VerifiedBeacon, heard: Seen) {
-        // A confirmation may have overtaken the beacon.
+        // A confirmation may have overtaken the heartbeat.
         self.confirmed = self.confirmed.filter(|(progress, at)| {
             progress.changes > beacon.facts.change_count
                 && heard.at.since(*at) < heard.before + BEACON_PERIOD_MIN
@@ -222,7 +222,7 @@ impl Sighting {
         self.loss_reports = 0;
     }
 
-    /// How often its beacons come, as it says, within what anyone may say.
+    /// The member's advertised heartbeat interval, clamped to the allowed range.
     pub(super) fn period(&self) -> Duration {
         let stated = self.beacon.as_ref().map_or(0, |beacon| beacon.period_ms);
         let stated = Duration::from_millis(u64::from(stated));

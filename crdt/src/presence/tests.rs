@@ -1,4 +1,4 @@
-//! What presence promises, on virtual time.
+//! Tests of membership and failure detection in virtual time.
 
 use rand_chacha::rand_core::SeedableRng;
 
@@ -67,7 +67,7 @@ fn reports(author: u8, counter: u64, lost: u8, lost_counter: u64) -> VerifiedBea
     VerifiedBeacon::sign(beacon(author, counter, vec![lost]), &who(author))
 }
 
-/// Node 1 with members 1 to `members`, its first beacon sent at 0.
+/// Node 1 with members 1 to `members`, its first heartbeat sent at time 0.
 fn presence(members: u8) -> Presence {
     let mut presence = Presence::new(SPACE, who(1).key(), 1_000, at(0));
     presence.set_members(at(0), (1..=members).map(|seed| who(seed).key()));
@@ -80,7 +80,7 @@ fn state(presence: &Presence, author: u8) -> (State, Reason) {
     (sighting.state, sighting.reason)
 }
 
-/// Lets time pass from wake-up to wake-up, without beacons of the node itself.
+/// Ticks once per millisecond, without sending this node's heartbeats.
 fn pass(presence: &mut Presence, from: u64, to: u64) -> Vec<(u64, StateChange)> {
     (from..=to)
         .flat_map(|millis| presence.tick(at(millis)).into_iter().map(move |change| (millis, change)))
@@ -133,7 +133,7 @@ fn silence_makes_suspect_and_then_away_by_the_own_clock() {
     let changes = pass(&mut presence, 0, 30_000);
     let seen: Vec<_> = changes.iter().map(|(at, change)| (*at, change.to, change.reason)).collect();
     assert_eq!(seen, [(15_000, State::Suspect, Reason::Silent), (19_000, State::Away, Reason::Silent)]);
-    // Away is not for ever.
+    // An away member can return.
     presence.on_beacon(at(40_000), &mut rng(), heard(2, 2));
     assert_eq!(state(&presence, 2), (State::Alive, Reason::Heard));
 }
@@ -209,7 +209,7 @@ fn a_report_makes_suspect_unless_something_newer_was_heard() {
     presence.on_beacon(at(0), &mut rng(), heard(2, 7));
     presence.on_beacon(at(0), &mut rng(), heard(3, 7));
     presence.on_peer_up(at(0), who(3).key());
-    // Older than what was heard, about a connected peer, about a stranger: nothing.
+    // Reports that are stale, about a connected peer or about a non-member have no effect.
     for (counter, report) in
         [reports(4, 1, 2, 6), reports(4, 2, 3, 7), reports(4, 3, 9, 7)].into_iter().enumerate()
     {
@@ -234,7 +234,7 @@ fn a_node_reported_lost_refutes_at_once_and_not_without_bound() {
     // The same report by others, after the refutation, changes nothing.
     presence.on_beacon(at(3_100), &mut rng(), reports(3, 1, 1, counter));
     assert!(!presence.beacon_due(at(6_000)));
-    // A liar who goes on costs one beacon a second.
+    // Repeated false reports cost one heartbeat per second.
     let mut sent = 0;
     for n in 0..100 {
         let millis = 10_000 + n * 100;
@@ -283,7 +283,7 @@ fn a_connection_takes_no_farewell_back_and_a_greeting_over_a_younger_one_does() 
     leaving.leaving = true;
     presence.on_peer_up(at(0), who(2).key());
     presence.on_beacon(at(10_000), &mut rng(), VerifiedBeacon::sign(leaving, &who(2)));
-    // It still runs, and what it said before the farewell may come after it.
+    // The node is still running, and a greeting sent before its leave announcement may arrive after it.
     assert_eq!(presence.on_greeting(at(10_010), who(2).key(), SECOND * 10), None);
     presence.on_peer_down(at(20_000), &mut rng(), who(2).key());
     assert_eq!(presence.on_peer_up(at(21_000), who(2).key()), None);
@@ -317,7 +317,7 @@ fn a_clock_set_back_between_two_starts_is_overcome() {
     assert!(peer.correction(at(5_999), &stale).is_none(), "not for each of many");
     assert!(peer.correction(at(6_000), &stale).is_some());
     assert!(peer.on_beacon(at(1_000), &mut rng(), stale).is_empty());
-    // The peer shows what it holds; only the node itself can have signed it.
+    // The peer sends back its stored heartbeat, which only the node itself can have signed.
     restarted.on_beacon(at(1_000), &mut rng(), held);
     assert!(restarted.beacon_due(at(1_000)));
     let fresh = restarted.beacon(now(1_000), &mut rng(), &who(2), facts());
@@ -325,7 +325,7 @@ fn a_clock_set_back_between_two_starts_is_overcome() {
     assert!(!restarted.has_twin(at(1_000)), "it was an earlier process");
     peer.on_beacon(at(1_000), &mut rng(), fresh);
     assert_eq!(peer.member(who(2).key()).unwrap().counter(), 1_000_001);
-    // Beacons that overtook one another on the way are no reason to correct anybody.
+    // Heartbeats reordered in transit do not trigger a correction.
     assert!(peer.correction(at(60_000), &heard(2, 1_000_000)).is_none());
 }
 
@@ -351,7 +351,7 @@ fn two_processes_with_one_identity_find_out_and_do_not_shout_each_other_down() {
     }
     assert!(found.iter().any(|found| found.is_some_and(|millis| millis < 120_000)), "{found:?}");
     assert!(beacons < 300, "{beacons} beacons in ten minutes");
-    // Long after the other stopped it is forgotten.
+    // The duplicate identity is forgotten long after the other process stops.
     assert!(twins.iter().all(|twin| !twin.has_twin(at(1_300_000))));
 }
 
@@ -385,7 +385,7 @@ fn facts_with(documents: u8) -> Facts {
     Facts { documents: [documents; 8], ..facts() }
 }
 
-/// The pauses between `count` beacons of a node, whose documents at each are as `documents` says.
+/// Returns the intervals between `count` heartbeats. `documents` gives the document fingerprint for each.
 fn pauses(presence: &mut Presence, count: u8, documents: impl Fn(u8) -> u8) -> Vec<Duration> {
     let mut rng = rng();
     let mut last = at(0);
@@ -422,7 +422,7 @@ fn beacons_without_news_become_rare_and_say_so_until_something_changes() {
     let said =
         presence.beacon(Now { monotonic: start, wall: WallTime(0) }, &mut rng(), &who(1), facts_with(9));
     assert_eq!(u128::from(said.period_ms), calm.as_millis());
-    // Nobody takes the silence for an absence.
+    // Receivers use the advertised interval, so the longer silence causes no suspicion.
     assert!(Sighting::period(&sighting(said)) == calm);
     presence.notice(start, &mut rng(), ([1; 8], [9; 8]));
     assert!(presence.next_wakeup() > Some(start + BEACON_PERIOD_MIN), "nothing is new");
@@ -448,8 +448,8 @@ fn sighting(beacon: VerifiedBeacon) -> Sighting {
     Sighting { heard, beacon: Some(beacon), ..Sighting::new(at(0), State::Alive, Reason::Heard) }
 }
 
-/// Fifty nodes in a ring where each is connected with the six on either side; beacons reach
-/// everyone after 100 ms. One is cut off without a word.
+/// Fifty nodes form a ring, each connected to the six on either side. Heartbeats reach all nodes after 100 ms. One node
+/// fails without a leave announcement.
 #[test]
 fn a_dead_node_is_away_everywhere_within_ten_seconds_at_fifty_nodes() {
     const NODES: usize = 50;

@@ -1,8 +1,8 @@
-//! Anti-entropy for membership: neighbours compare what they know about each member.
+//! Anti-entropy for membership: neighbours compare their views of each member.
 //!
-//! The higher heartbeat counter wins. If the counters are equal and only one side believes the member is up, that
-//! side reports it lost, as in SWIM (Das, Gupta and Motivala, 2002): a live member answers with a heartbeat, which
-//! corrects everybody. A neighbour's word alone never makes a live member away.
+//! The higher heartbeat counter wins. If the counters are equal and only one side considers the member up, that side
+//! reports it lost, as in SWIM (Das, Gupta and Motivala, 2002). A live member responds with a heartbeat, which corrects
+//! every node. A neighbour's view alone never marks an alive member as away.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,10 +14,10 @@ use crate::bounded::decode_list;
 use crate::id::AuthorKey;
 use crate::time::Moment;
 
-/// Members in one view. Further ones are kept current by their heartbeats alone.
+/// Maximum members in one view. The rest are kept current by their heartbeats alone.
 const ENTRIES_MAX: usize = 4_096;
-/// After a restart, how long a former neighbour stays alive on the word of others. Nobody else may have been in a
-/// position to see it fail.
+/// Time for which a former neighbour stays alive after a restart on second-hand information alone. No other node may
+/// have been in a position to see it fail.
 const FORMER_NEIGHBOUR_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The first eight bytes of a member's key.
@@ -31,7 +31,7 @@ impl From<AuthorKey> for ShortKey {
     }
 }
 
-/// A node's opinion of a member.
+/// A member's liveness according to one node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 #[cbor(index_only)]
 pub(crate) enum Liveness {
@@ -43,15 +43,15 @@ pub(crate) enum Liveness {
     Down,
 }
 
-/// A member, the counter of its latest heartbeat, and the opinion of it.
+/// A member, the counter of its latest heartbeat, and its liveness.
 type Entry = (ShortKey, u64, Liveness);
 
-/// What one node knows about the members of a space.
+/// One node's view of the members of a space.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct View {
     #[cbor(n(0), decode_with = "decode_entries")]
     entries: Vec<Entry>,
-    /// A reply gets no view in return.
+    /// True if this view is a reply, which is not answered with another view.
     #[n(1)]
     is_reply: bool,
 }
@@ -118,7 +118,7 @@ impl Presence {
         merged
     }
 
-    /// Takes in a heartbeat that this node has missed. The losses that it reports are out of date and ignored.
+    /// Applies a missed heartbeat that a neighbour passed on. Its loss reports are stale and ignored.
     pub(crate) fn on_hearsay(
         &mut self,
         now: Moment,
@@ -146,7 +146,7 @@ impl Presence {
         }
     }
 
-    /// Weighs the opinion of a neighbour that has the same heartbeat as this node.
+    /// Merges the liveness reported by a neighbour that has the same heartbeat as this node.
     fn weigh(
         &mut self,
         now: Moment,

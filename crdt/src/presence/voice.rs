@@ -1,4 +1,4 @@
-//! When this node speaks in a space, and what it has to say besides its facts.
+//! Scheduling of this node's heartbeats in a space, and its pending loss reports.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,32 +12,31 @@ use crate::limits::BEACON_LOST_MAX;
 use crate::planted::is_planted;
 use crate::time::Moment;
 
-/// Period of beacons in a small space where something happens: a quarter minute of silence is noticed.
+/// Heartbeat interval in a small, active space. Silence is detected after 15 s.
 pub const BEACON_PERIOD_MIN: Duration = Duration::from_secs(5);
-/// Period above which beacons would say too little.
+/// Maximum heartbeat interval. Rarer heartbeats would be too stale to be useful.
 pub const BEACON_PERIOD_MAX: Duration = Duration::from_secs(60 * 60);
-/// Members up to which the shortest period is used.
+/// Member count up to which the minimum heartbeat interval is used.
 pub const BEACON_MEMBERS_FLAT: u32 = 5;
-/// What each further member adds to the period: a large space carries a beacon in four seconds. Passed on
-/// and offered by everyone, a beacon costs each node up to 3 kB, so beacons cost it less than 1 kB/s
-/// however large the space is.
+/// Increase in the heartbeat interval per additional member, so that a large space carries one heartbeat every four
+/// seconds. With forwarding and gossip announcements, a heartbeat costs each node up to 3 kB, so the total stays under
+/// 1 kB/s in a space of any size.
 pub const BEACON_PERIOD_PER_MEMBER: Duration = Duration::from_secs(4);
-/// While a node has nothing new to say its period doubles with each beacon, at most so often.
+/// Maximum idle backoff, in doublings. The heartbeat interval doubles with each heartbeat that reports no change.
 pub const CALM_DOUBLINGS_MAX: u32 = 4;
-/// Least time between two beacons of one node, however much there is to report: a bound on what one
-/// flapping link costs.
+/// Minimum time between two heartbeats of one node, which bounds the cost of a flapping link.
 pub const BEACON_SPACING_MIN: Duration = Duration::from_secs(1);
-/// Beacons of one member that are taken and passed on: as many as it may send by [`BEACON_SPACING_MIN`], and what a stalled
-/// network delivers at once. A member that floods with more reaches its neighbours alone.
+/// Rate limit on accepting and forwarding one member's heartbeats. The rate matches [`BEACON_SPACING_MIN`], and the
+/// burst allows for a stalled network. Excess heartbeats reach only the member's neighbours.
 pub(super) const BEACONS: Rate = Rate { per_second: 1, burst: 20 };
-/// Neighbours of a dead node wait up to this long before they report it, so that most find it
-/// reported already.
+/// Maximum random delay before reporting a lost neighbour, so that most nodes see another's report first and skip their
+/// own.
 pub(super) const REPORT_JITTER: Duration = Duration::from_millis(400);
 
-/// Least time between two beacons that are sent because a neighbour has missed the last one.
+/// Minimum time between extra heartbeats sent because a neighbour missed the last one.
 const REPEAT_SPACING: Duration = Duration::from_secs(10);
 
-/// How often a node of a space with this many members sends a beacon while something happens.
+/// The heartbeat interval in a space with this many members, before idle backoff.
 pub fn own_beacon_period(members: usize) -> Duration {
     let further = u32::try_from(members).unwrap_or(u32::MAX).saturating_sub(BEACON_MEMBERS_FLAT);
     let grown = BEACON_PERIOD_MIN.saturating_add(BEACON_PERIOD_PER_MEMBER.saturating_mul(further));
@@ -47,52 +46,52 @@ pub fn own_beacon_period(members: usize) -> Duration {
 /// Fingerprints of a node's statements and documents.
 pub type Holdings = ([u8; 8], [u8; 8]);
 
-/// When this node speaks next, and what it has to say besides its facts.
+/// This node's heartbeat schedule and pending loss reports.
 #[derive(Debug)]
 pub(super) struct OwnVoice {
     pub(super) counter: u64,
-    /// When the next beacon is due by the period.
+    /// Due time of the next periodic heartbeat.
     regular: Moment,
-    /// When it is due because others wait for a word of this node.
+    /// Due time of an early heartbeat that peers are waiting for.
     early: Option<Moment>,
-    /// When it is due because there are losses to report.
+    /// Due time of a heartbeat that reports losses.
     report: Option<Moment>,
     pub(super) last: Option<Moment>,
-    /// Somebody reported this node lost.
+    /// Set while a report of this node's loss awaits refutation.
     refuting: bool,
-    /// When a neighbour that had missed a beacon last caused another.
+    /// Time at which a neighbour's missed heartbeat last triggered an extra one.
     repeated: Option<Moment>,
-    /// What the last beacon said about charter and documents.
+    /// The charter and document fingerprints in the last heartbeat.
     said: Option<Holdings>,
-    /// Somebody came who may not have heard this node for long.
+    /// Set when a member returns that may have missed this node's heartbeats.
     pub(super) news: bool,
-    /// Beacons in a row with nothing new in them.
+    /// Number of consecutive heartbeats with no change, which is the backoff exponent.
     calm: u32,
-    /// Neighbours lost since the last beacon, with the counter last heard.
+    /// Neighbours lost since the last heartbeat, each with its last known counter.
     pub(super) lost: BTreeMap<AuthorKey, u64>,
-    /// Who else speaks as this node.
+    /// Duplicate identity detection.
     twin: Twin,
 }
 
-/// Signs that another process runs with this node's identity.
+/// Evidence that another process runs with this node's identity.
 #[derive(Debug, Default)]
 struct Twin {
-    /// Times in a row that this node spoke and was then overtaken.
+    /// Number of consecutive times that a heartbeat of this node was overtaken by a higher counter.
     rounds: u32,
-    /// When it was overtaken last, and whether it spoke since.
+    /// Time at which this node was last overtaken. `spoke` is set if it has sent a heartbeat since.
     overtaken: Option<Moment>,
     spoke: bool,
 }
 
-/// Times that a beacon of this node's own key came with a number above its last one, each after this node went
-/// above the one before, from which on another process must be running with its identity: what an earlier
-/// process of its own said is overtaken at once, whatever its clock was.
+/// Number of rounds that indicate a duplicate identity. In each round, this node's counter is overtaken again after it
+/// continued above the previous one. Heartbeats of an earlier process cannot cause that, whatever its clock was.
 const TWIN_ROUNDS: u32 = 3;
-/// For how long after the last sign it counts: beacons of a calm node come every eighty seconds.
+/// Time for which evidence of a duplicate identity stays valid. An idle node in a small space sends a heartbeat every
+/// 80 s.
 const TWIN_TOLD: Duration = Duration::from_secs(600);
 
 impl OwnVoice {
-    /// The first beacon is due at once.
+    /// Creates a schedule whose first heartbeat is due immediately.
     pub(super) fn new(counter: u64, now: Moment) -> Self {
         Self {
             counter,
@@ -110,8 +109,8 @@ impl OwnVoice {
         }
     }
 
-    /// A beacon of this node's own key came with this number, above its own. The next goes above it: at once,
-    /// unless somebody else goes on speaking as this node, whom no haste would silence.
+    /// Handles a heartbeat with this node's key and a higher counter by continuing above it. The next heartbeat is sent
+    /// early, unless a duplicate process is detected: the two would then keep overtaking each other.
     pub(super) fn overtaken(&mut self, now: Moment, counter: u64) {
         self.counter = counter;
         if self.twin.overtaken.is_some_and(|before| now.since(before) >= TWIN_TOLD) {
@@ -126,12 +125,12 @@ impl OwnVoice {
         }
     }
 
-    /// How often this node speaks now, in a space with so many other members.
+    /// The current heartbeat interval, given the number of other members.
     pub(super) fn period(&self, members: usize) -> Duration {
         own_beacon_period(members + 1).saturating_mul(1 << self.calm).min(BEACON_PERIOD_MAX)
     }
 
-    /// Ends the calm if this node holds something else than it said last, or somebody is back.
+    /// Ends the idle backoff if `holdings` differ from the last heartbeat or a member has returned.
     pub(super) fn notice(&mut self, now: Moment, rng: &mut ChaCha8Rng, holdings: Holdings, members: usize) {
         if self.calm == 0 || !(self.news || self.said != Some(holdings)) {
             return;
@@ -141,7 +140,7 @@ impl OwnVoice {
         self.regular = self.regular.min(now + between(rng, period / 2, period));
     }
 
-    /// A beacon goes out that says this: sets the time of the one after.
+    /// Records a sent heartbeat and schedules the next one.
     pub(super) fn say(&mut self, now: Moment, rng: &mut ChaCha8Rng, said: Holdings, members: usize) {
         let is_calm = self.said == Some(said) && !self.news;
         self.calm = if is_calm { CALM_DOUBLINGS_MAX.min(self.calm + 1) } else { 0 };
@@ -155,9 +154,10 @@ impl OwnVoice {
         self.last = Some(now);
     }
 
-    /// Somebody who heard this node up to `counter` reported it lost: it says that it is still here, unless a
-    /// beacon that was not heard there went out just now. Gives whether it is the first to miss what this node
-    /// said last: every neighbour reports one loss, and a report that was refuted may still be on its way.
+    /// Schedules a refutation of a report that this node was lost at `counter`, unless a newer heartbeat was just sent.
+    ///
+    /// Returns true only for the first report against the latest heartbeat. Every neighbour reports the same loss, and
+    /// refuted reports may still be in transit.
     pub(super) fn refute(&mut self, now: Moment, rng: &mut ChaCha8Rng, counter: u64) -> bool {
         let heard_all = counter >= self.counter;
         if !heard_all && self.last.is_some_and(|last| now.since(last) < BEACON_SPACING_MIN) {
@@ -169,14 +169,14 @@ impl OwnVoice {
         is_first
     }
 
-    /// Takes the next number.
+    /// Increments and returns the heartbeat counter.
     pub(super) fn count(&mut self) -> u64 {
         self.twin.spoke = true;
         self.counter = self.counter.saturating_add(1);
         self.counter
     }
 
-    /// Whether another process speaks as this node.
+    /// Returns true if another process is using this node's identity.
     pub(super) fn has_twin(&self, now: Moment) -> bool {
         let lately = |overtaken: Moment| now.since(overtaken) < TWIN_TOLD;
         self.twin.rounds >= TWIN_ROUNDS && self.twin.overtaken.is_some_and(lately)
@@ -186,15 +186,14 @@ impl OwnVoice {
         self.early.into_iter().chain(self.report).fold(self.regular, Moment::min)
     }
 
-    /// Makes the next beacon due at `at` or, if one was sent just before, as close to it as the
-    /// spacing allows.
+    /// Schedules a heartbeat at `at`, or as soon afterwards as the minimum spacing allows.
     pub(super) fn speak_early(&mut self, at: Moment) {
         let at = self.spaced(at);
         self.early = Some(self.early.map_or(at, |early| early.min(at)));
     }
 
-    /// Has the next beacon report the loss of `author`, about when `at` says. With more losses than a
-    /// beacon holds, further beacons follow.
+    /// Queues a loss report for `author` and schedules a heartbeat at about `at`. Reports that do not fit go in later
+    /// heartbeats.
     pub(super) fn report(&mut self, author: AuthorKey, counter: u64, at: Moment) {
         let held = self.lost.entry(author).or_default();
         *held = counter.max(*held);
@@ -202,7 +201,7 @@ impl OwnVoice {
         self.report = Some(self.report.map_or(at, |report| report.min(at)));
     }
 
-    /// The reports for one beacon: losses first, then prompts.
+    /// Takes the reports for one heartbeat: losses first, then prompts.
     pub(super) fn take_reports(&mut self, now: Moment) -> Vec<(AuthorKey, u64)> {
         let mut reports: Vec<_> = std::mem::take(&mut self.lost).into_iter().collect();
         reports.sort_by_key(|(_, counter)| *counter == 0);
@@ -212,7 +211,8 @@ impl OwnVoice {
         reports
     }
 
-    /// A neighbour has missed the last beacon, perhaps because this node had no connection then.
+    /// Schedules an extra heartbeat for a neighbour that missed the last one, perhaps because this node was
+    /// disconnected.
     pub(super) fn repeat(&mut self, now: Moment) {
         if self.repeated.is_none_or(|at| now.since(at) >= REPEAT_SPACING) {
             self.repeated = Some(now);
@@ -220,12 +220,12 @@ impl OwnVoice {
         }
     }
 
-    /// There is no need to report `author` any more. A beacon that others wait for stays due.
+    /// Cancels the loss report for `author`. An early heartbeat that peers are waiting for stays scheduled.
     pub(super) fn unsay(&mut self, author: AuthorKey) {
         self.report_only(|lost| *lost != author);
     }
 
-    /// Keeps of what there is to report only what is about these.
+    /// Keeps only the loss reports whose member matches `about`.
     pub(super) fn report_only(&mut self, about: impl Fn(&AuthorKey) -> bool) {
         self.lost.retain(|author, _| about(author));
         if self.lost.is_empty() {

@@ -1,4 +1,4 @@
-//! How far titles carry one actor's changes past the standing removals (rule 10).
+//! Computes the last change of an actor that the standing removals accept (rule 10).
 //!
 //! A frontier accepts a prefix of an actor's changes, so "every removal" is a minimum and "some title" a maximum.
 
@@ -18,8 +18,8 @@ struct Carrying<'a> {
 }
 
 impl Authority {
-    /// The limit for an actor with these titles, whose incarnation cites the removals in `cited`. `accepted` gives the
-    /// last sequence number in a removal's frontier.
+    /// Returns the limit for an actor with these titles, whose incarnation cites the removals in `cited`. `accepted`
+    /// gives the last sequence number in a removal's frontier.
     pub(in crate::charter) fn carry(
         &self,
         titles: &[TitleId],
@@ -36,7 +36,7 @@ impl Authority {
                 }
             }
         }
-        // In causal order instead of by recursion: a hostile chain of grants can be thousands deep.
+        // Iterate in causal order instead of recursing: a hostile chain of grants can be thousands deep.
         let mut carrying = Carrying { authority: self, accepted, struck: BTreeMap::new() };
         for link in struck {
             carrying.struck.insert(link, carrying.by_struck(link));

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Act, Authority, Level, MEMBER_LEVEL, Outcome, TitleId};
 use crate::charter::Role;
 
-/// Adds `statements` to an outcome. They must not affect anything that it has decided.
+/// Evaluates `statements` and adds them to `outcome`. They must not affect any statement that is already decided.
 pub(super) fn decide(
     authority: &Authority,
     mut outcome: Outcome,
@@ -33,7 +33,8 @@ pub(super) fn decide(
     }
 }
 
-/// A statement removes rights or gives them. A succession does both, and a cycle can let only its removal stand.
+/// One effect of a statement: removing rights or granting them. A succession has both, and in a cycle its removal can
+/// stand alone.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Face {
     Removes,
@@ -109,7 +110,7 @@ impl Stratum<'_> {
         }
     }
 
-    /// All removals in a cycle stand. A cycle without removals gives nothing.
+    /// Breaks a dependency cycle. All its removals stand, and a cycle without removals grants nothing.
     fn resolve(&mut self, cycle: &BTreeSet<Question>) {
         let mut removals = cycle.iter().filter(|(_, face)| *face == Face::Removes).peekable();
         if removals.peek().is_none() {
@@ -144,7 +145,7 @@ impl Stratum<'_> {
         ])
     }
 
-    /// Whether a title supports the statement `at` on this level.
+    /// Checks whether a title supports the statement `at` on this level.
     fn holds(&self, title: TitleId, at: usize) -> Answer {
         let title = self.authority.title(title);
         let acting = self.outcome.acting(title);
@@ -159,7 +160,7 @@ impl Stratum<'_> {
         Answer::all(links.chain([acts_here, self.survives(at, threats)]))
     }
 
-    /// Whether `at` is a succession whose old key acts on this level by a concurrently granted right.
+    /// Checks whether `at` is a succession whose old key acts on this level through a concurrently granted right.
     fn retires_here(&self, at: usize) -> Answer {
         let Act::Succession { from, .. } = self.authority.statements[at].act else { return Answer::No };
         Answer::any(self.authority.links_of(from).map(|link| {
@@ -176,7 +177,7 @@ impl Stratum<'_> {
         }))
     }
 
-    /// Whether none of `removals` both stands and strikes the statement `at`.
+    /// Checks that no standing removal in `removals` strikes the statement `at`.
     fn survives(&self, at: usize, removals: impl Iterator<Item = usize>) -> Answer {
         let striking = removals.filter(|removal| *removal != at && !self.authority.is_ordered(*removal, at));
         Answer::any(striking.map(|removal| self.stands((removal, Face::Removes)))).negated()
@@ -202,7 +203,7 @@ impl Stratum<'_> {
     }
 }
 
-/// A strongly connected component that waits for nothing outside itself.
+/// Returns a strongly connected component with no outgoing edges.
 fn closed_cycle(waits: &Edges) -> BTreeSet<Question> {
     let mut awaited_by = Edges::new();
     for (question, on) in waits {

@@ -1,4 +1,4 @@
-//! Statements, tickets and geneses as bytes and text: what is refused, and with which words.
+//! Tests of the encodings of statements, tickets and genesis records, and of their decoding errors.
 
 use super::*;
 
@@ -144,7 +144,7 @@ fn a_genesis_needs_founders_and_obeys_its_bounds() {
     let bytes = crate::codec::encode(&make(vec![one]).unwrap());
     let read: Genesis = crate::codec::decode(&bytes, "genesis").unwrap();
     assert_eq!(read, make(vec![one]).unwrap());
-    // Key 4 is the policy, an empty map at the end: a rule in it cannot be obeyed.
+    // Key 4 is the policy, an empty map at the end. Any rule in it is unknown and must be rejected.
     assert_eq!(bytes.last(), Some(&0xa0));
     let mut ruled = bytes[..bytes.len() - 1].to_vec();
     ruled.extend_from_slice(&[0xa1, 0, 1]);

@@ -1,4 +1,4 @@
-//! Invites and joins: who may witness what, and what is void.
+//! Tests of invites, witness checks and void joins.
 
 use super::*;
 
@@ -20,7 +20,7 @@ fn a_join_is_witnessed_and_says_who_invited_and_who_witnessed() {
     let state = charter.invite(id).unwrap();
     assert_eq!(state.joined(), BTreeSet::from([who(3).key()]));
     assert!(!state.is_used_up() && !state.is_overrun());
-    // Asked again, the same node is told that it is a member.
+    // A repeated request succeeds without a new statement.
     assert_eq!(charter.witness(&request, who(2).key(), TIME), Ok(None));
 }
 
@@ -103,7 +103,7 @@ fn joins_without_ground_are_void() {
     add(&mut charter, 1, first);
     let second = say(&charter, 1, join(&charter, once, 50, 4));
     assert_eq!(void_reason(&mut charter, second), VoidReason::InviteUsedUp);
-    // The same member again uses nothing up.
+    // A repeated join by the same member consumes no use.
     let again = join(&charter, once, 50, 3);
     add(&mut charter, 1, again);
 }

@@ -1,11 +1,11 @@
-//! Equal sets of statements give equal charters: against random orders, and against a model that
-//! judges each statement from its closure by plain recursion.
+//! Property tests that equal sets of statements give equal charters. They use random arrival orders and a reference
+//! model that evaluates each statement recursively from its closure.
 
 use proptest::prelude::*;
 
 use super::*;
 
-/// One thing somebody says, with whatever right.
+/// One generated statement. Its issuer may lack the right to issue it.
 #[derive(Debug, Clone)]
 struct Saying {
     replica: usize,
@@ -16,7 +16,7 @@ struct Saying {
     prefix: usize,
     /// Cite something arbitrary instead of the replica's tips.
     astray: bool,
-    /// Afterwards this replica learns what that one holds.
+    /// Afterwards, copy all statements from the replica with this index.
     sync: Option<usize>,
 }
 
@@ -93,7 +93,7 @@ type View = (
     BTreeMap<StatementId, VoidReason>,
 );
 
-/// All that a charter shows, in a form that does not depend on its insides.
+/// The observable state of a charter, independent of its internal layout.
 fn view(charter: &Charter) -> View {
     let invites = charter.invites().map(|invite| {
         let flags = (invite.is_closed(), invite.is_used_up(), invite.is_overrun());
@@ -117,7 +117,7 @@ fn charter_of<'a>(statements: impl IntoIterator<Item = &'a VerifiedStatement>) -
     charter
 }
 
-/// The rules once more, by recursion over sets: slow, plain, and sharing no code with the charter.
+/// A slow, recursive reference implementation of the rules that shares no code with the charter.
 struct Model<'a> {
     all: BTreeMap<StatementId, &'a VerifiedStatement>,
     genesis: &'a Genesis,
@@ -129,7 +129,8 @@ impl Model<'_> {
         tips.iter().flat_map(|tip| below(tip).into_iter().chain([*tip])).collect()
     }
 
-    /// Whether a close in this past needs seniority or races a join. The simulator's charter model covers those.
+    /// Returns true if a close in this past needs seniority or races a join. The simulator's charter model covers those
+    /// cases.
     fn is_contested(&self, id: StatementId) -> bool {
         let seen = self.closure(&[id]);
         seen.iter().any(|close| {
@@ -226,7 +227,7 @@ proptest! {
         let mut rng = rand_chacha::ChaCha8Rng::from_seed(seed);
         for _ in 0..4 {
             let mut shuffled = said.clone();
-            // Some come twice.
+            // Deliver one statement twice.
             shuffled.push(said[order.index(said.len())].clone());
             crate::jitter::shuffle(&mut rng, &mut shuffled);
             prop_assert_eq!(&view(&charter_of(&shuffled)), &expected);

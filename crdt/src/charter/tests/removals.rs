@@ -1,4 +1,4 @@
-//! Encoding, frontiers and capacity of removals. The simulator crate holds their rules against the model.
+//! Tests of the encoding, frontiers and capacity of removals. The simulator crate checks their rules against the model.
 
 use super::*;
 use crate::history::ItemKey;
@@ -84,7 +84,7 @@ fn nodes_filled_with_different_joins_still_apply_a_revocation() {
     for statement in revocation(admin.space(), admin.tips(), 30) {
         admin.insert(statement).unwrap();
     }
-    // The first sync refuses the join and leaves the revocation waiting; the second makes room.
+    // The first sync rejects the join and leaves the revocation waiting. The second admits the join from the reserve.
     for expected in [1, 0] {
         let refused = admin.statements().filter(|statement| other.insert((*statement).clone()).is_err());
         assert_eq!(refused.count(), expected);

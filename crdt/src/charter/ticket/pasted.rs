@@ -5,11 +5,11 @@ use zeroize::Zeroizing;
 use super::{PREFIX, TicketError};
 use crate::limits::TICKET_TEXT_BYTES_MAX;
 
-/// Most word boundaries tried as the end of a ticket, besides the end of the text. It bounds the work.
+/// Maximum number of word boundaries to try as the end of a ticket, besides the end of the text.
 const ENDS_MAX: usize = 512;
 
-/// Drops every character that no ticket contains, and lets `parse` try each word boundary as the ticket's end:
-/// only the checksum can tell its last line from the first word of a signature.
+/// Drops every character that cannot occur in a ticket, then calls `parse` with each word boundary as the end. Only the
+/// checksum can distinguish the ticket's last line from the first word of an email signature.
 pub(super) fn find<T>(text: &str, parse: impl Fn(&str) -> Result<T, TicketError>) -> Result<T, TicketError> {
     let is_foreign = |c: char| !c.is_ascii_alphanumeric() && !matches!(c, '-' | '_' | ':');
     let words = || text.split(is_foreign).filter(|word| !word.is_empty());

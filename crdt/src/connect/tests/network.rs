@@ -1,4 +1,4 @@
-//! Networks of policies on virtual time: they connect, they are cut, they heal.
+//! Networks of connection policies that connect, partition and heal in virtual time.
 
 use std::collections::BinaryHeap;
 
@@ -10,7 +10,7 @@ const LATENCY: Duration = Duration::from_millis(20);
 struct Network {
     nodes: Vec<ConnectPolicy>,
     links: BTreeSet<(usize, usize)>,
-    /// Which part of a partition each node is in.
+    /// Each node's side of the partition.
     side: Vec<usize>,
     results: BinaryHeap<std::cmp::Reverse<(Moment, usize, DialTarget)>>,
     clock: Moment,
@@ -19,7 +19,7 @@ struct Network {
 }
 
 impl Network {
-    /// Everyone is a member and everyone's seed is node 0; addresses become known on connection.
+    /// Creates a network in which every node is a member and has node 0 as its seed. Addresses spread on connection.
     fn new(size: usize) -> Self {
         let mut nodes: Vec<_> = (0..size).map(|n| ConnectPolicy::new(key(n as u64))).collect();
         for node in &mut nodes[1..] {
@@ -37,7 +37,7 @@ impl Network {
         }
     }
 
-    /// The nodes that `n` reaches over links: what presence would call not away.
+    /// The nodes reachable from `n`, which membership would not report as away.
     fn reach(&self, n: usize) -> BTreeSet<usize> {
         let mut reached = BTreeSet::from([n]);
         let mut open = vec![n];
@@ -77,7 +77,7 @@ impl Network {
         let direction = Direction::Outbound(target);
         self.nodes[from].on_peer_up(now, &mut self.rng, key(to as u64), &direction);
         self.nodes[to].on_peer_up(now, &mut self.rng, key(from as u64), &Direction::Inbound);
-        // Beacons and exchanges spread addresses through everything that hangs together.
+        // Heartbeats and anti-entropy spread addresses throughout a connected component.
         let group: Vec<usize> = self.reach(from).into_iter().collect();
         for here in &group {
             for there in &group {
@@ -213,7 +213,7 @@ fn a_fleet_that_starts_at_once_spreads_away_from_its_seed() {
     for (n, node) in network.nodes.iter().enumerate() {
         let degree = node.connected().count();
         assert!(degree >= DEGREE_TARGET, "node {n}: {degree}");
-        // Everyone's seed may keep what its peers do not let go of, as they never close a seed.
+        // Nodes never prune their seed, so the shared seed must prune its own excess.
         assert!(degree <= DEGREE_HIGH, "node {n}: {degree}");
     }
     let late = network.dials_between(at(200.0), at(300.0));

@@ -1,4 +1,5 @@
-//! A hub whose peers are well connected within their own site only: whoever it closes is back a second later.
+//! Pruning at a hub whose peers are well connected only within their own site, so each pruned peer redials a second
+//! later.
 
 use super::*;
 use crate::limits::CONNECTIONS_INBOUND_MAX;
@@ -13,7 +14,7 @@ fn hub(members: u64) -> ConnectPolicy {
     policy
 }
 
-/// Whom the hub closes within these seconds, each as often as it does.
+/// Returns the peers that the hub prunes in this range of seconds, once per disconnect.
 fn closed(hub: &mut ConnectPolicy, within: std::ops::Range<u32>) -> Vec<AuthorKey> {
     let (mut rng, mut closed) = (rng(), Vec::new());
     for seconds in within.map(f64::from) {

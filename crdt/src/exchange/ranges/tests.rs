@@ -1,4 +1,4 @@
-//! Reconciliations of items in memory, honest and not.
+//! In-memory tests of reconciliation with honest and dishonest peers.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ fn reconcile(mine: &Items, theirs: &Items) -> (Reconciliation, usize) {
     (run, rounds)
 }
 
-/// A whole reconciliation, its rounds, and the bytes of its questions and answers.
+/// Runs a reconciliation. Returns it with its number of rounds and the total bytes of requests and responses.
 fn weighed(mine: &Items, theirs: &Items) -> (Reconciliation, usize, f64) {
     let mut run = Reconciliation::new(mine, 99);
     let (mut rounds, mut bytes) = (0, 0);
@@ -136,7 +136,7 @@ fn many_that_differ_are_asked_about_whole_and_within_the_bound() {
 fn what_the_other_side_lacks_does_not_hide_what_it_has_more_of() {
     let count = 10_000;
     let key = |n: u64| ItemKey::of(&DocumentName::new(format!("d/{n}")).unwrap(), Actor([1; 16]));
-    // What is asked about last.
+    // The lowest key is compared last.
     let lowest = (0..count).min_by_key(|n| key(*n)).unwrap();
     let mine = items((0..count).filter(|n| *n != lowest).map(|n| (n, 1)));
     let theirs = items((0..count).filter(|n| n % 4 != 0 || *n == lowest).map(|n| (n, 1)));
@@ -185,7 +185,7 @@ fn answers_that_lie_lead_nowhere() {
     ] {
         let mut run = Reconciliation::new(&mine, 1);
         assert_eq!(run.next_ranges().unwrap().ranges().len(), RANGE_PARTS);
-        // The first range asked about ends near key 32; the others are said to be equal.
+        // The first range ends near key 32. The other ranges are reported as equal.
         run.take_answers(&mine, vec![Some(lie)]);
         let held = (run.next_ranges(), run.wants.len(), run.offers.len());
         let offers = if what.starts_with("items") { 1_250 } else { 0 };

@@ -1,4 +1,4 @@
-//! Doubts, of others and of oneself, and what is known of members after a restart.
+//! Tests of adaptive suspicion timeouts and of membership state after a restart.
 
 use super::*;
 
@@ -36,7 +36,7 @@ fn who_came_back_from_a_doubt_just_now_gets_longer_the_next_time() {
     let member = who(2).key();
     presence.on_peer_up(at(0), member);
     let mut away = Vec::new();
-    // A link that breaks every ten seconds and is whole again after six.
+    // A link that breaks every ten seconds and recovers after six.
     for flap in 0..6 {
         let start = 100_000 + flap * 10_000;
         presence.on_peer_down(at(start), &mut rng(), member);
@@ -56,14 +56,14 @@ fn a_node_that_stood_still_gives_suspects_their_time_anew_once() {
         presence.on_peer_up(at(0), who(member).key());
         presence.on_peer_down(at(1_000), &mut rng(), who(member).key());
     }
-    // Asleep for an hour.
+    // The node is suspended for an hour.
     let awake = 3_600_000;
     assert_eq!(presence.tick(at(awake)), []);
     presence.on_beacon(at(awake + 500), &mut rng(), heard(2, 9));
     let changes = pass(&mut presence, awake, awake + 14_000);
     let told: Vec<_> = changes.iter().map(|(at, change)| (*at - awake, change.author, change.to)).collect();
     assert_eq!(told, [(8_000, who(3).key(), State::Away)], "twice the patience, for the one that is gone");
-    // Being late over and over puts nothing off for ever.
+    // Repeated pauses do not postpone the timeout indefinitely.
     presence.on_peer_up(at(awake + 20_000), who(3).key());
     presence.on_peer_down(at(awake + 21_000), &mut rng(), who(3).key());
     let mut now = awake + 21_000;
@@ -116,7 +116,7 @@ fn how_members_stood_is_known_again_after_a_restart() {
     assert_eq!(stored.len(), 3, "of the fifth nothing was ever heard");
     assert!(!before.has_news());
 
-    // An hour later by the wall clock, with a monotonic clock that began anew.
+    // Restart an hour later by the wall clock, with a new monotonic clock.
     let start = Now { monotonic: Moment(5), wall: WallTime(now(10_000).wall.0 + 3_600_000) };
     let mut after = Presence::new(SPACE, who(1).key(), 1_000, start.monotonic);
     after.set_members(start.monotonic, (1..=5).map(|seed| who(seed).key()));
@@ -134,7 +134,7 @@ fn how_members_stood_is_known_again_after_a_restart() {
     assert_eq!(seen(3).since.age(start.monotonic), SECOND * 3_609);
     assert_eq!(seen(2).counter(), 7, "an older beacon is known as such");
 
-    // Who does not show itself goes; who does was never away.
+    // A silent member becomes away, and its next heartbeat makes it alive again.
     let mut quiet = after;
     let member = who(2).key();
     let mut changes = Vec::new();
@@ -164,7 +164,7 @@ fn what_a_store_remembers_is_never_believed_over_what_was_heard() {
     presence.remember(now(0), who(2).key(), stale.clone());
     assert_eq!(state(&presence, 2), (State::Alive, Reason::Heard));
     presence.remember(now(0), who(2).key(), stale.clone());
-    // A beacon of somebody else is none of this member's.
+    // A stored heartbeat by another author is ignored.
     let other = SightingRecord { beacon: Some(heard(2, 9).to_bytes()), ..stale.clone() };
     presence.remember(now(0), who(3).key(), other);
     let seen = presence.member(who(3).key()).expect("a member");
@@ -180,7 +180,7 @@ fn after_a_commit_in_doubt_everything_is_told_the_store_again() {
     before.on_peer_up(at(0), who(3).key());
     let stored = before.take_news(now(1), Everybody::Too);
     assert_eq!(stored.len(), 2);
-    // The commit that was to hold this failed, and one more member's row stands in the store.
+    // The commit of these records failed, and the store also has a row for a non-member.
     let mut read = presence(4);
     for (author, record) in stored {
         read.remember(now(2), author, record.expect("a member"));
