@@ -28,7 +28,7 @@ const FORMAT_VERSION: u32 = 1;
 /// Every change rewrites the whole file. At the limit, creating a token fails.
 const TOKENS_MAX: usize = 1_024;
 
-/// How often an idle watch checks its token's expiry. Polling also notices a clock step.
+/// Interval at which an idle watch checks its token's expiry. Polling also notices a clock step.
 const EXPIRY_CHECK_PERIOD: Duration = Duration::from_secs(1);
 
 #[derive(Serialize, Deserialize)]
