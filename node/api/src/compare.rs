@@ -62,6 +62,7 @@ pub enum Outcome {
 }
 
 /// The reason why a comparison failed.
+#[doc(alias = "ComparisonFailure")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
@@ -77,6 +78,7 @@ pub enum UnaskedCode {
 }
 
 /// A comparison report: the differences and the positions that were compared.
+#[doc(alias = "ComparisonReport")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Told {

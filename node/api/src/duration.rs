@@ -27,6 +27,7 @@ pub fn parse(text: &str) -> Result<Duration, DurationError> {
 }
 
 /// Formats a duration for display, with at most two units.
+#[doc(alias = "format")]
 #[must_use]
 pub fn told(time: Duration) -> String {
     let seconds = time.as_secs();

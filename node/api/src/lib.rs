@@ -30,13 +30,16 @@ pub mod client;
 pub mod compare;
 pub mod document;
 pub mod duration;
+#[doc(alias = "quarantine")]
 pub mod evidence;
 pub mod exit;
 pub mod feed;
 pub mod heads;
+#[doc(alias = "maintenance")]
 pub mod keep;
 pub mod listing;
 pub mod member;
+#[doc(alias = "history")]
 pub mod past;
 pub mod peer;
 pub mod problem;

@@ -58,6 +58,7 @@ pub struct SignedBy {
 }
 
 /// One operation of a change. List indexes refer to the current document.
+#[doc(alias = "ChangeOperation")]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Deed {
@@ -72,6 +73,7 @@ pub struct Deed {
 }
 
 /// The kind of an operation, with its arguments.
+#[doc(alias = "ChangeOperationKind")]
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(tag = "op", rename_all = "kebab-case")]
