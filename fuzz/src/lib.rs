@@ -1,5 +1,5 @@
-//! The fuzz targets of the tests, run by libFuzzer. What each of them does stands in `crdt/testkit/src/fuzzed` and
-//! `simulations/tests/simulations/fuzzed`, where the ordinary tests run it on what is kept in `fuzz/corpus`.
+//! libFuzzer entry points. The targets are defined in `crdt/testkit/src/fuzzed` and
+//! `simulations/tests/simulations/fuzzed`. The ordinary tests also run them on `fuzz/corpus`.
 
 #[path = "../../simulations/tests/simulations/fuzzed/mod.rs"]
 mod scenarios;
@@ -12,7 +12,7 @@ pub use libfuzzer_sys;
 use mimalloc::MiMalloc;
 use starling_testkit::fuzzed;
 
-/// As in the node.
+/// The same allocator as in the node.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 
@@ -22,12 +22,13 @@ thread_local! {
     static SAID: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
-/// Runs the target of this name on one input, and ends the process if it fails.
+/// Runs the named target on one input, and aborts the process if it fails.
 ///
-/// A panic that the program catches is no failure: libFuzzer's own hook would end the process at every one.
+/// A panic that the program catches is not a failure. This replaces libFuzzer's panic hook, which would abort on every
+/// panic.
 ///
 /// # Panics
-/// When there is no such target.
+/// If there is no such target.
 pub fn run(name: &str, bytes: &[u8]) {
     HOOK.call_once(|| set_hook(Box::new(|panic| SAID.with(|said| *said.borrow_mut() = panic.to_string()))));
     let mut targets = fuzzed::TARGETS.into_iter().chain(scenarios::TARGETS);
@@ -38,7 +39,7 @@ pub fn run(name: &str, bytes: &[u8]) {
     }
 }
 
-/// A target by name, as libFuzzer calls it.
+/// Declares the libFuzzer entry point for the named target.
 #[macro_export]
 macro_rules! target {
     ($name:literal) => {

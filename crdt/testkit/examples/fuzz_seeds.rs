@@ -1,5 +1,5 @@
-//! Writes good inputs for the fuzz targets of this crate: `cargo run -p starling-testkit --example fuzz_seeds -- fuzz/seeds`
-//! makes a directory for each target there.
+//! Writes seed inputs for the fuzz targets, one directory per target: `cargo run -p starling-testkit --example
+//! fuzz_seeds -- fuzz/seeds`
 
 use starling_testkit::fuzzed;
 use std::path::PathBuf;

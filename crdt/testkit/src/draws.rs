@@ -1,12 +1,12 @@
-//! Random draws that are the same on every machine (SplitMix64, Steele, Lea and Flood, 2014).
+//! A portable, deterministic random number generator (SplitMix64, Steele, Lea and Flood, 2014).
 
 use sha2::{Digest, Sha256};
 
-/// A sequence that follows from its seed.
+/// A seeded random sequence.
 pub struct Draws(pub u64);
 
 impl Draws {
-    /// Draws that follow from all of these bytes.
+    /// Seeds the generator with a hash of `bytes`.
     pub fn of(bytes: &[u8]) -> Self {
         let hash = <[u8; 32]>::from(Sha256::digest(bytes));
         Self(hash.iter().take(8).fold(0, |seed, byte| seed << 8 | u64::from(*byte)))

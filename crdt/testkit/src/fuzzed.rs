@@ -1,7 +1,7 @@
-//! What is fuzzed, one function for each target.
+//! The fuzz targets, one function each.
 //!
-//! Each takes any bytes and panics where something that must hold does not. Where a checksum or a
-//! signature would stop everything at the door, it is made right first, so that what lies behind is met.
+//! A target accepts arbitrary bytes and panics if an invariant is violated. Targets fix up checksums and signatures, so
+//! that inputs reach the code behind those checks.
 
 mod body;
 pub mod choices;
@@ -32,7 +32,7 @@ use starling_crdt::replica::Event;
 use starling_crdt::seal::{EpochKey, seal};
 use starling_crdt::time::WallTime;
 
-/// A target: its name, which is also that of its corpus, and what it does.
+/// A target's name, which is also the name of its corpus, and its function.
 pub type Target = (&'static str, fn(&[u8]));
 
 /// Every target of this crate.
@@ -63,7 +63,7 @@ fn epoch() -> EpochKey {
 static CERTIFICATE: LazyLock<VerifiedIncarnation> =
     LazyLock::new(|| VerifiedIncarnation::sign(&author(), SPACE, [2; 16], Vec::new()));
 
-/// One that knows the space and the author's incarnation, and the space's topic.
+/// A screener that knows the space and the author's incarnation, and the space's topic.
 static SCREENER: LazyLock<(Screener, Topic)> = LazyLock::new(|| {
     let screener = Screener::default();
     let topic = screener.learn_space(SPACE, epoch());
@@ -71,12 +71,12 @@ static SCREENER: LazyLock<(Screener, Topic)> = LazyLock::new(|| {
     (screener, topic)
 });
 
-/// What can be read can be written, and is read the same.
+/// Asserts that the value survives an encode and decode round trip.
 fn comes_back<T: Encode<()> + for<'b> Decode<'b, ()> + PartialEq + std::fmt::Debug>(value: &T) {
     assert_eq!(decode::<T>(&encode(value), "value").as_ref(), Ok(value));
 }
 
-/// A gossip frame, sealed as a member would; and what is in it, signed as its author would.
+/// Fuzzes a gossip frame, encrypted with the space's key and with its contents signed by the author.
 pub fn frame(bytes: &[u8]) {
     let (screener, topic) = &*SCREENER;
     if let Ok(frame) = decode::<Frame>(bytes, "gossip frame") {
@@ -104,13 +104,13 @@ pub fn incarnation(bytes: &[u8]) {
     assert!(!passes || found.signature == signed.certificate().signature, "a signature nobody made");
 }
 
-/// A charter statement: as it comes, and signed whatever it says.
+/// Fuzzes a charter statement, both unmodified and validly signed.
 pub fn statement(bytes: &[u8]) {
     if let Ok(draft) = Draft::from_bytes(bytes) {
         assert_eq!(Draft::from_bytes(&draft.to_bytes()).as_ref(), Ok(&draft));
         if let Ok(signed) = draft.sign(&author()) {
             let mut charter = Charter::new(genesis());
-            // Whatever a founder signs is judged without a panic.
+            // Evaluating any statement signed by a founder must not panic.
             charter.insert(signed).ok();
         }
     }
@@ -128,12 +128,12 @@ pub fn statement(bytes: &[u8]) {
     let id = signed.id();
     match signed.verify() {
         Ok(verified) => assert_eq!(verified.id(), id),
-        // A join holds signatures of its own.
+        // A join contains further signatures.
         Err(_) => assert!(joins, "signed here, refused here"),
     }
 }
 
-/// The content of a change chunk with the frame that belongs to it: magic, checksum, kind, length.
+/// Wraps the content of a change chunk in its header: magic, checksum, kind, length.
 pub fn framed(content: &[u8]) -> Vec<u8> {
     let mut hashed = vec![1];
     let mut length = content.len();
@@ -150,11 +150,11 @@ pub fn framed(content: &[u8]) -> Vec<u8> {
     [&[0x85, 0x6f, 0x4a, 0x83], &checksum[..4], &hashed].concat()
 }
 
-/// Change chunks before automerge may read them: as they are, and with a right checksum.
+/// Fuzzes the change chunk pre-parser, with the raw bytes and with a valid checksum.
 pub fn chunk(bytes: &[u8]) {
     for chunk in [bytes.to_vec(), framed(bytes)] {
         let Ok(parsed) = ChangeChunk::parse(&chunk) else { continue };
-        // Whatever the pre-parser lets through, automerge may read without harm.
+        // Automerge must safely read anything that the pre-parser accepts.
         let Ok(known) = canonical(&chunk) else { continue };
         assert_eq!(parsed, known);
         let change = automerge::Change::try_from(chunk.as_slice()).expect("it is canonical");
@@ -164,7 +164,7 @@ pub fn chunk(bytes: &[u8]) {
     }
 }
 
-/// Splits into pieces of the lengths that two bytes before each say.
+/// Splits the bytes into pieces, each prefixed with a two-byte length.
 pub fn pieces(mut bytes: &[u8]) -> Vec<&[u8]> {
     let mut pieces = Vec::new();
     while let Some(([low, high], rest)) = bytes.split_first_chunk::<2>() {
@@ -176,8 +176,8 @@ pub fn pieces(mut bytes: &[u8]) -> Vec<&[u8]> {
     pieces
 }
 
-/// A delta as it comes, and one of changes that are signed whatever they are: what passes builds a
-/// document whose file loads.
+/// Fuzzes a raw delta, and a validly signed delta of arbitrary changes. An accepted delta must build a document whose
+/// file loads.
 pub fn delta(bytes: &[u8]) {
     if let Ok(found) = screen_encoded_delta(bytes) {
         comes_back(&found);
@@ -198,7 +198,7 @@ pub fn delta(bytes: &[u8]) {
     automerge::Automerge::load(&whole.to_automerge_file()).expect("the file loads");
 }
 
-/// A message of an exchange, as a question and as an answer.
+/// Fuzzes a sync message, decoded both as a request and as a response.
 pub fn message(bytes: &[u8]) {
     if let Ok(request) = decode_message::<Request>(bytes) {
         assert_eq!(decode_message::<Request>(&encode_message(&request)).as_ref(), Ok(&request));
@@ -212,7 +212,7 @@ pub fn message(bytes: &[u8]) {
     screener.screen_answer(bytes);
 }
 
-/// A ticket's text, and one whose checksum is right.
+/// Fuzzes a ticket, as raw text and with a valid checksum.
 pub fn ticket(bytes: &[u8]) {
     if let Ok(text) = std::str::from_utf8(bytes) {
         ticket_text(text);

@@ -1,4 +1,4 @@
-//! Stores of nodes that lived, and harm done to their rows.
+//! Stores with a realistic history, and functions that corrupt their rows.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ pub fn seconds(count: u64) -> Duration {
     Duration::from_secs(count)
 }
 
-/// Three nodes that wrote, in partition too, restarted and deleted, and converged.
+/// Returns three converged nodes after writes, a partition, a deletion and a restart.
 pub fn busy(seed: u64) -> (Mesh, SpaceId) {
     let mut mesh = Mesh::new(3, seed);
     let space = mesh.shared_space();
@@ -48,7 +48,7 @@ pub fn check(mesh: &Mesh, index: usize) -> Report {
     verify(mesh.nodes[index].store(), None).unwrap()
 }
 
-/// Writes a row of a node's store anew, or removes it.
+/// Overwrites or removes a row of a node's store.
 pub fn plant(mesh: &mut Mesh, index: usize, table: Table, key: Vec<u8>, value: Option<Vec<u8>>) {
     let mut batch = WriteBatch::default();
     match value {

@@ -1,5 +1,5 @@
-//! Changes that nobody honest writes, one in each file here. `README.md` says what is wrong with each and what
-//! becomes of it; the tests of the core and of the node replay them all.
+//! Loads the malicious changes in `crdt/tests/hostile_changes`, one per file. Its `README.md` lists each defect and the
+//! expected verdict. The tests of the core and the node replay them all.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,27 +9,27 @@ use automerge::{Change, ExpandedChange};
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 
-/// What nothing is wrong with, so that the others are refused for what the table says and nothing else.
+/// The verdict of a valid change. Such control cases show that the others are rejected only for their listed defect.
 pub const TAKEN: &str = "taken";
 
 static TABLE: LazyLock<String> =
     LazyLock::new(|| fs::read_to_string(directory().join("README.md")).expect("the table of cases"));
 
-/// What the honest author wrote first, in one change: the block of JSON above the table.
+/// The honest author's first change: the JSON block above the table.
 pub fn base() -> &'static str {
     TABLE.split("```json").nth(1).and_then(|rest| rest.split("```").next()).expect("it is shown")
 }
 
-/// A line of the table.
+/// A row of the table.
 pub struct Case {
     pub file: &'static str,
-    /// What becomes of it: [`TAKEN`], or the code with which it is refused.
+    /// The expected verdict: [`TAKEN`], or the rejection code.
     pub verdict: &'static str,
-    /// What a node says that refuses it earlier than a document would.
+    /// The code that a node reports if it rejects the change before a document would.
     pub node_says: Option<&'static str>,
 }
 
-/// Whom and what the files name, in hex.
+/// Hex values for the placeholders in the files.
 pub struct Names {
     /// The actor that made the change.
     pub hostile: String,
@@ -54,7 +54,7 @@ pub fn cases() -> Vec<Case> {
 }
 
 impl Case {
-    /// The change, as made by and on top of what is named.
+    /// Returns the encoded change, with the placeholders replaced by `names`.
     pub fn bytes(&self, names: &Names) -> Vec<u8> {
         let text = fs::read_to_string(directory().join(self.file)).expect("every case has its file");
         let text = text
@@ -66,8 +66,8 @@ impl Case {
     }
 }
 
-/// A change in automerge's own JSON form. What it leaves out is as in an honest author's first change on top of
-/// [`base`].
+/// Encodes a change from Automerge's JSON form. Omitted fields default to those of an honest author's first change on
+/// top of [`base`].
 fn encoded(text: &str, names: &Names) -> Vec<u8> {
     let mut change = json!({
         "actor": names.hostile, "seq": 1, "startOp": 9, "time": 0, "message": null, "deps": [names.base],
@@ -78,7 +78,7 @@ fn encoded(text: &str, names: &Names) -> Vec<u8> {
     Change::from(change).raw_bytes().to_vec()
 }
 
-/// A chunk in hex with comments. `CHECKSUM` is that of all that follows it.
+/// Parses a chunk written in hex with comments. `CHECKSUM` is replaced by the checksum of the following bytes.
 fn written_out(text: &str) -> Vec<u8> {
     let digits: String = text.lines().filter_map(|line| line.split('#').next()).collect();
     let digits = digits.replace(char::is_whitespace, "");

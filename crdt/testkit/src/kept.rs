@@ -1,14 +1,13 @@
-//! Inputs kept in files, and targets run on them, for the ordinary tests: what libFuzzer found worth keeping
-//! (`fuzz/corpus`), and what once failed (`fuzz/found`).
+//! Replays stored fuzz inputs in ordinary tests: libFuzzer's corpus (`fuzz/corpus`) and past failures (`fuzz/found`).
 
 use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
-/// A target: any bytes in, a panic where something that must hold does not.
+/// A fuzz target. It accepts arbitrary bytes and panics if an invariant is violated.
 pub type Body = fn(&[u8]);
 
-/// A file's name, and what is in it.
+/// A file's name and contents.
 pub type Input = (String, Vec<u8>);
 
 /// The directory of the fuzz targets.
@@ -16,10 +15,10 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz")
 }
 
-/// The files of a directory, in order of name.
+/// Reads the files of a directory, sorted by name.
 ///
 /// # Errors
-/// When there are none, since then nothing would be replayed.
+/// If the directory is unreadable or empty, since then nothing would be replayed.
 pub fn files(directory: &Path) -> Result<Vec<Input>, String> {
     let entries = fs::read_dir(directory).map_err(|error| format!("{}: {error}", directory.display()))?;
     let mut inputs = Vec::new();
@@ -32,20 +31,20 @@ pub fn files(directory: &Path) -> Result<Vec<Input>, String> {
     if inputs.is_empty() { Err(format!("{} is empty", directory.display())) } else { Ok(inputs) }
 }
 
-/// Inputs of a target that once failed; mostly none.
+/// Returns the stored failures of a target. Most targets have none.
 pub fn found(target: &str) -> Vec<Input> {
     files(&root().join("found").join(target)).unwrap_or_default()
 }
 
-/// The corpus of a target.
+/// Reads the corpus of a target.
 ///
 /// # Panics
-/// When there is none.
+/// If there is none.
 pub fn corpus(target: &str) -> Vec<Input> {
     files(&root().join("corpus").join(target)).unwrap_or_else(|why| panic!("no corpus: {why}"))
 }
 
-/// Runs a target on one input; what it said and the input in hex, if it failed.
+/// Runs a target on one input. On failure, returns the panic message and the input in hex.
 pub fn tried(run: Body, input: &[u8]) -> Result<(), String> {
     catch_unwind(AssertUnwindSafe(|| run(input))).map_err(|panic| {
         let said = panic.downcast_ref::<String>().cloned();
@@ -55,10 +54,10 @@ pub fn tried(run: Body, input: &[u8]) -> Result<(), String> {
     })
 }
 
-/// Runs a target on every input kept for it, and gives them.
+/// Runs a target on all its stored inputs, and returns them.
 ///
 /// # Panics
-/// When one fails, or there are none.
+/// If an input fails, or there are none.
 pub fn replayed(target: &str, run: Body) -> Vec<Vec<u8>> {
     let inputs = corpus(target).into_iter().chain(found(target));
     let replay = |(name, input): Input| {
@@ -68,7 +67,7 @@ pub fn replayed(target: &str, run: Body) -> Vec<Vec<u8>> {
     inputs.map(replay).collect()
 }
 
-/// Every input that once failed is explained by name in the README beside it.
+/// Returns the stored failures that `fuzz/found/README.md` does not mention.
 pub fn unexplained(target: &str) -> Vec<String> {
     let explained = fs::read_to_string(root().join("found/README.md")).expect("it explains what was found");
     let names = found(target).into_iter().map(|(name, _)| format!("{target}/{name}"));

@@ -1,4 +1,4 @@
-//! A mesh of replicas in memory: virtual time, seeded delivery, everything that happens hashed.
+//! An in-memory mesh of replicas, with virtual time, seeded message delivery and a hash of all effects.
 
 mod admin;
 mod asking;
@@ -22,24 +22,24 @@ pub use node::{EPOCH, Exchanged, Node, statements};
 
 use crate::draws::Draws;
 
-/// What is on its way to a node.
+/// A message in flight to a node.
 struct Flight {
     to: usize,
     input: Event,
 }
 
-/// What a peer that is no replica does with a question; it may say nothing.
+/// The request handler of a scripted peer. `None` means no response.
 pub type Answering = Box<dyn FnMut(Result<Request, MessageError>) -> Option<Vec<u8>>>;
 
-/// After how long a question that nobody answers fails, as the shell does it.
+/// Timeout of an unanswered request in microseconds, as in the shell.
 pub const QUESTION_TIMEOUT: u64 = 10_000_000;
 
 pub struct Mesh {
-    /// Peers that are no replicas, by key.
+    /// Scripted peers, by key.
     pub rogues: BTreeMap<AuthorKey, Answering>,
-    /// How long their answers take, in microseconds.
+    /// Response latency of scripted peers, in microseconds.
     pub rogue_latency: u64,
-    /// Questions put to each of them.
+    /// Number of requests sent to each scripted peer.
     pub asked_rogues: BTreeMap<AuthorKey, usize>,
     pub nodes: Vec<Node>,
     /// Nodes that understand only the messages of 0.1.
@@ -56,10 +56,10 @@ pub struct Mesh {
     tickets: u64,
     /// Percent of gossip lost.
     pub gossip_loss: usize,
-    /// Bytes a second in which answers travel, each for itself; at once if absent.
+    /// Bandwidth for each response separately, in bytes per second. `None` is unlimited.
     pub line: Option<u64>,
     trace: Sha256,
-    /// Gossip waiting for its verdict: who holds it, and what to forward.
+    /// Gossip awaiting a verdict, by node and token: topic, payload and sender.
     held: BTreeMap<(usize, u64), (Topic, Vec<u8>, usize)>,
 }
 
@@ -98,10 +98,10 @@ impl Mesh {
         self.send_after(0, to, input);
     }
 
-    /// Sends what sets out only after so many microseconds.
+    /// Sends an input after an extra delay of `wait` microseconds.
     fn send_after(&mut self, wait: u64, to: usize, input: impl Into<Event>) {
         let input = input.into();
-        // A connection's coming and going are seen in order, and before what passes over it.
+        // Connection events arrive in order, and before any message on the connection.
         let ordered = matches!(input, Event::Input(Input::PeerUp { .. } | Input::PeerDown { .. }));
         let delay = if ordered { LATENCY } else { LATENCY + 1 + self.draws.next() % LATENCY };
         self.sequence += 1;
@@ -158,7 +158,7 @@ impl Mesh {
         self.nodes.iter().position(|node| node.key == key)
     }
 
-    /// Lets time pass and everything happen that is due within it.
+    /// Advances virtual time and runs everything that becomes due.
     pub fn run(&mut self, time: Duration) {
         let end = self.now + u64::try_from(time.as_micros()).unwrap();
         loop {

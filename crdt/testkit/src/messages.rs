@@ -1,4 +1,4 @@
-//! One of each message, known byte by byte, and any number of random ones.
+//! Fixed examples of each message, and generators of random ones.
 
 use minicbor::bytes::ByteVec;
 use sha2::{Digest as _, Sha256};
@@ -331,7 +331,7 @@ impl Draws {
         }
     }
 
-    /// `bytes` with something wrong with them.
+    /// Returns `bytes` with a few random mutations.
     pub fn mutate(&mut self, bytes: &[u8]) -> Vec<u8> {
         let mut bytes = bytes.to_vec();
         for _ in 0..=self.below(4) {

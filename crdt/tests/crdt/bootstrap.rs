@@ -1,4 +1,4 @@
-//! What a space with a bootstrap secret hides from peers outside it.
+//! A space with a bootstrap secret reveals no statements or items to non-members.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -11,7 +11,7 @@ use starling_crdt::replica::Command;
 use starling_crdt::time::WallTime;
 use starling_testkit::mesh::Mesh;
 
-/// What node 0 sends to a stranger who knows the space's ID and claims to lack all its statements.
+/// Returns the requests that node 0 sends to a stranger who knows the space's ID and claims to lack all its statements.
 fn sent_to_stranger(mesh: &mut Mesh, space: SpaceId, stranger: AuthorKey) -> Vec<Request> {
     let tag = greeting_tag(space, stranger, mesh.nodes[0].key);
     let sent = Rc::new(RefCell::new(Vec::new()));

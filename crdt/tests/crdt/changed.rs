@@ -1,4 +1,4 @@
-//! What changed since a commit, told page by page while others write.
+//! Paging through the change feed during concurrent writes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +10,7 @@ use starling_crdt::store::{KeyRange, Row, StoreError, StoreRead, Table};
 use starling_crdt::view::Reader;
 use starling_testkit::mesh::Mesh;
 
-/// A store whose writer commits just after the order of changes was read for the first time.
+/// A store whose writer commits just after the first read of the change feed.
 struct Overtaken {
     before: Arc<dyn StoreRead>,
     after: Arc<dyn StoreRead>,

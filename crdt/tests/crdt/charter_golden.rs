@@ -1,6 +1,6 @@
-//! Known answers for every structure of charter and presence that is signed, hashed or sealed, from
-//! fixed keys. A difference here is a change of the protocol: it needs a new version or, while the
-//! formats are version 0, a decision record and new vectors here and in the protocol's description.
+//! Known-answer tests, with fixed keys, for every signed, hashed or encrypted structure of charters and membership. A
+//! difference here is a protocol change. It needs a new version or, while the formats are version 0, a decision record
+//! and new vectors here and in the protocol's description.
 
 use std::collections::BTreeMap;
 

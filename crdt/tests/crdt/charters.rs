@@ -1,4 +1,4 @@
-//! Charters longer than one message: they arrive whole, whoever asks and whoever shows.
+//! Charters larger than one message sync completely, in either direction.
 
 use std::time::Duration;
 
@@ -71,7 +71,7 @@ fn a_node_that_joins_gets_a_charter_of_several_messages_in_its_first_dialogues()
     let mut mesh = Mesh::new(2, 1);
     let space = mesh.create_space(0);
     grow(&mut mesh, 0, space, 2);
-    // The join will come after everything else, in the last of the messages.
+    // The join statement is newest, so it arrives in the last message.
     let ticket = mesh.invite(0, space, Role::Writer);
     mesh.connect_all();
     mesh.request(1, LocalRequest::Join { ticket: Box::new(ticket) }).unwrap();
@@ -95,7 +95,7 @@ fn what_each_side_of_a_partition_added_crosses_in_both_directions() {
     mesh.run(seconds(10));
     mesh.partition(&[0], &[1, 2]);
     mesh.run(seconds(1));
-    // Lost gossip leaves everything to repair.
+    // Drop all gossip, so that only anti-entropy delivers statements.
     mesh.gossip_loss = 100;
     grow(&mut mesh, 0, space, 1);
     grow(&mut mesh, 1, space, 1);
@@ -115,7 +115,7 @@ fn a_member_whom_nobody_knows_yet_shows_a_charter_of_several_messages() {
     mesh.connect(0, 1);
     mesh.request(1, join()).unwrap();
     mesh.run(seconds(10));
-    // From here on node 1 is alone with what it knows: node 0 and its join of node 2 are out of reach.
+    // Isolate node 1, so that it does not learn that node 0 admits node 2.
     mesh.disconnect(0, 1);
     mesh.cut = [(0, 1), (1, 2)].into();
     grow(&mut mesh, 0, space, 2);

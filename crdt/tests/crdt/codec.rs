@@ -1,4 +1,4 @@
-//! Every message survives the way through bytes; what is newer, odd or broken gets a clear answer.
+//! Every message survives an encoding round trip. Newer, unusual or malformed input gives a clear result.
 
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
@@ -205,7 +205,7 @@ fn a_screener_tells_apart_what_it_cannot_know() {
     let topic = topic(SPACE, &key);
     let honest = delta().delta().clone();
     let payload = |incarnation, delta| Frame::Delta { incarnation, delta }.seal(&key);
-    // Known by heart, brought along, unknown.
+    // The incarnation is cached, unknown, or included in the frame.
     let known = screener.screen_gossip(topic, &payload(None, honest.clone())).1;
     assert!(matches!(known, ScreenedFrame::Delta(ScreenedDelta::Verified(_, None))));
     let certificate = incarnation().certificate().clone();
@@ -216,7 +216,7 @@ fn a_screener_tells_apart_what_it_cannot_know() {
     let brought = fresh.screen_gossip(topic, &payload(Some(certificate.clone()), honest.clone())).1;
     assert!(matches!(brought, ScreenedFrame::Delta(ScreenedDelta::Verified(_, Some(_)))));
     assert!(fresh.incarnation(incarnation().actor()).is_none(), "what rides along is not believed yet");
-    // Another one's incarnation, and a forged one.
+    // Another author's incarnation, and a forged one.
     let other = VerifiedIncarnation::sign(&author(2), SPACE, [2; 16], vec![]).certificate().clone();
     let foreign = fresh.screen_gossip(topic, &payload(Some(other), honest.clone())).1;
     let ScreenedFrame::Delta(ScreenedDelta::Refused(refused)) = foreign else { panic!("{foreign:?}") };
@@ -224,7 +224,7 @@ fn a_screener_tells_apart_what_it_cannot_know() {
     let forged = Incarnation { nonce: [3; 16], ..certificate };
     let forged = fresh.screen_gossip(topic, &payload(Some(forged), honest)).1;
     assert!(matches!(forged, ScreenedFrame::Refused(Refused::Incarnation(_))), "{forged:?}");
-    // An answer with a badly signed incarnation keeps its deltas apart.
+    // A malformed delta is rejected individually, without failing the response.
     let answer = Response::Deltas { incarnations: vec![], deltas: vec![vec![0xff].into()], more: true };
     let ScreenedAnswer::Deltas { deltas, more, .. } = fresh.screen_answer(&encode_message(&answer)) else {
         panic!("not an answer to a fetch")

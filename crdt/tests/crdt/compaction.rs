@@ -1,4 +1,4 @@
-//! Compaction: what is merged builds, serves and verifies the same, whatever the history.
+//! Compaction: for any history, merged deltas build, sync and verify like the originals.
 
 use std::time::Duration;
 
@@ -68,7 +68,7 @@ fn any_history_compacted_builds_serves_and_verifies_the_same() {
         let mut mesh = Mesh::new(3, seed);
         let space = mesh.shared_space();
         live(&mut mesh, space, 80);
-        // Node 2 stays behind: its frontiers lie inside what is merged meanwhile.
+        // Node 2 falls behind, so that its frontiers point into the middle of merged deltas.
         mesh.heal();
         mesh.run(seconds(60));
         mesh.partition(&[2], &[0, 1]);
@@ -95,7 +95,7 @@ fn any_history_compacted_builds_serves_and_verifies_the_same() {
         assert_eq!(mesh.contents(0, space), contents, "seed {seed}");
         mesh.restart(0);
         assert_eq!(mesh.contents(0, space), contents, "seed {seed}");
-        // Node 1 is away, so all that node 2 lacks comes from merged deltas; and from nothing, too.
+        // Node 1 is disconnected, so node 2 gets everything it lacks from merged deltas.
         mesh.cut.clear();
         mesh.connect(0, 2);
         mesh.run(seconds(60));

@@ -1,4 +1,4 @@
-//! Comparing two nodes: what differs is told down to the change, and nothing is fetched for it.
+//! Comparing two nodes reports differences down to the change, without fetching anything.
 
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ fn with(mesh: &mut Mesh, from: usize, space: SpaceId, document: Option<&str>, to
     }
 }
 
-/// Documents, and how many changes each side has of whose.
+/// Returns each differing item's document, with the local and remote change counts.
 fn told(found: &Comparison) -> Vec<(String, u64, u64)> {
     let name = |document: &Option<DocumentName>| document.as_ref().map_or("?".into(), ToString::to_string);
     found.differences.iter().map(|one| (name(&one.document), one.ours, one.theirs)).collect()
@@ -88,7 +88,7 @@ fn what_either_side_lacks_is_named_with_both_numbers_and_not_fetched() {
     expected.extend((0..5).map(|number| (format!("new/{number}"), 0, 1)));
     assert_eq!(told(&found), expected);
     assert_eq!((found.differing, found.complete), (10, true));
-    // Of its own changes this node knows the author, of the other's actor, whom it has not met, it does not.
+    // The node knows the author of its own changes, but has not seen the other node's incarnation.
     assert_eq!(found.differences[0].author, Some(mesh.nodes[0].key));
     assert_eq!(found.differences[9].author, None);
     assert!(found.round_trips <= 7 && found.sent + found.received <= 64 * 1024, "{found:?}");
@@ -167,7 +167,7 @@ fn a_peer_that_goes_away_in_the_middle_ends_the_comparison() {
     mesh.gossip_loss = 100;
     mesh.put(0, space, "a", "{}");
     let other = mesh.nodes[1].key;
-    // Two messages take four milliseconds or more, the whole dialogue more than that.
+    // A round trip takes at least 4 ms, and the comparison needs several.
     let compared = {
         let ticket = 900;
         let request = wish(space, None, other);

@@ -1,4 +1,4 @@
-//! Waiting for other nodes, by many at once: what it costs in questions and in time.
+//! Many concurrent waits for write confirmation: their cost in requests and time.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -38,7 +38,7 @@ fn begin(mesh: &mut Mesh, index: usize, requests: Vec<LocalRequest>) -> Vec<u64>
     tickets
 }
 
-/// Lets time pass until all have their reply.
+/// Runs the mesh until every ticket has a reply.
 fn finish(mesh: &mut Mesh, index: usize, tickets: &[u64]) -> Vec<Result<Reply, Refusal>> {
     let begun = mesh.now;
     while !tickets.iter().all(|ticket| mesh.nodes[index].replies.contains_key(ticket)) {
@@ -72,13 +72,13 @@ fn writes_that_many_wait_for_at_once_are_confirmed_by_few_questions_and_at_once(
     }
     let (took, asked) = (mesh.now - begun, mesh.nodes[0].exchanged.questions - asked);
     println!("{} writes, {asked} questions, {} ms", CLIENTS * ROUNDS, took / 1_000);
-    // All fit into one question. Some of it may come before what it asks about, and is asked again.
+    // All waits fit in one request. It may overtake the writes, and is then repeated.
     assert!(asked <= CLIENTS * ROUNDS / 16, "{asked} questions");
     assert!(took <= 2_000_000, "{took} microseconds");
 }
 
-/// Puts a peer that is no replica in place of the last node, a member; it gives its answers to questions what it
-/// holds one after the other, and then none. The number counts those questions.
+/// Replaces the last member with a scripted peer that answers confirmation requests with `answers`, in order, and then
+/// stops responding. Returns a counter of those requests.
 fn replaced(mesh: &mut Mesh, answers: Vec<Response>) -> Rc<Cell<usize>> {
     let last = mesh.nodes.len() - 1;
     let key = mesh.nodes[last].key;
@@ -150,7 +150,7 @@ fn what_is_written_while_a_member_confirms_all_is_to_be_confirmed_before_this_no
     let asked = replaced(&mut mesh, vec![Response::Confirmed(vec![true]); 2]);
     let leave = LocalRequest::LeaveSpace { space, confirm: Some(Duration::from_secs(5)) };
     begin(&mut mesh, 0, vec![leave]);
-    // The answer is on its way, and comes to the same step.
+    // The confirmation is in flight and arrives in the same step as this write.
     let written = Input::Local { ticket: RequestTicket(LEAVING + 1), request: write(space, "late") };
     mesh.send_now(0, written);
     mesh.run(Duration::from_millis(3));
@@ -170,7 +170,7 @@ fn nobody_vouches_for_what_a_failed_commit_left_in_doubt() {
     mesh.put(0, space, "doc", "{}");
     mesh.run(Duration::from_millis(20));
     assert!(mesh.document(1, space, "doc").is_some(), "its store shows it, and may lose it yet");
-    // Long enough for a beacon, too.
+    // Long enough to include a heartbeat.
     let tickets = begin(&mut mesh, 0, vec![wait(space, Some("doc"), Duration::from_secs(15))]);
     assert!(finish(&mut mesh, 0, &tickets).into_iter().all(|reply| !waited(reply).satisfied));
     mesh.nodes[1].store_now(How::Works);
@@ -195,6 +195,6 @@ fn a_store_in_doubt_is_tried_rarely_however_often_others_ask() {
     mesh.nodes[1].store_now(How::Works);
     assert!(!(0..3).any(|_| confirms(&mut mesh)), "it was tried just before");
     mesh.run(Duration::from_secs(1));
-    // The first has it tried.
+    // The first request triggers the probe commit.
     assert!(confirms(&mut mesh) || confirms(&mut mesh));
 }

@@ -1,4 +1,4 @@
-//! Replicas that hold the same changes show the same, however these came.
+//! Replicas with the same changes show the same documents, regardless of delivery order.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use starling_testkit::mesh::Mesh;
 
 const NAMES: [&str; 4] = ["a", "a/b", "b", "config/web"];
 
-/// Something a person might do to one of a few documents.
+/// Makes a random edit to one of a few documents.
 fn act(draws: &mut Draws, mesh: &mut Mesh, node: usize, space: SpaceId) {
     let name = NAMES[draws.below(NAMES.len())];
     let number = draws.below(1_000);
@@ -39,7 +39,7 @@ fn act(draws: &mut Draws, mesh: &mut Mesh, node: usize, space: SpaceId) {
     }
 }
 
-/// What a node lists, the deleted as well.
+/// Returns a node's listing, including deleted documents.
 fn listing(mesh: &Mesh, node: usize, space: SpaceId) -> Vec<(DocumentName, bool, Vec<ChangeHash>, u64)> {
     let page = mesh.nodes[node].reader.list(space, "", None, 1_000, true).unwrap();
     let rows = page.documents.into_iter();
@@ -58,7 +58,7 @@ fn deltas_in_any_order_batching_and_duplication_give_one_space() {
         let mut mesh = Mesh::new(6, 100 + seed);
         let space = mesh.shared_space();
         let mut draws = Draws(seed);
-        // Three write, with news of each other now and then; three hear nothing of it.
+        // Three nodes write and occasionally sync. The other three are isolated.
         mesh.partition(&[0, 1, 2], &[3, 4, 5]);
         mesh.partition(&[3], &[4, 5]);
         mesh.partition(&[4], &[5]);
@@ -83,7 +83,7 @@ fn deltas_in_any_order_batching_and_duplication_give_one_space() {
                 mesh.gossip_batch(node, from, batch);
                 rest = later;
                 if draws.below(4) == 0 {
-                    // Looking builds the document from what is there so far.
+                    // A read builds the document from the changes received so far.
                     mesh.contents(node, space);
                 }
             }
@@ -93,7 +93,7 @@ fn deltas_in_any_order_batching_and_duplication_give_one_space() {
             assert_eq!(mesh.contents(node, space), mesh.contents(0, space), "seed {seed}, node {node}");
             assert_eq!(listing(&mesh, node, space), listing(&mesh, 0, space), "seed {seed}, node {node}");
         }
-        // From the store alone it is the same again.
+        // Reloading from the store gives the same result.
         mesh.restart(4);
         assert_eq!(mesh.contents(4, space), mesh.contents(0, space), "seed {seed}");
         assert_eq!(mesh.nodes[4].effects.iter().filter(|effect| effect.contains("Offence")).count(), 0);
@@ -146,7 +146,7 @@ fn an_edit_concurrent_with_a_removal_revives_the_document() {
     mesh.run(Duration::from_secs(30));
     mesh.assert_converged(space);
     assert_eq!(mesh.document(0, space, "doc").unwrap().0, r#"{"a":9}"#);
-    // Removed by both, it is gone; put again by one, it is back.
+    // Both nodes delete the document, and then one recreates it.
     mesh.partition(&[0], &[1]);
     mesh.write(0, space, "doc", Edit::Remove).unwrap();
     mesh.write(1, space, "doc", Edit::Remove).unwrap();
@@ -168,14 +168,14 @@ fn a_put_with_a_base_keeps_what_another_changed_meanwhile() {
     mesh.set(1, space, "doc", "/theirs", "2");
     mesh.set(1, space, "doc", "/new", r#"{"deep": true}"#);
     mesh.run(Duration::from_secs(1));
-    // Node 0 has heard of it; its client has not.
+    // Node 0 has these edits, but its client has not seen them.
     let value = Json::parse(r#"{"mine": 9, "theirs": 1}"#).unwrap();
     mesh.write(0, space, "doc", Edit::Put { value, base: Some(read.heads) }).unwrap();
     mesh.run(Duration::from_secs(1));
     mesh.assert_converged(space);
     let expected = r#"{"mine":9,"new":{"deep":true},"theirs":2}"#;
     assert_eq!(mesh.document(1, space, "doc").unwrap().0, expected);
-    // And when neither has.
+    // Here neither node 0 nor its client has seen the edit.
     let read = mesh.document(0, space, "doc").unwrap().1;
     mesh.partition(&[0], &[1]);
     mesh.set(1, space, "doc", "/theirs", "3");
@@ -219,7 +219,7 @@ fn a_node_away_for_long_catches_up_in_bounded_chunks() {
     assert_eq!(mesh.contents(1, space).len(), 120);
 }
 
-/// Names the environment variable that turns the test into the process it compares.
+/// The environment variable that makes the test run as the child process.
 const CHILD: &str = "STARLING_TRACE_OF_SEED";
 
 fn trace(seed: u64) -> String {

@@ -1,4 +1,4 @@
-//! Replicas that edit at once and hear of each other in any order end with one document.
+//! Replicas that edit concurrently and sync in any order converge on one document.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ enum Action {
     },
     /// Makes an edit, and so does the next replica.
     Both(Edit),
-    /// Hears of the first so many changes of another.
+    /// Receives the first `count` changes of another replica.
     Hear {
         from: usize,
         count: usize,
@@ -136,7 +136,7 @@ impl Replica {
         Ok(())
     }
 
-    /// One that adds a member adds just that; one that removes a member removes at most that.
+    /// A client that adds a member adds only that one; a client that removes a member removes at most that one.
     fn send_back_altered(
         &self,
         commit: Commit<'_>,
@@ -201,7 +201,7 @@ proptest! {
                 }
             }
         }
-        // Each hears the others' logs, whole or change by change, its own changes among them.
+        // Each replica receives every log, including its own, whole or change by change.
         let logs: Vec<_> = replicas.iter().map(|replica| replica.log.clone()).collect();
         for (who, replica) in replicas.iter_mut().enumerate() {
             for from in (0..REPLICAS).map(|step| (who + step) % REPLICAS) {

@@ -1,4 +1,4 @@
-//! Edits of documents: each one change, or none, and what others did meanwhile stays.
+//! Document edits: each produces at most one change and preserves concurrent edits.
 
 use starling_crdt::document::{Commit, Document, Edit, EditError, Edited, Json, Pointer, ReadError};
 use starling_crdt::id::{Actor, ChangeHash};
@@ -267,7 +267,7 @@ fn an_edit_past_a_limit_leaves_the_document_as_it_was() {
         let edit = Edit::Set { pointer: pointer("/x"), value };
         assert_eq!(a.try_edit(&edit), Err(EditError::TooLarge));
     }
-    // Just too large only once encoded: taken back after the fact.
+    // This exceeds the limit only once encoded, so the edit is rolled back.
     let edit = Edit::Set {
         pointer: pointer("/x"),
         value: Json::String(incompressible[..1024 * 1024 - 20].to_owned()),
@@ -358,7 +358,7 @@ fn merge_patches_follow_the_rfc() {
 fn a_huge_concurrent_map_does_not_make_honest_writes_large() {
     let (mut a, mut b) = pair("{}");
     let members: Vec<String> = (0..3_000).map(|n| format!(r#""k{n}": {n}"#)).collect();
-    // Of equal counters the higher actor wins, which is b.
+    // With equal operation counters the higher actor wins, which is `b`.
     let huge = a.set("/m", &format!("{{{}}}", members.join(",")));
     let small = b.set("/m", r#"{"mine": 1}"#);
     a.receive(&small);

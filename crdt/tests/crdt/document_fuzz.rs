@@ -1,5 +1,5 @@
-//! Whether the validator suffices: histories forged by chance, judged by the fuzz target `document`; and
-//! bytes of changes made wrong.
+//! Tests the change validator with randomly forged histories, using the `document` fuzz target, and with mutated change
+//! bytes.
 
 use starling_crdt::document::{Document, canonical};
 use starling_testkit::draws::Draws;
@@ -7,7 +7,7 @@ use starling_testkit::fuzzed::choices::Choices;
 use starling_testkit::fuzzed::document::{Tally, honest_history, judged};
 use starling_testkit::fuzzed::framed;
 
-/// Bytes that decide one history.
+/// Random input bytes per history.
 const CHOICES: usize = 600;
 
 /// Bytes of a change chunk before its length: magic, checksum, kind.
@@ -62,7 +62,7 @@ fn mutated_bytes_never_panic_and_the_document_lives_on() {
         let mut document = Document::new();
         assert!(document.apply(&all[..victim]).is_empty());
         let before = document.changes();
-        // Also what is not canonical: it must be contained as well.
+        // Apply non-canonical changes too: they must not cause a panic either.
         document.apply(&[&bytes]);
         applied += document.changes() - before;
         assert!(document.read(None, None).is_ok());
@@ -71,7 +71,7 @@ fn mutated_bytes_never_panic_and_the_document_lives_on() {
     assert!(passed > 0 && applied > 0, "some mutations survive: {passed} canonical, {applied} applied");
 }
 
-/// Sets length, hash and checksum right, so that a mutation gets past the frame.
+/// Fixes up the length and checksum, so that a mutation gets past the header check.
 fn repair_frame(bytes: &mut Vec<u8>) {
     let length = bytes.get(FRAME_START..).and_then(|rest| rest.iter().position(|byte| byte & 0x80 == 0));
     if let Some(length) = length {

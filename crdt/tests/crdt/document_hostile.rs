@@ -1,6 +1,8 @@
-//! Changes that nobody honest writes: refused before automerge, or kept out as poison, while the
-//! rest of the document lives on and its file loads. Most are files of `hostile_changes`; here is what needs several
-//! changes, a size, or a limit from both sides.
+//! Malicious changes are rejected before Automerge sees them, or quarantined as invalid. The rest of the document stays
+//! usable and its file loads.
+//!
+//! Most cases are files in `hostile_changes`. The cases here need several changes, a large size, or both sides of a
+//! limit.
 
 use starling_testkit::hostile_changes;
 use std::collections::BTreeSet;
@@ -34,8 +36,8 @@ fn element(id: OpId) -> Key {
     Key::Seq(ElementId::Id(id))
 }
 
-/// A document with everything an attack may aim at, written by an honest actor in one change; `README.md` of the
-/// files has its operations.
+/// A document with every kind of attack target, written by an honest actor in one change. The `README.md` in
+/// `hostile_changes` lists its operations.
 fn victim() -> (Document, Vec<u8>) {
     let mut document = Document::new();
     let edit = Edit::Put { value: Json::parse(hostile_changes::base()).expect("valid"), base: None };
@@ -65,7 +67,7 @@ fn bytes(change: ExpandedChange) -> Vec<u8> {
     Change::from(change).raw_bytes().to_vec()
 }
 
-/// Applies the change, expects it to be left out for this reason, and that everything else goes on.
+/// Applies the change and asserts that it is rejected with `code` and that the document stays usable.
 fn expect_poison(name: &str, mut document: Document, change: &[u8], code: &str) {
     let before = (document.heads(), document.read(None, None));
     assert_eq!(verdict(&mut document, change), code, "{name}");
@@ -78,7 +80,7 @@ fn expect_poison(name: &str, mut document: Document, change: &[u8], code: &str) 
     assert_eq!(heads, document.heads().iter().map(|hash| hash.0).collect::<Vec<_>>(), "{name}");
 }
 
-/// What a node says of the change, by itself and then on top of the document.
+/// Returns the verdict of the stateless check or, if that passes, of applying the change to the document.
 fn verdict(document: &mut Document, change: &[u8]) -> &'static str {
     if let Err(refused) = canonical(change) {
         return refused.code();
@@ -291,7 +293,7 @@ fn a_huge_run_costs_nothing() {
     leb128(&mut columns[4].1, 1 << 40);
     columns.push((113, run(1 << 41, 0)));
     assert_eq!(ChangeChunk::parse(&chunk(1, &content(1, &columns))), Err(ChunkError::TooManyPredecessors));
-    // Bytes, not operations, are what refusing costs: automerge would iterate for hours.
+    // The cost of rejection depends on bytes, not operations. Automerge would iterate for hours.
     assert!(started.elapsed().as_secs() < 5);
 }
 

@@ -1,4 +1,4 @@
-//! JSON into documents and out again.
+//! Conversion between JSON and documents.
 
 use std::collections::BTreeMap;
 
@@ -46,7 +46,7 @@ fn put(document: &mut Document, value: &Json) -> usize {
     edited.changes.len()
 }
 
-/// Every pointer into a value, with what it leads to.
+/// Collects every pointer into a value, with its target.
 fn pointers(value: &Json, at: &Pointer, found: &mut Vec<(Pointer, Json)>) {
     found.push((at.clone(), value.clone()));
     match value {

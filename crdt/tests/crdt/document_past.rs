@@ -1,4 +1,4 @@
-//! Going back to earlier states, and settling conflicts: each one change, or none.
+//! Reverting to earlier states and resolving conflicts. Each produces at most one change.
 
 use starling_crdt::document::{Commit, Document, Edit, EditError, Edited, Json, Pointer};
 use starling_crdt::id::{Actor, ChangeHash};
@@ -49,7 +49,7 @@ impl Replica {
     }
 }
 
-/// Two replicas that wrote `edits` without knowledge of each other, on `start`, and met.
+/// Returns two replicas that applied `edits` concurrently to `start` and then synced.
 fn met(start: &str, edits: [&Edit; 2]) -> [Replica; 2] {
     let (mut one, mut two) = (Replica::new(1), Replica::new(2));
     let changes = one.put(start);

@@ -1,5 +1,5 @@
-//! JSON Patch (RFC 6902), Merge Patch (RFC 7396) and Pointer (RFC 6901) by the examples of their
-//! RFCs, and JSON Patch beside an implementation by others on random patches.
+//! JSON Patch (RFC 6902), Merge Patch (RFC 7396) and Pointer (RFC 6901), tested with the RFCs' examples. JSON Patch is
+//! also compared with a third-party implementation on random patches.
 
 mod examples;
 
@@ -61,7 +61,7 @@ fn json_patch_does_what_the_rfc_says() {
     }
 }
 
-/// A.13 of RFC 6902: the patch is no valid JSON object, since a member stands twice.
+/// A.13 of RFC 6902: the patch is invalid because it has a duplicate member.
 #[test]
 fn a_patch_with_a_member_twice_is_no_patch() {
     let text = r#"[{"op":"add","path":"/baz","value":"qux","op":"remove"}]"#;
@@ -152,7 +152,7 @@ fn a_short_patch_neither_grows_nor_reads_without_bound() {
     let large = "x".repeat(512 * 1024);
     let mut document = document(&format!("{{\"a\":\"{large}\"}}"));
     let tests = PATCH_READ_BYTES_MAX / large.len() + 1;
-    // A whole comparison would fail; the reading before it must not go on for ever either way.
+    // These steps change nothing, but the bytes that they read must still be bounded.
     let steps = vec![r#"{"op":"copy","from":"/a","path":"/a"}"#; tests].join(",");
     let error = edit(&mut document, 2, &patch(&format!("[{steps}]"))).expect_err("it reads too much");
     assert_eq!(error, EditError::TooLarge);
@@ -185,7 +185,7 @@ fn value() -> impl Strategy<Value = serde_json::Value> {
     })
 }
 
-/// Never the root, which here must stay an object and there need not.
+/// A random pointer. Excludes the root, which must stay an object here but not in `json_patch`.
 fn place() -> impl Strategy<Value = String> {
     let step = prop_oneof![4 => "[a-c]", 3 => "[0-2]", 1 => Just("-".to_owned()), 1 => Just("01".to_owned())];
     prop::collection::vec(step, 1..4).prop_map(|steps| format!("/{}", steps.join("/")))
@@ -213,7 +213,7 @@ proptest! {
             let text = serde_json::Value::from(steps).to_string();
             let theirs: json_patch::Patch = serde_json::from_str(&text).expect("a patch");
             let mut after = expected.clone();
-            // Not its `patch`, which panics where it cannot undo a move of a part onto what holds it.
+            // `json_patch::patch` panics when it cannot undo a move of a value onto its parent.
             let accepted = json_patch::patch_unsafe(&mut after, &theirs).is_ok();
             let outcome = edit(&mut document, 2, &patch(&text));
             prop_assert_eq!(outcome.is_ok(), accepted, "{} on {}: {:?}", text, expected, outcome);

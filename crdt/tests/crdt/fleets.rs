@@ -68,7 +68,7 @@ fn a_write_is_confirmed_over_many_hops_and_updates_the_lag() {
     for member in others(&mut mesh, 0, space) {
         assert!(member.last_word.is_some_and(|word| word.in_sync && word.changes == 1));
     }
-    // The far end has not asked, so it does not know how the others stand.
+    // The far end has not requested confirmation, so its information on the others is stale.
     let unasked = others(&mut mesh, 6, space);
     let writer = unasked.iter().find(|member| member.member.key == mesh.nodes[0].key).unwrap();
     assert!(writer.is_stale(SECOND / 2, 7));

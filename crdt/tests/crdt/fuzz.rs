@@ -1,8 +1,8 @@
-//! Every fuzz target on seeds, on its corpus, on what was found, and on mutations of all of them.
+//! Runs every fuzz target on its seeds, its corpus, its past failures, and mutations of all of them.
 //!
 //! `STARLING_TEST_FUZZ=100000 cargo test --workspace --test crdt fuzz::` runs that many mutations of each target;
-//! `CONTRIBUTING.md` says how to let libFuzzer look for more. An input that fails is printed in hex; it
-//! goes into `fuzz/found` before it is mended.
+//! `CONTRIBUTING.md` explains how to run libFuzzer. A failing input is printed in hex. Add it to `fuzz/found` before
+//! fixing the bug.
 
 use starling_testkit::draws::Draws;
 use starling_testkit::fuzzed::{TARGETS, seeds};
@@ -11,7 +11,7 @@ use starling_testkit::kept;
 /// Mutations of each target in every run of the tests.
 const MUTATIONS: u64 = 1_500;
 
-/// The stateful ones are a hundred times as slow.
+/// Mutations of the stateful targets, which are a hundred times slower.
 const LIVES: u64 = 40;
 
 /// Bytes of a random input, at most.

@@ -1,4 +1,4 @@
-//! What a heal costs: at most twice what was missing, and what was brought before an interruption stays.
+//! The cost of a heal: traffic is at most twice the missing data, and an interrupted sync keeps its progress.
 
 use std::time::Duration;
 
@@ -10,13 +10,13 @@ use starling_crdt::store::{KeyRange, Table};
 use starling_testkit::mesh::Mesh;
 use starling_testkit::mesh::rogue::Rogue;
 
-/// Bytes of the signed runs a node holds.
+/// Total size of a node's stored deltas.
 fn held(mesh: &Mesh, index: usize) -> u64 {
     let rows = mesh.nodes[index].reader.store().rows(Table::Deltas, KeyRange::ALL, usize::MAX).unwrap();
     rows.iter().map(|(_, value)| value.len() as u64).sum()
 }
 
-/// Bytes of all questions and answers of repair so far.
+/// Total size of all anti-entropy requests and responses so far.
 fn exchanged(mesh: &Mesh) -> u64 {
     mesh.nodes.iter().map(|node| node.exchanged.bytes as u64).sum()
 }
@@ -74,7 +74,7 @@ fn a_heal_brings_only_what_is_missing_of_runs_that_were_merged_meanwhile() {
     let merged = mesh.request_later(0, LocalRequest::Compact, Duration::from_secs(5));
     assert!(matches!(merged, Ok(Reply::Compacted(told)) if told.deltas_after == 10), "{merged:?}");
     let before = exchanged(&mesh);
-    // One of them has it from the other, which holds the end of each run under the signature of the whole.
+    // Node 2 gets the changes from node 1, which holds each merged delta's tail under the signature of the whole.
     mesh.cut.remove(&(0, 1));
     mesh.connect(0, 1);
     mesh.run(Duration::from_secs(120));
@@ -91,7 +91,7 @@ fn a_slow_line_brings_all_it_has_time_for_whatever_it_has_not() {
     mesh.run(Duration::from_secs(1));
     let (short, long) = ("z".repeat(5_000), "z".repeat(60_000));
     for space in spaces {
-        // It comes first by its name, and takes longer than anybody waits.
+        // This document sorts first, and its transfer exceeds the request timeout.
         mesh.put(0, space, "a", &format!("{{\"text\": \"{long}\"}}"));
         for number in 0..30 {
             mesh.put(0, space, &format!("d/{number}"), &format!("{{\"text\": \"{short}\"}}"));
@@ -102,7 +102,7 @@ fn a_slow_line_brings_all_it_has_time_for_whatever_it_has_not() {
     mesh.heal();
     mesh.run(Duration::from_secs(300));
     assert_eq!(spaces.map(|space| count(&mesh, 1, space)), [30, 30]);
-    // By now so little is asked for at once that this is longer, too, though it would arrive in time.
+    // The fetch size has shrunk below the size of this document too, although it would arrive in time.
     mesh.gossip_loss = 100;
     for space in spaces {
         mesh.put(0, space, "late", &format!("{{\"text\": \"{short}\"}}"));
@@ -132,7 +132,7 @@ fn a_heal_that_is_interrupted_goes_on_where_it_was() {
     while count(&mesh, 1, space) < DOCUMENTS {
         let had = count(&mesh, 1, space);
         mesh.heal();
-        // As soon as some came, the line breaks.
+        // Break the link as soon as some documents have arrived.
         for _ in 0..20_000 {
             mesh.run(Duration::from_millis(2));
             if count(&mesh, 1, space) > had {
@@ -146,7 +146,7 @@ fn a_heal_that_is_interrupted_goes_on_where_it_was() {
     }
     assert!(interruptions > 2, "it came in {interruptions} parts");
     let cost = exchanged(&mesh) - before;
-    // Of each part another answer is lost, and each begins with a comparison of all that is missing.
+    // Each interruption loses one response, and each new session compares all missing items again.
     assert!(cost * 10 <= missing * 21, "{cost} bytes for {missing} in {interruptions} parts");
     mesh.heal();
     mesh.run(Duration::from_secs(60));
@@ -157,7 +157,7 @@ fn a_heal_that_is_interrupted_goes_on_where_it_was() {
 fn a_large_space_does_not_keep_a_small_one_waiting() {
     let mut mesh = Mesh::new(2, 13);
     let mut spaces = [mesh.shared_space(), mesh.shared_space()];
-    // The first is spoken of first.
+    // Spaces are synced in ID order, so make the large one first.
     spaces.sort_unstable();
     let [large, small] = spaces;
     mesh.partition(&[0], &[1]);

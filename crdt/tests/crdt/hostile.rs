@@ -1,4 +1,4 @@
-//! Members and strangers that send what no honest node sends: what becomes of it, and of the rest.
+//! Malicious gossip from members and strangers: the verdict on each message, and its effect on honest traffic.
 
 use starling_testkit::mesh;
 use std::time::Duration;
@@ -25,7 +25,7 @@ fn epoch() -> EpochKey {
     EpochKey::from_bytes(EPOCH)
 }
 
-/// Three members; the last one's key is in the hands of a rogue.
+/// Three members. A rogue holds the last one's key.
 fn scene(seed: u64) -> (Mesh, SpaceId, Rogue) {
     let mut mesh = Mesh::new(3, seed);
     let space = mesh.shared_space();
@@ -43,7 +43,7 @@ fn rows(mesh: &Mesh, node: usize, table: Table) -> usize {
     mesh.nodes[node].store().rows(table, KeyRange::ALL, 100_000).unwrap().len()
 }
 
-/// The verdict is `verdict`, the code is counted, and honest work goes on.
+/// Gossips `payload` and asserts the verdict, that `code` is counted, and that honest writes still replicate.
 fn expect(mesh: &mut Mesh, space: SpaceId, rogue: &Rogue, payload: &[u8], verdict: &str, code: &str) {
     let effects = mesh.gossip(0, rogue.key(), rogue.topic(), payload);
     assert!(says(&effects, &format!("verdict: {verdict}")), "{code}: {effects:?}");
@@ -69,7 +69,7 @@ fn what_cannot_be_read_or_is_not_signed_is_refused_by_name() {
     case(&mut mesh, Delta { changes: vec![first.bytes.clone().into(); 65], ..honest.clone() }, "delta_size");
     let other = Delta { space: SpaceId([3; 32]), ..honest.clone() };
     case(&mut mesh, other, "foreign_space");
-    // Signed, and still no change: garbage, compressed, of another actor, a broken chain.
+    // Validly signed but invalid changes: garbage, compressed, by another actor, a broken chain.
     let signed = |bytes: Vec<u8>| {
         let hash = mesh::rogue::chunk_hash(&bytes);
         rogue.delta("bad", &[&Made { bytes, hash, seq: 1 }])
@@ -133,7 +133,7 @@ fn an_announcement_travels_only_if_its_delta_may_and_is_news() {
     };
     let honest = announcement(&rogue, &delta);
     let told = |mesh: &mut Mesh, payload: &[u8]| mesh.gossip(0, rogue.key(), rogue.topic(), payload);
-    // Whoever made it is not known here: it goes nowhere, and is asked for.
+    // The incarnation is unknown here, so the announcement is not forwarded and the delta is requested.
     let unknown = told(&mut mesh, &sealed(&rogue, honest.clone(), false));
     assert!(says(&unknown, "verdict: Ignore") && !says(&unknown, "Offence"), "{unknown:?}");
     let forged = Announcement { seq: 2, ..honest.clone() };
@@ -168,7 +168,7 @@ fn what_somebody_recorded_is_passed_on_only_while_it_is_young() {
         mesh.run(seconds(pause));
     };
     told("Accept", 1);
-    // Repair may have brought it first.
+    // A duplicate is still forwarded while it is recent: anti-entropy may have delivered it first.
     told("Accept", 11 * 60);
     told("Ignore", 1);
 }
@@ -186,7 +186,7 @@ fn changes_out_of_line_are_refused_and_their_sender_pays() {
     }
     let effects = mesh.gossip(0, rogue.key(), rogue.topic(), &rogue.payload("doc", &[&first]));
     assert!(says(&effects, "verdict: Accept"), "{effects:?}");
-    // It leaves out its own change before.
+    // This change does not depend on its actor's previous change.
     let forgetful = rogue.change(2, 1, &[], vec![put("x", 2)]);
     let effects = mesh.gossip(0, rogue.key(), rogue.topic(), &rogue.payload("doc", &[&forgetful]));
     assert!(says(&effects, "Refused(\"sequence\")"), "{effects:?}");
@@ -229,7 +229,7 @@ fn a_stranger_and_a_reader_store_nothing() {
     let effects = mesh.gossip(0, stranger.key(), stranger.topic(), &stranger.payload("doc", &[&change]));
     assert!(says(&effects, "verdict: Reject") && says(&effects, "not_allowed"), "{effects:?}");
     assert_eq!(rows(&mesh, 0, Table::Incarnations), before);
-    // A reader joins, and writes as if it could.
+    // A reader joins and tries to write.
     let ticket = mesh.invite(0, space, Role::Reader);
     let reader = Identity::from_seed(&[98; 32]);
     let label = starling_crdt::charter::Label::new("reader").unwrap();
@@ -252,7 +252,7 @@ fn a_second_change_with_a_known_number_is_proven_and_both_are_cut() {
     mesh.gossip(0, rogue.key(), rogue.topic(), &rogue.payload("doc", &[&one]));
     let relay = mesh.nodes[1].key;
     let effects = mesh.gossip(0, relay, rogue.topic(), &rogue.payload("doc", &[&two]));
-    // An honest relay may have seen the second one first: its author pays, and nobody else.
+    // An honest relay may have seen the second change first, so only the author is penalised.
     assert!(says(&effects, "verdict: Ignore"), "{effects:?}");
     assert!(says(&effects, "Fork {") && says(&effects, "Forks"), "{effects:?}");
     assert!(says(&effects, &format!("Offence {{ peer: {:?}, offence: Equivocation", rogue.key())));
@@ -283,7 +283,7 @@ fn two_nodes_that_saw_different_sides_of_a_fork_prove_it_to_each_other() {
     assert_eq!(mesh.document(1, space, "other"), mesh.document(0, space, "other"));
 }
 
-/// How often a node counted bytes of deltas that it fetched.
+/// Counts a node's `FetchedBytes` effects.
 fn fetches(mesh: &Mesh, node: usize) -> usize {
     mesh.nodes[node].effects.iter().filter(|effect| effect.contains("FetchedBytes")).count()
 }
@@ -308,7 +308,7 @@ fn the_two_sides_of_a_proven_fork_do_not_fetch_each_others_runs_for_ever() {
     mesh.run(seconds(240));
     let after = [fetches(&mesh, 0), fetches(&mesh, 1)];
     assert_eq!(after, before, "nothing was written, so nothing is fetched");
-    // What is no part of the fork is fetched as ever, also from the peer whose run was refused.
+    // Changes outside the fork are still fetched, also from the peer whose delta was rejected.
     mesh.gossip_loss = 100;
     mesh.put(1, space, "later", r#"{"still": "fetched"}"#);
     mesh.run(seconds(60));
@@ -376,7 +376,7 @@ fn a_flood_of_orphans_from_one_peer_makes_room_among_its_own() {
     }
     assert!(dropped);
     assert!(mesh.orphans(0) < 60, "{}", mesh.orphans(0));
-    // What waits for another peer's change is still there.
+    // The other peer's orphans still wait and are admitted.
     let first = make(other.actor(), 1, 1, &[], vec![put("x", 0)]);
     let fits = other.change(2, 2, &[first.hash], vec![put("x", 1)]);
     mesh.gossip(0, other.key(), other.topic(), &other.payload("kept", &[&fits]));
@@ -386,7 +386,7 @@ fn a_flood_of_orphans_from_one_peer_makes_room_among_its_own() {
     assert_eq!(mesh.document(0, space, "kept").unwrap().0, r#"{"x":1}"#);
 }
 
-/// A delta of three changes, the last of which rests on `missing` as well.
+/// Three changes for one delta. The last also depends on `missing`.
 fn half_admissible(rogue: &Rogue, missing: &Made) -> [Made; 3] {
     let one = rogue.change(1, 1, &[], vec![put("a", 1)]);
     let two = rogue.change(2, 2, &[one.hash], vec![put("b", 2)]);
@@ -401,7 +401,7 @@ fn the_rest_of_a_delta_follows_when_what_it_rests_on_comes() {
         let other = Rogue::of(&mesh.nodes[1], space, 79);
         let missing = other.change(1, 1, &[], vec![put("m", 0)]);
         let [one, two, three] = half_admissible(&rogue, &missing);
-        // Nobody else hears of it, so that repair cannot bring what the store should have.
+        // Isolate the node, so that anti-entropy cannot replace what the store should have kept.
         mesh.partition(&[0], &[1, 2]);
         mesh.run(seconds(1));
         let payload = rogue.payload("doc", &[&one, &two, &three]);
@@ -414,7 +414,7 @@ fn the_rest_of_a_delta_follows_when_what_it_rests_on_comes() {
         if keep {
             mesh.gossip(0, other.key(), other.topic(), &other.payload("doc", &[&missing]));
         } else {
-            // The write loads the document's history, which finds the rest waiting.
+            // The write loads the document's history, which restores the orphaned tail.
             mesh.put(0, space, "doc", r#"{"a":1,"b":2,"w":1}"#);
             assert_eq!(mesh.orphans(0), 1);
             mesh.gossip(0, other.key(), other.topic(), &other.payload("doc", &[&missing]));
@@ -475,7 +475,7 @@ fn an_incarnation_that_cites_an_unknown_statement_waits_for_it() {
     let (mut mesh, space, _) = scene(12);
     mesh.partition(&[0, 1], &[2]);
     mesh.run(seconds(1));
-    // Node 0 alone learns a statement; node 1 hears of work that cites it before hearing of it.
+    // Only node 0 has the new statement. Node 1 first receives a change that cites it.
     mesh.partition(&[0], &[1]);
     mesh.run(seconds(1));
     mesh.invite(0, space, Role::Reader);
@@ -488,7 +488,7 @@ fn an_incarnation_that_cites_an_unknown_statement_waits_for_it() {
     mesh.run(seconds(30));
     assert_eq!(mesh.orphans(1), 0);
     assert_eq!(mesh.document(1, space, "doc").unwrap().0, r#"{"x":1}"#);
-    // One that nobody knows changes nothing for anybody.
+    // An incarnation that cites a nonexistent statement has no effect.
     let lost = Rogue::new(mesh.nodes[0].identity(), space, epoch(), 82, vec![StatementId([9; 32])]);
     let change = lost.change(1, 1, &[], vec![put("x", 1)]);
     mesh.gossip(1, lost.key(), lost.topic(), &lost.payload("lost", &[&change]));
@@ -497,7 +497,7 @@ fn an_incarnation_that_cites_an_unknown_statement_waits_for_it() {
     assert_eq!(rows(&mesh, 1, Table::Quarantine), 0);
 }
 
-/// What a node keeps out of the view of a document, and why.
+/// Returns a node's quarantine rows.
 fn quarantine(mesh: &Mesh, node: usize) -> Vec<(Vec<u8>, Vec<u8>)> {
     let start = SpaceIndex(0).all();
     let range = KeyRange { start: std::ops::Bound::Included(&start), end: std::ops::Bound::Unbounded };
@@ -523,14 +523,14 @@ fn poison_is_kept_out_with_the_same_reason_everywhere_and_the_rest_lives() {
     mesh.partition(&[0], &[1, 2]);
     mesh.partition(&[1], &[2]);
     mesh.run(seconds(1));
-    // Three nodes, three orders, looked at at different times.
+    // Three nodes receive the changes in different orders and read at different times.
     for (node, order) in [(0, [0, 1, 2, 3, 4]), (1, [4, 3, 2, 1, 0]), (2, [0, 1, 3, 2, 4])] {
         for (count, place) in order.into_iter().enumerate() {
             mesh.gossip(node, rogue.key(), rogue.topic(), &payloads[place]);
             if count > node {
                 let edit = r#"{"a": 1, "own": true}"#;
                 mesh.put(node, space, &format!("other{node}"), edit);
-                // Whoever builds the document tells the replica what cannot be applied.
+                // A reader that builds the document reports its invalid changes to the replica.
                 let name = "doc".parse().unwrap();
                 let seen = mesh.nodes[node].reader.view(space, &name, |_, _| ());
                 if let Ok(((), poison)) = seen
@@ -549,7 +549,7 @@ fn poison_is_kept_out_with_the_same_reason_everywhere_and_the_rest_lives() {
     assert_eq!(quarantine(&mesh, 0).len(), 4);
     assert_eq!(quarantine(&mesh, 0), quarantine(&mesh, 1));
     assert_eq!(quarantine(&mesh, 0), quarantine(&mesh, 2));
-    // The document lives on, in memory and after a restart.
+    // The document stays usable, in memory and after a restart.
     mesh.put(0, space, "doc", r#"{"a": 1, "b": 2}"#);
     mesh.restart(2);
     mesh.connect_all();
@@ -570,13 +570,13 @@ fn poison_leaves_the_heads_of_a_node_that_nobody_reads_at_once_it_rests() {
         listed.documents[0].1.heads.clone()
     };
     assert_eq!((0..3).map(|node| heads(&mesh, node)).collect::<Vec<_>>(), vec![vec![bad.hash]; 3]);
-    // One of them forgets what it meant to look at.
+    // The restart clears one node's in-memory validation queue.
     mesh.restart(2);
     mesh.connect_all();
     mesh.run(seconds(10));
     assert_eq!((0..3).map(|node| heads(&mesh, node)).collect::<Vec<_>>(), vec![vec![one.hash]; 3]);
     assert_eq!((0..3).map(|node| quarantine(&mesh, node).len()).collect::<Vec<_>>(), [1; 3]);
-    // What was looked at and found sound is not kept built for its own sake.
+    // Background validation does not leave a valid document in the cache.
     let views = mesh.nodes[1].replica.memory().views;
     mesh.put(0, space, "sound", r#"{"a": 1}"#);
     mesh.run(seconds(10));
@@ -589,7 +589,7 @@ fn poison_leaves_the_heads_of_a_document_that_takes_long_to_build_too() {
     let space = mesh.shared_space();
     let rogue = Rogue::of(&mesh.nodes[1], space, 77);
     let one = rogue.change(1, 1, &[], vec![put("a", 1)]);
-    // Values of no length, so that the change is short.
+    // Null values keep the encoded change small.
     let mut nothing = put("k", ());
     nothing.obj = poison(rogue.actor()).obj;
     let bad = rogue.change(2, 2, &[one.hash], vec![nothing; 100_000]);

@@ -1,4 +1,4 @@
-//! Leaving a space: what goes, what stays, and when it is refused.
+//! Leaving a space: which data is removed, and when leaving is refused.
 
 use std::time::Duration;
 
@@ -227,7 +227,7 @@ fn whoever_left_or_is_away_vouches_for_no_copy() {
         let mut mesh = Mesh::new(2, 20);
         let space = mesh.shared_space();
         mesh.put(0, space, "a", "{}");
-        // Until the last beacon of each tells that it holds the same.
+        // Run until the latest heartbeats show that both nodes are in sync.
         mesh.run(Duration::from_secs(120));
         let state = if farewell {
             mesh.request(1, LocalRequest::LeaveSpace { space, confirm: None }).unwrap();
@@ -271,7 +271,7 @@ fn who_joins_again_has_all_although_comparing_had_brought_nothing_for_long() {
     let mut mesh = Mesh::new(2, 22);
     let space = mesh.shared_space();
     mesh.put(0, space, "a", "{}");
-    // From now on the first takes nothing more, and is compared with ever more rarely.
+    // Node 0's quota is full from here on, so syncs with it back off.
     mesh.restart_with_quota(0, Some(1));
     mesh.connect_all();
     for number in 0..35 {

@@ -1,4 +1,4 @@
-//! Peers that lie in exchanges, or say nothing: what they cost, and that the rest goes on.
+//! Peers that lie or stay silent during anti-entropy. Their cost is bounded and honest nodes still converge.
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};
@@ -50,7 +50,8 @@ fn greeting(asker: AuthorKey, asked: AuthorKey, space: SpaceId) -> Greeting {
     Greeting { tag, statements: [1; 8], items: 12_345 }
 }
 
-/// Lets the rogue answer with `lie`, and checks that node 0 stays modest and the others converge.
+/// Lets the rogue respond with `lie`, and asserts that node 0 sends it a bounded number of requests and that the honest
+/// nodes converge.
 fn lies(
     seed: u64,
     most_questions: usize,
@@ -143,7 +144,7 @@ fn parts_that_do_not_tile_lead_nowhere() {
         Request::Reconcile { ranges, .. } => {
             let parts = |range: &RangeFingerprint| {
                 let lies = [
-                    // Beginning before the range or with it, ending behind it, beside a gap, and all of it again.
+                    // Parts that start before or at the range, end after it, leave a gap, or cover everything again.
                     Tiles::of(&[part(ItemKey::LOWEST, Some(range.start)), part(range.start, range.end)]),
                     Tiles::of(&[
                         part(ItemKey::LOWEST, Some(ItemKey([255; 16]))),
@@ -280,9 +281,9 @@ fn who_has_no_share_left_has_nothing_more_counted_until_he_may_ask_again() {
         effects.contains(&format!("body: {:?}", encode_message(&Response::Ranges(vec![]))))
     };
     let all = Tiles::of(&[part(ItemKey::LOWEST, None)]).expect("one range");
-    // No range holds no items, and costs nothing.
+    // An empty set of ranges covers no items and costs nothing.
     let none = Tiles::default();
-    // An item costs 72 bytes: nothing is left for another one.
+    // Each item costs 72 bytes, so this request exhausts the budget.
     let items = vec![ItemKey::LOWEST; usize::try_from(BYTES_SERVED.burst / 72).unwrap()];
     mesh.ask_node(0, rogue.key(), 1, Request::Look(Look { space, items }));
     assert!(answered(&mut mesh, &none));
@@ -299,7 +300,7 @@ fn who_has_no_share_left_has_nothing_more_read_until_he_may_ask_again() {
     let items = vec![ItemKey::LOWEST; usize::try_from(BYTES_SERVED.burst / 72).unwrap()];
     mesh.ask_node(0, rogue.key(), 1, Request::Look(Look { space, items }));
     let wants: Vec<Want> = offers(&mesh, 0).iter().map(|held| Want { key: held.key, after: 0 }).collect();
-    // Whoever reads all of them meets the damage.
+    // A store fault then shows that the node read the deltas.
     let rows = mesh.nodes[0].store().rows(Table::Deltas, KeyRange::ALL, 1).unwrap();
     mesh.nodes[0].damage(Table::Deltas, rows[0].0.clone());
     let mut ask = || {
@@ -335,7 +336,7 @@ fn an_outsider_learns_nothing_and_cannot_tell_spaces_apart() {
     assert_eq!(hello, ask(Request::Hello(vec![Greeting { tag: [0; 16], statements: [0; 8], items: 0 }])));
 }
 
-/// The shortest of several times that something takes.
+/// Returns the shortest of 20 run times of `work`.
 fn fastest(mut work: impl FnMut()) -> Duration {
     let times = (0..20).map(|_| {
         let began = Instant::now();
@@ -357,7 +358,7 @@ fn a_greeting_in_many_unknown_spaces_costs_one_hash_for_each_that_is_held() {
     let greeting = |number: usize| Greeting { tag: [number as u8; 16], statements: [0; 8], items: 0 };
     let hello = asked(Request::Hello((0..SPACES_MAX).map(greeting).collect()));
     let other = asked(Request::Offer { space: SpaceId([8; 32]), items: vec![] });
-    // Each with each would be 9,216.
+    // Hashing every pair of greeting and space would take 9,216 hashes.
     let hashes = fastest(|| {
         for _ in 0..1_500 {
             black_box(greeting_tag(black_box(SpaceId([8; 32])), stranger, own));
@@ -390,7 +391,7 @@ fn offers_without_end_are_planned_within_bounds_and_fetched_once() {
             Some(encode_message(&answer))
         }),
     );
-    // All of this while the first question is under way.
+    // Send all offers while the first request is in flight.
     for round in 0..100_u32 {
         let item = |number: u32| {
             let mut bytes = [0; 16];
@@ -521,7 +522,7 @@ fn slow_peers_do_not_keep_others_from_being_repaired() {
     let rows = mesh.nodes[0].store().rows(Table::Statements, KeyRange::ALL, 1).unwrap();
     for index in 2..6 {
         let (key, statement) = (mesh.nodes[index].key, ByteVec::from(rows[0].1.clone()));
-        // Always the same statement, and always more to come.
+        // Always respond with the same statement and `more: true`.
         let answers = move |request| match request {
             Ok(Request::Hello(_)) => Response::Hello(vec![greeting(key, honest, space)]),
             Ok(Request::Statements { .. }) => {
@@ -532,7 +533,7 @@ fn slow_peers_do_not_keep_others_from_being_repaired() {
         };
         mesh.rogue_up(0, key, Box::new(move |request| Some(encode_message(&answers(request)))));
     }
-    // Until each of them was asked.
+    // Run until each rogue has received a request.
     mesh.run(seconds(120));
     for round in 0..3 {
         let name = format!("waits/{round}");
@@ -558,7 +559,7 @@ fn who_asks_about_old_changes_of_many_documents_pays_for_their_history() {
         let now = mesh.set(0, space, &document, "/last", "1").heads;
         asked.push((DocumentName::new(document).unwrap(), old, now));
     }
-    // Nothing is at hand any more.
+    // The restart empties the caches.
     mesh.restart(0);
     mesh.rogue_up(0, rogue.key(), Box::new(|_| None));
     let ask = |mesh: &mut Mesh, document: &DocumentName, heads: &[ChangeHash]| {

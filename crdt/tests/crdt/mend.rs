@@ -1,4 +1,4 @@
-//! A running node's store put right: whatever row is harmed, while everybody writes, and without a fork.
+//! Online store repair: any damaged row is repaired during concurrent writes, without causing a fork.
 
 use std::cell::RefCell;
 
@@ -11,13 +11,13 @@ use starling_testkit::harm::{busy, check, plant, rows, seconds};
 use starling_testkit::mesh::Mesh;
 use starling_testkit::mesh::failing::How;
 
-/// What became of a repair: what was found, and what left the store.
+/// The result of a repair: its report and the rows that were set aside.
 struct Repair {
     report: Report,
     aside: Vec<Aside>,
 }
 
-/// Repairs node 1 while it runs; `meanwhile` happens before everything it is asked.
+/// Repairs node 1 while it runs. `meanwhile` is called before each repair request.
 fn repair(mesh: &mut Mesh, space: SpaceId, meanwhile: &dyn Fn(&mut Mesh, usize)) -> Repair {
     let store = mesh.nodes[1].replica.store_reader();
     let (asked, aside, mesh) = (RefCell::new(0), RefCell::new(Vec::new()), RefCell::new(mesh));
@@ -60,7 +60,7 @@ fn writes(space: SpaceId) -> impl Fn(&mut Mesh, usize) {
     }
 }
 
-/// The node is sound and shows what the others show, also after a restart, and nobody forked.
+/// Asserts that node 1 verifies and converges, also after a restart, and that no node has forked.
 fn assert_healed(mesh: &mut Mesh, space: SpaceId, what: &str) {
     mesh.run(seconds(120));
     mesh.put(1, space, "d/1", r#"{"written": "after"}"#);
@@ -98,21 +98,21 @@ fn every_harmed_row_of_a_running_node_is_put_right_while_everybody_writes() {
         for harm in [Some(vec![0xff; 9]), None] {
             let (mut mesh, space) = busy(20);
             let mut found = rows(mesh.nodes[1].store(), table);
-            // The other rows of this table are hints that a node can do without.
+            // The other rows of this table are optional hints.
             found.retain(|(key, _)| table != Table::Meta || key == starling_crdt::store::tables::META_KEY);
-            // The writes during the repair would put these rows right before it looks at them.
+            // The concurrent writes would rewrite these rows before the repair examines them.
             let is_rewritten = |key: &[u8]| key.ends_with(b"d/1") || key.ends_with(b"d/2");
             found.retain(|(key, _)| table != Table::Changed || !is_rewritten(key));
             let what = format!("{table:?} {harm:?}");
             let at = found.len().checked_sub(1).unwrap_or_else(|| panic!("{what}: no row")) / 2;
-            // Bytes in the order of changes mean nothing; these keys are enough to be found by.
+            // The change feed's values are unused; only its keys matter.
             let harmless = harm.is_some() && table == Table::Changed;
             let forgotten = harm.is_none() && matches!(table, Table::Peers | Table::Sightings);
             plant(&mut mesh, 1, table, found[at].0.clone(), harm);
             let is_sound = check(&mesh, 1).is_sound();
             assert_eq!(is_sound, harmless || forgotten, "{what}");
             let Repair { report, .. } = repair(&mut mesh, space, &writes(space));
-            // The counters are written anew by whatever is written next.
+            // The next commit rewrites the counters.
             let is_gone = harmless || forgotten || table == Table::Meta;
             assert!(is_gone || report.wrong > 0, "{what}: {report:?}");
             assert!(report.findings.iter().all(|finding| finding.mendable), "{what}: {:?}", report.findings);
@@ -125,7 +125,7 @@ fn every_harmed_row_of_a_running_node_is_put_right_while_everybody_writes() {
 fn what_only_memory_still_knows_is_written_anew_and_nothing_is_lost() {
     for table in [Table::Spaces, Table::Statements, Table::Incarnations] {
         let (mut mesh, space) = busy(21);
-        // Its own actor of this run of its process is nowhere else but in its memory.
+        // The incarnation for this write will exist only in the node's memory.
         mesh.partition(&[1], &[0, 2]);
         mesh.put(1, space, "alone", r#"{"a": 1}"#);
         let before = mesh.contents(1, space);
@@ -156,10 +156,10 @@ fn a_lost_delta_comes_back_from_another_node_at_once() {
     assert_eq!(aside, [Aside { table: Table::Deltas, key, value: harmed }]);
     assert!(report.lost > 0 && report.losses[0].author.is_some(), "{report:?}");
     assert_eq!(report.aside, 1);
-    // Readers that had built it do not go on showing what is gone.
+    // Readers that had built the document no longer show the lost changes.
     assert_ne!(mesh.contents(1, space), before);
     assert!(check(&mesh, 1).is_sound());
-    // Far less than the pause between two dialogues.
+    // Much shorter than the anti-entropy period.
     mesh.run(seconds(2));
     assert_eq!(mesh.contents(1, space), before);
     assert_healed(&mut mesh, space, "a lost delta");
@@ -182,7 +182,7 @@ fn whoever_lost_its_own_changes_goes_on_as_another_actor() {
     plant(&mut mesh, 1, Table::Deltas, key, Some(vec![1, 2, 3]));
     let Repair { report, .. } = repair(&mut mesh, space, &nothing);
     assert_eq!((report.losses[0].first, report.losses[0].last), (seq, 4));
-    // The number of the lost change is free in this store, but not in the world.
+    // The lost change's sequence number is unused in this store, but other nodes still hold it.
     mesh.set(1, space, "own", "/more", "true");
     mesh.heal();
     mesh.run(seconds(60));
@@ -220,7 +220,7 @@ fn a_frontier_that_says_too_little_or_too_much_is_set_to_what_is_there() {
         let mut tip: FrontierRecord = record(&value, "frontier record").unwrap();
         tip.seq = tip.seq.checked_add_signed(by).unwrap();
         plant(&mut mesh, 1, Table::Frontiers, key.clone(), Some(starling_crdt::codec::encode(&tip)));
-        // What its memory knows better makes no difference to what is written.
+        // Restart in one case: the repair must not depend on the correct frontier still being in memory.
         if by > 0 {
             mesh.restart(1);
             mesh.connect_all();
@@ -265,7 +265,7 @@ fn rows_that_are_kept_nowhere_stay_and_a_disk_that_takes_nothing_loses_nothing()
     assert!(matches!(ask(&mut mesh, kept.clone()), Err(Refusal::Store(StoreError::Full))));
     assert_eq!(held(&mesh), Some(vec![7]));
     mesh.nodes[1].store_now(How::Works);
-    // Bytes that came there since are others than those that are kept.
+    // The row has changed since it was set aside, so it must be set aside again.
     plant(&mut mesh, 1, Table::Deltas, key.clone(), Some(vec![8]));
     assert!(matches!(ask(&mut mesh, kept.clone()), Ok(Reply::Mended(mended)) if mended.keep.len() == 1));
     plant(&mut mesh, 1, Table::Deltas, key.clone(), Some(value));

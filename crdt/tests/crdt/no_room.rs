@@ -1,5 +1,5 @@
-//! A node that has no room, for its quota of a space is used up or its disk is full: it takes nothing more in, does not
-//! harm others by asking for it again and again, and catches up once there is room.
+//! A node with a full quota or disk accepts no more changes, does not flood its peers with requests for them, and
+//! catches up once it has free space.
 
 use std::time::Duration;
 
@@ -13,11 +13,11 @@ use starling_testkit::mesh::failing::How;
 use starling_testkit::mesh::rogue::{Made, Rogue, put};
 use starling_testkit::mesh::{Exchanged, Mesh};
 
-/// What the small node keeps of a space.
+/// The space quota of the small node.
 const QUOTA: u64 = 8_000;
-/// Questions to two peers in ten minutes without news: a dialogue of a few with each every half a minute.
+/// Limit on requests to two peers in ten idle minutes: one sync session of a few requests with each every 30 s.
 const QUESTIONS_MAX: usize = 160;
-/// Two such documents use it up.
+/// Two documents of this size fill the quota.
 const LONG: usize = 5_000;
 
 fn long(number: usize) -> String {
@@ -33,7 +33,7 @@ fn documents(mesh: &Mesh, index: usize, space: SpaceId) -> usize {
     mesh.contents(index, space).len()
 }
 
-/// Questions a node asked.
+/// Counts the requests that a node has sent.
 fn asked(mesh: &Mesh, index: usize) -> usize {
     mesh.nodes[index].effects.iter().filter(|effect| effect.starts_with("Ask")).count()
 }
@@ -70,7 +70,7 @@ fn a_full_space_takes_nothing_more_and_catches_up_when_it_may_keep_more() {
     assert_eq!(bytes(&mut mesh, 2, space), bytes(&mut mesh, 0, space), "each counts the same bytes");
 }
 
-/// Rows of proofs of forks, and their bytes.
+/// Returns the number and total size of a node's fork proofs.
 fn proofs(mesh: &Mesh, index: usize) -> (usize, u64) {
     let rows = mesh.nodes[index].store().rows(Table::Forks, KeyRange::ALL, 1_000).unwrap();
     (rows.len(), rows.iter().map(|(_, row)| row.len() as u64).sum())
@@ -97,7 +97,7 @@ fn a_full_node_keeps_and_tells_the_proof_of_a_fork_that_gossip_brings() {
     assert!(says(&format!("Offence {{ peer: {:?}, offence: Equivocation", rogue.key())), "{effects:?}");
     assert!(!says(&format!("Offence {{ peer: {relay:?}")), "{effects:?}");
     assert_eq!((proofs(&mesh, 1).0, bytes(&mut mesh, 1, space)), (1, kept));
-    // What contradicts nothing is left, and the same again is no news.
+    // A repeated fork is not reported again, and a change that is no fork is refused for the quota.
     let new = rogue.payload("new", &[&first(&rogue, "one")]);
     let effects = [mesh.gossip(1, relay, rogue.topic(), &other), mesh.gossip(1, relay, rogue.topic(), &new)];
     assert!(!effects.concat().iter().any(|effect| effect.contains("Fork")), "{effects:?}");
@@ -143,7 +143,7 @@ fn proofs_of_forks_do_not_fill_the_disk_of_a_full_node() {
     let (count, stored) = proofs(&mesh, 1);
     assert_eq!(count as u64, PROOF_BYTES_WITHOUT_ROOM_MAX / (stored / count as u64));
     assert!(mesh.nodes[1].effects.iter().any(|effect| effect.contains("proofs_full")));
-    // What is kept counts after a restart, too.
+    // Stored proofs still count after a restart.
     mesh.restart_with_quota(1, Some(1));
     fork(&mut mesh, "b");
     assert_eq!(proofs(&mesh, 1), (count, stored));
@@ -161,7 +161,7 @@ fn a_node_whose_store_takes_nothing_asks_rarely_and_catches_up() {
     mesh.nodes[2].store_now(How::Loses);
     mesh.nodes[2].effects.clear();
     for number in 0..300 {
-        // Each rests on one before that node 2 could not keep.
+        // Each change depends on an earlier one that node 2 could not store.
         mesh.set(number % 2, space, "d", "/n", &number.to_string());
         mesh.run(Duration::from_secs(1));
     }
@@ -182,7 +182,7 @@ fn while_the_store_takes_nothing_gossip_does_not_have_it_read_again_each_time() 
         mesh.put(0, space, &format!("d/{number}"), "{}");
         mesh.run(Duration::from_millis(100));
     }
-    // Which topics to follow is told whenever the store was read again.
+    // Every store reload emits `Subscribe`.
     let read = mesh.nodes[1].effects.iter().filter(|effect| effect.starts_with("Subscribe")).count();
     assert!((1..20).contains(&read), "{read} times");
     mesh.nodes[1].store_now(How::Works);
@@ -190,8 +190,8 @@ fn while_the_store_takes_nothing_gossip_does_not_have_it_read_again_each_time() 
     mesh.assert_converged(space);
 }
 
-/// What two nodes say to each other in an hour in which the first writes every so often, and the second, whose
-/// space is full, can take none of it; and how long after the second may keep more it holds everything.
+/// Runs two nodes for an hour. The first writes every `pause`, and the second has a full quota. Returns their sync
+/// traffic, and the time to converge after the quota is lifted.
 fn an_hour_without_room(pause: Option<Duration>) -> (Exchanged, Duration) {
     let hour = Duration::from_secs(3_600);
     let mut mesh = Mesh::new(2, 7);
@@ -242,8 +242,8 @@ fn two_nodes_leave_alone_what_one_of_them_has_no_room_for() {
     }
 }
 
-/// Three nodes between which nothing happened for so long that the next dialogues are minutes away; then the third
-/// loses what gossip brings, since its store takes nothing, and hears no gossip any more.
+/// Three nodes that have been idle for so long that their next sync sessions are minutes away. The third then loses a
+/// gossiped change to a failed commit, and all further gossip is dropped.
 fn after_a_lost_step() -> (Mesh, SpaceId) {
     let mut mesh = Mesh::new(3, 11);
     let space = mesh.shared_space();
@@ -300,7 +300,7 @@ fn a_node_that_vouches_for_nothing_is_not_asked_for_it_at_each_beacon() {
     assert!(asked(&mesh, 0) < 20, "it was asked {} times", asked(&mesh, 0));
 }
 
-/// Store faults of a node until now.
+/// Counts a node's store faults so far.
 fn faults(mesh: &Mesh, index: usize) -> usize {
     mesh.nodes[index].effects.iter().filter(|effect| effect.contains("StoreFault")).count()
 }
@@ -373,7 +373,7 @@ fn the_proof_of_a_fork_for_which_there_is_no_room_is_not_fetched_with_every_repa
         (0..FORKS).for_each(|number| gossip(&mut mesh, 1, number, change));
     }
     assert!(proofs(&mesh, 1).0 < FORKS, "there was room for all");
-    // Another node holds the other side of the last one, which is not proven there.
+    // Node 0 holds the other branch of the last fork, for which node 1 has no proof.
     for number in 0..FORKS {
         gossip(&mut mesh, 0, number, if number + 1 == FORKS { &other } else { &one });
     }
@@ -387,7 +387,7 @@ fn the_proof_of_a_fork_for_which_there_is_no_room_is_not_fetched_with_every_repa
     assert!((1..=4).contains(&refused), "{refused}");
     mesh.run(Duration::from_secs(300));
     assert_eq!(told(&mesh, "proofs_full"), refused, "it was fetched so often");
-    // Nor is it when more of that run comes.
+    // The proof is not fetched again when that branch grows, either.
     let more = rogue.change(2, 2, &[other.hash], vec![put("y", 1)]);
     gossip(&mut mesh, 0, FORKS - 1, &more);
     mesh.run(Duration::from_secs(60));
@@ -407,7 +407,7 @@ fn a_node_that_refuses_every_write_for_want_of_room_answers_others() {
         let write = Write { space, document, edit: edit(), condition, request_id: None };
         let (ticket, request) = (RequestTicket(1_000_000 + round), LocalRequest::Write(Box::new(write)));
         mesh.send_now(1, Input::Local { ticket, request });
-        // One of these is answered at once, and the other ones in later steps.
+        // One of these is answered immediately, and the rest in later steps.
         for id in [10, 20] {
             let fetch = Request::Fetch { space, wants: vec![], bytes_max: None };
             let request = Ok(mesh.nodes[1].replica.screener().screen(fetch));

@@ -1,5 +1,5 @@
-//! A store from before a rule: what is in history stays readable, and what the rule forbids is kept out. And one from
-//! before a rule was mended: what it kept out is judged anew.
+//! Stores written under older validation rules. History that predates a rule stays readable, and changes that break the
+//! rule are quarantined. Changes quarantined under a rule that has since been fixed are validated again.
 
 use starling_testkit::mesh;
 use std::time::Duration;
@@ -17,8 +17,8 @@ use starling_crdt::verify::verify;
 use starling_testkit::mesh::Mesh;
 use starling_testkit::mesh::rogue::{Rogue, altered, poison, put};
 
-/// Puts a change that claims `time` in the place of the rogue's first change in a document, in all rows of a
-/// stopped node, as it would have been stored before times were bounded.
+/// Replaces the rogue's first change in a document with one whose timestamp is `time`. Updates all rows of a stopped
+/// node, as a release without timestamp bounds would have stored them.
 fn claim(mesh: &mut Mesh, node: usize, space: SpaceId, rogue: &Rogue, name: &str, time: i64) {
     let change = altered(rogue.actor(), 1, 1, &[], vec![put("x", 1)], |change| change.time = time);
     let document = DocumentName::new(name).unwrap();
@@ -73,10 +73,10 @@ fn a_change_stored_before_times_were_bounded_takes_nothing_with_it() {
         assert_eq!(rows.len(), 1);
         let kept_out = mesh.nodes[0].reader.kept_out(space, None, None).unwrap().expect("it is shown");
         assert_eq!((kept_out.changes.len(), kept_out.changes[0].writer.time_seconds), (1, time));
-        // Who signed it contradicts itself: that is proven with a change of then as well.
+        // A change stored under the old rules can still prove a fork.
         mesh.gossip(0, rogue.key(), rogue.topic(), &rogue.payload("d", &[&honest_rogue(&rogue)]));
         assert_eq!(mesh.nodes[0].reader.forks(space, None, None).unwrap().0.len(), 1);
-        // Nothing is wrong: a repair would take away what the node goes on with.
+        // Verification must pass, or a repair would remove history that the node depends on.
         let report = verify(mesh.nodes[0].store(), None).unwrap();
         assert!(report.is_sound(), "{:?}", report.findings);
     }

@@ -1,4 +1,4 @@
-//! Known answers for deltas, frames, exchanges and records: the code's bytes are those of docs/protocol.md.
+//! Known-answer tests for deltas, frames, sync messages and records: the code's bytes must match `docs/protocol.md`.
 
 use std::collections::BTreeMap;
 
@@ -217,7 +217,7 @@ fn what_is_signed_is_what_the_document_says() {
     assert_eq!(name("config/web").as_str(), "config/web");
 }
 
-/// A second implementation refuses the same changes only if it knows every rule.
+/// A second implementation rejects the same changes only if every rule is documented.
 #[test]
 fn every_code_of_a_refused_change_stands_in_the_document() {
     let sources = [

@@ -1,4 +1,4 @@
-//! What a node caught up with it can hand on, whatever order it came in and however much it is.
+//! A node can serve everything that it has fetched, regardless of arrival order and size.
 
 use starling_testkit::mesh;
 use std::time::Duration;
@@ -14,7 +14,7 @@ fn seconds(count: u64) -> Duration {
     Duration::from_secs(count)
 }
 
-/// Four members, of whom none is connected with another.
+/// Four members with no connections between them.
 fn four_apart(seed: u64) -> (Mesh, SpaceId) {
     let mut mesh = Mesh::new(4, seed);
     let space = mesh.shared_space();
@@ -31,7 +31,7 @@ fn apart(mesh: &mut Mesh) {
     mesh.run(seconds(1));
 }
 
-/// Lets only these two be connected, for so long that they have all they can have of each other.
+/// Connects only these two nodes, for long enough to sync completely.
 fn meet(mesh: &mut Mesh, one: usize, other: usize) {
     apart(mesh);
     mesh.cut.remove(&(one.min(other), one.max(other)));
@@ -72,7 +72,7 @@ fn runs_that_fill_an_answer_and_wait_for_another_one_do_not_hide_it() {
     };
     let (late, runs) = (author(100), (0..RUNS).map(author).collect::<Vec<_>>());
     let awaited = late.change(1, 1, &[], vec![put("awaited", 1)]);
-    // Each run begins with what everybody can take, and goes on with what rests on another author's change.
+    // Each delta starts with an admissible change, followed by one that depends on another actor's change.
     let text = "x".repeat(40_000);
     let mut payloads: Vec<_> = runs
         .iter()

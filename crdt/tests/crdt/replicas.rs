@@ -1,4 +1,4 @@
-//! Replicas in a mesh in memory: what they promise together.
+//! Basic replication guarantees of an in-memory mesh of replicas.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What a node remembers about the network after a kill.
+//! Network state that survives a kill: peer addresses and heartbeat counters.
 
 use std::time::Duration;
 

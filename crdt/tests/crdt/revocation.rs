@@ -1,4 +1,4 @@
-//! Removing members from a mesh of replicas: their changes, their reading, and the ways back in.
+//! Revoking members in a mesh of replicas: their changes, their read access, and readmission.
 
 use std::time::Duration;
 
@@ -41,7 +41,7 @@ fn heal(mesh: &mut Mesh) {
     mesh.run(SETTLE);
 }
 
-/// The nodes that `index` takes for members.
+/// Returns the members according to node `index`.
 fn members(mesh: &Mesh, index: usize, space: SpaceId) -> Vec<usize> {
     let charter = mesh.charter(index, space);
     (0..mesh.nodes.len()).filter(|other| charter.is_member(mesh.nodes[*other].key)).collect()
@@ -56,7 +56,7 @@ fn readers(mesh: &mut Mesh, index: usize, space: SpaceId) -> Vec<usize> {
     (0..mesh.nodes.len()).filter(|other| matches!(opened(other), ScreenedFrame::Delta(_))).collect()
 }
 
-/// Node 2 writes before and after its revocation, of which neither it nor node 1 has heard.
+/// Node 2 writes before and after its revocation, which has reached neither it nor node 1.
 fn stolen() -> (Mesh, SpaceId) {
     let (mut mesh, space, _) = fleet(3, 3);
     mesh.put(2, space, "price", r#"{"eur":5}"#);

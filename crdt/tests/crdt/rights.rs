@@ -1,4 +1,4 @@
-//! What authority lets in, and what damage keeps out: prefixes, newer statements, unreadable rows.
+//! Authorisation and damage isolation: prefixes, statements of newer kinds and unreadable rows.
 
 use starling_testkit::mesh;
 use std::time::{Duration, Instant};
@@ -73,7 +73,7 @@ fn a_writer_of_a_prefix_writes_there_and_nowhere_else() {
         let refused = mesh.write(1, space, name, Edit::Put { value: value(), base: None });
         assert!(matches!(refused, Err(Refusal::NotAllowed { .. })), "{name}: {refused:?}");
     }
-    // Its key signs what its node refused.
+    // Sign the refused write directly with the node's key.
     let rogue = Rogue::of(&mesh.nodes[1], space, 60);
     let change = rogue.change(1, 1, &[], vec![put("x", 1)]);
     let effects = mesh.gossip(0, rogue.key(), rogue.topic(), &rogue.payload("other", &[&change]));
@@ -166,7 +166,7 @@ fn what_is_known_to_be_without_effect_is_passed_on_to_nobody() {
     let mut mesh = Mesh::new(2, 10);
     let space = mesh.shared_space();
     let rogue = Rogue::of(&mesh.nodes[1], space, 62);
-    // It holds the space's key from an old ticket, say.
+    // The stranger has the space's key, for example from an old ticket.
     let stranger = Identity::from_seed(&[99; 32]);
     let grant = Grant { member: stranger.key(), role: Role::Admin, prefix: None, name: None };
     let void = Statement::sign(&stranger, space, vec![], WallTime(1), StatementBody::Grant(grant)).to_bytes();
@@ -216,7 +216,7 @@ fn one_unreadable_document_blocks_no_other_from_coming_in() {
     mesh.put(1, space, "whole", r#"{"a": 3}"#);
     mesh.run(seconds(5));
     assert_eq!(mesh.document(2, space, "whole").unwrap().0, r#"{"a":3}"#);
-    // By gossip as well: a verdict for each message, and the others taken.
+    // The same holds for gossip: each message gets its own verdict.
     mesh.put(0, space, "broken", r#"{"a": 4}"#);
     mesh.put(0, space, "whole", r#"{"a": 5}"#);
     mesh.run(seconds(5));
@@ -229,7 +229,7 @@ fn one_unreadable_document_blocks_no_other_from_being_served() {
     mesh.partition(&[0], &[1, 2]);
     mesh.partition(&[1], &[2]);
     mesh.put(1, space, "new", r#"{"from": 1}"#);
-    // A node that holds nothing yet, and meets only the one with the damage.
+    // An empty node that connects only to the damaged one.
     mesh.nodes[2].forget();
     mesh.restart(2);
     mesh.cut = [(0, 2)].into();
@@ -244,7 +244,7 @@ fn one_unreadable_document_blocks_no_other_from_being_served() {
     assert_eq!(mesh.document(2, space, "new").unwrap().0, r#"{"from":1}"#);
     assert_eq!(mesh.document(2, space, "whole").unwrap().0, r#"{"a":1}"#);
     assert_eq!(mesh.document(2, space, "broken"), None);
-    // The others bring what this one cannot.
+    // The other nodes supply the damaged document.
     mesh.heal();
     mesh.connect_all();
     mesh.run(seconds(120));
@@ -272,7 +272,7 @@ fn a_damaged_record_of_a_document_is_told_of_and_written_anew_by_the_next_change
         let read = mesh.nodes[1].reader.document(space, &name).unwrap_err().to_string();
         assert!(!read.is_empty());
         assert_eq!(mesh.document(1, space, "whole").unwrap().0, r#"{"a":1}"#);
-        // In one step with the damaged document, another one is written and its writer answered.
+        // A write to another document in the same step also succeeds.
         if local {
             let writes = ["whole", "broken"].map(|name| {
                 let edit = Edit::Put { value: Json::parse(r#"{"a": 2}"#).unwrap(), base: None };

@@ -1,4 +1,4 @@
-//! What a node counts of a space is what it stores, however it was signed and whatever it waits for.
+//! A space's reported size equals its stored bytes, even with overlapping deltas and orphaned changes.
 
 use starling_crdt::codec::encode;
 use starling_crdt::id::{ChangeHash, SpaceId};
@@ -10,7 +10,7 @@ use starling_crdt::verify::verify;
 use starling_testkit::mesh::Mesh;
 use starling_testkit::mesh::rogue::{Made, Rogue, altered, put};
 
-/// Two nodes and a member who signs what it likes. Node 0 is looked at.
+/// Two nodes and a rogue member. The tests examine node 0.
 fn start(seed: u64, quota: Option<u64>) -> (Mesh, SpaceId, Rogue) {
     let mut mesh = Mesh::new(2, seed);
     let space = mesh.shared_space();
@@ -27,7 +27,7 @@ fn rows(mesh: &Mesh, table: Table) -> Vec<Row> {
     mesh.nodes[0].store().rows(table, KeyRange::ALL, usize::MAX).unwrap()
 }
 
-/// Bytes of changes that the node says it holds, and those in its store.
+/// Returns the size of the changes as reported by the node, and as found in its store.
 fn counted_and_stored(mesh: &mut Mesh, space: SpaceId) -> (u64, u64) {
     let Ok(Reply::Status(status)) = mesh.request(0, LocalRequest::Status) else { panic!("no status") };
     let counted = status.spaces.iter().find(|report| report.id == space).expect("it holds the space").bytes;
@@ -75,7 +75,7 @@ fn what_waits_is_counted_once_whatever_becomes_of_it() {
     assert_eq!(counted_and_stored(&mut mesh, space), (half, half));
     assert_sound(&mesh);
 
-    // A release that did not count it left nothing wrong, and a repair counts it.
+    // A record from a release that did not count orphaned bytes is valid, and a repair adds the count.
     let documents = rows(&mesh, Table::Documents);
     let known: DocumentRecord = record(&documents[0].1, "document record").unwrap();
     assert_eq!(known.time.0, 1_700_000_000_000, "that of the last change in history");
@@ -113,7 +113,7 @@ fn what_waited_and_comes_again_without_its_beginning_is_stored_once() {
     let two = rogue.change(2, 2, &[one.hash, awaited.hash], vec![put("y", 1)]);
     let three = rogue.change(3, 3, &[two.hash], vec![put("w", 1)]);
     gossip(&mut mesh, &rogue, "d", &[&one, &two]);
-    // So much comes after it that memory forgets that it waits.
+    // Flood the orphan buffer, so that the waiting change is evicted from memory.
     let text = "y".repeat(ORPHAN_BYTES_PER_PEER_MAX / 4);
     let behind = rogue.change(2, 2, &[ChangeHash([7; 32])], vec![put("y", text.as_str())]);
     (0..5).for_each(|number| gossip(&mut mesh, &rogue, &format!("e/{number}"), &[&behind]));

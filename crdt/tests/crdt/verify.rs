@@ -1,5 +1,5 @@
-//! Verification and mending: a sound store is found sound, every planted damage is found, and a mended
-//! store converges with the others again.
+//! Store verification and offline repair: an intact store passes, all injected damage is found, and a repaired store
+//! converges with its peers again.
 
 use starling_crdt::charter::Role;
 use starling_crdt::id::{DocumentName, SpaceId};
@@ -9,7 +9,7 @@ use starling_crdt::verify::{Aside, Report, verify};
 use starling_testkit::harm::{busy, check, plant, rows, seconds};
 use starling_testkit::mesh::Mesh;
 
-/// Mends a stopped node's store; gives the report and what was moved aside.
+/// Repairs a stopped node's store. Returns the report and the rows that were set aside.
 fn mend(mesh: &mut Mesh, index: usize) -> (Report, Vec<Aside>) {
     let (mut aside, mut batches) = (Vec::new(), Vec::new());
     let snapshot = mesh.nodes[index].store().snapshot().unwrap();
@@ -25,7 +25,7 @@ fn mend(mesh: &mut Mesh, index: usize) -> (Report, Vec<Aside>) {
     (report.unwrap(), aside)
 }
 
-/// Mends node 1 until nothing is wrong, starts it, and lets it catch up.
+/// Repairs node 1 until it verifies, restarts it, and lets it catch up.
 fn heals(mut mesh: Mesh, space: SpaceId, what: &str) {
     for _ in 0..3 {
         if check(&mesh, 1).is_sound() {
@@ -82,7 +82,7 @@ fn every_row_that_is_gone_is_found_and_the_store_heals() {
     for table in of_space.into_iter().chain([Table::Meta]) {
         let (mut mesh, space) = busy(3);
         let mut found = rows(mesh.nodes[1].store(), table);
-        // The other rows of this table are hints that a node can do without.
+        // The other rows of this table are optional hints.
         found.retain(|(key, _)| table != Table::Meta || key == starling_crdt::store::tables::META_KEY);
         let key = found[found.len() / 2].0.clone();
         plant(&mut mesh, 1, table, key, None);
@@ -154,7 +154,7 @@ fn what_does_not_agree_with_history_is_rebuilt_from_it() {
             plant(&mut mesh, 1, table, key, None);
         }
     }
-    // A row of a document that never was, and one of the order that leads nowhere.
+    // Add a record and a change feed entry for a document that never existed.
     let index = space_record(mesh.nodes[1].store(), space).unwrap().unwrap().index;
     let (_, some) = before[1][0].clone();
     plant(&mut mesh, 1, Table::Documents, index.document("never"), Some(some));

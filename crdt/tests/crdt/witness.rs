@@ -1,4 +1,4 @@
-//! Who signed a change: told from signatures alone, whatever the store claims.
+//! A change's author is determined from signatures alone, without trusting the store.
 
 use starling_crdt::codec;
 use starling_crdt::document::PastChange;
@@ -8,7 +8,8 @@ use starling_crdt::store::{KeyRange, Row, StoreError, StoreRead, Table};
 use starling_crdt::view::Witness;
 use starling_testkit::mesh::Mesh;
 
-/// A store in which one table lies: every signature of a delta is bent, or the end of every other row.
+/// A store that corrupts one table: it flips a bit in each delta's signature or, for other tables, in each row's last
+/// byte.
 struct Bent<'a> {
     store: &'a dyn StoreRead,
     table: Table,
@@ -81,7 +82,7 @@ fn each_change_has_the_author_who_signed_it_and_runs_take_one_check() {
     assert_eq!(author(&timeline[0]), node.key);
     assert!(timeline[1..].iter().all(|change| author(change) == mesh.nodes[0].key));
     assert_eq!(witness.checked(), 2, "each earlier change is named by the next of its actor");
-    // With a gap nothing names the earlier change, and its own delta is checked.
+    // With a gap, no later change references the earlier one, so its own delta is checked.
     let mut witness = node.reader.witness(space).expect("the space is held");
     let authors = witness.authors(&name, [timeline[1], timeline[3]]).expect("both are signed");
     assert_eq!(witness.checked(), 2);

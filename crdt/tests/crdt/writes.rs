@@ -1,4 +1,4 @@
-//! What a node promises whoever writes on it: conditions, request ids, durability, membership.
+//! Guarantees for local writes: preconditions, request IDs, durability and membership.
 
 use std::time::Duration;
 
@@ -61,7 +61,7 @@ fn of_two_writes_with_one_condition_in_one_step_the_second_fails() {
         "{second:?}"
     );
     assert_eq!(mesh.document(0, space, "doc").unwrap().0, r#"{"a":2}"#);
-    // The same of creation, and by heads.
+    // The same holds for conditions on existence and on heads.
     let absent = |json: &str| {
         let condition = Condition { absent: true, ..Condition::default() };
         local(Write { condition, ..write(space, "new", json) })
@@ -219,7 +219,7 @@ fn after_a_failed_commit_nothing_was_said_and_nothing_forks() {
         );
         let said = |effect: &Effect| matches!(effect, Effect::Publish { .. } | Effect::Changed(_));
         assert!(!effects.iter().any(said), "{effects:?}");
-        // Memory is what the store is: a condition on the heads in the store holds.
+        // The replica has reloaded the store, so a condition on the stored heads holds.
         let reader = starling_crdt::view::Reader::new(alone.replica.store_reader(), 1 << 20);
         let heads = reader.document(space, &"doc".parse().unwrap()).unwrap().heads;
         let condition = Condition { heads: Some(heads), ..Condition::default() };
@@ -245,7 +245,7 @@ fn a_failed_commit_that_shows_late_is_not_written_over() {
     alone.store.now(How::Hides);
     assert!(alone.reply(named()).is_err());
     alone.store.now(How::Works);
-    // The first try finds it.
+    // The first attempt discovers the late commit.
     assert!((0..2).any(|_| alone.reply(named()).is_ok()));
     assert_eq!(alone.rows(Table::Incarnations), 1, "it was written twice");
 }
@@ -258,7 +258,7 @@ fn while_the_store_takes_nothing_only_the_first_write_has_it_read_again() {
     let attempts = [(), ()].map(|()| alone.step(vec![local(write(space, "doc", "{}"))]).unwrap());
     let refusal = |effect: &Effect| matches!(effect, Effect::Reply { reply: Err(Refusal::Store(_)), .. });
     assert!(attempts.iter().all(|effects| effects.iter().any(refusal)), "{attempts:?}");
-    // Which topics to follow is told whenever the store was read again.
+    // Every store reload emits `Subscribe`.
     let was_read =
         attempts.map(|effects| effects.iter().any(|effect| matches!(effect, Effect::Subscribe(_))));
     assert_eq!(was_read, [true, false]);
@@ -298,7 +298,7 @@ fn a_space_that_a_failed_commit_made_after_all_is_followed() {
 fn while_the_store_cannot_be_read_nothing_is_done_and_afterwards_all_is_as_before() {
     let mut alone = Alone::new();
     let space = alone.create();
-    // A document that a single write made is kept built, so the next write fails only at its end.
+    // A document created by a single write stays cached, so the next write fails only at the commit.
     written(alone.reply(local(write(space, "doc", r#"{"a": 0}"#))));
     alone.store.now(How::Unreadable);
     let failed = alone.step(vec![local(write(space, "doc", r#"{"a": 2}"#))]).unwrap();
@@ -390,7 +390,7 @@ fn blocks_and_addresses_outlive_a_restart() {
     assert!(matches!(reply, Err(Refusal::ThisNode)), "{reply:?}");
 }
 
-/// Whether a node dials this address soon after it started.
+/// Returns true if the node dials this address soon after starting.
 fn dials(mesh: &mut Mesh, index: usize, address: &str) -> bool {
     mesh.run(seconds(1));
     let mut effects = mesh.nodes[index].effects.iter();
@@ -429,7 +429,7 @@ fn a_removed_address_is_dialled_no_more_after_a_restart_either() {
     for name in ["old.example:1", "new.example:1"] {
         mesh.request(0, LocalRequest::AddPeer { address: address(name) }).unwrap();
     }
-    // As a host stands for an address of each transport, of which one may have been added.
+    // A host expands to one address per transport, and only one of them may have been added.
     let mut remove = || {
         let addresses = vec![address("old.example:1"), address("old.example:2")];
         mesh.request(0, LocalRequest::RemovePeer { addresses })
@@ -477,7 +477,7 @@ fn a_join_that_cannot_be_is_refused_with_its_reason() {
     let brief = limited(&mut mesh, space, None, Some(seconds(1)));
     mesh.run(seconds(10));
     assert_eq!(join(&mut mesh, 2, &brief).as_deref(), Some("the invite has expired"));
-    // A good one makes up for it, also after a restart in between.
+    // A valid ticket then succeeds, even with a restart in between.
     let good = limited(&mut mesh, space, None, None);
     mesh.request(2, LocalRequest::Join { ticket: Box::new(good) }).unwrap();
     mesh.restart(2);
@@ -503,7 +503,7 @@ fn a_member_that_does_not_know_the_invite_yet_is_asked_again() {
     mesh.request(2, LocalRequest::Join { ticket: Box::new(second) }).unwrap();
     mesh.run(seconds(60));
     assert!(mesh.write(2, space, "doc", Edit::Remove).is_err(), "no member yet");
-    // The member hears of the invite; node 2 never meets the founder.
+    // Node 1 receives the invite. Node 2 never connects to the founder.
     mesh.cut.remove(&(0, 1));
     mesh.connect(0, 1);
     mesh.run(seconds(120));
@@ -537,7 +537,7 @@ fn two_spaces_on_one_node_do_not_touch() {
     mesh.restart(1);
     assert_eq!(mesh.document(1, own, "doc").unwrap().0, r#"{"whose":"mine"}"#);
     assert_eq!(mesh.document(1, shared, "doc").unwrap().0, r#"{"whose":"ours"}"#);
-    // Whoever is invited gets that one, too.
+    // A node invited to the second space replicates it too.
     let ticket = mesh.invite(1, own, Role::Reader);
     mesh.connect_all();
     mesh.run(seconds(2));
@@ -565,13 +565,13 @@ fn a_wait_names_who_lacks_it_and_who_was_not_waited_for() {
     let reply = mesh.request_later(0, wait(space, Nodes::Count(3), seconds(5)), seconds(6));
     let Ok(Reply::Waited(waited)) = reply else { panic!("{reply:?}") };
     assert!(!waited.satisfied && waited.holders.len() == 2, "{waited:?}");
-    // Once the fourth is known to be away, all are those that remain.
+    // Once the fourth node is away, `Nodes::All` no longer waits for it.
     mesh.run(seconds(600));
     let reply = mesh.request_later(0, wait(space, Nodes::All, seconds(5)), seconds(6));
     let Ok(Reply::Waited(waited)) = reply else { panic!("{reply:?}") };
     assert!(waited.satisfied, "{waited:?}");
     assert_eq!(waited.not_waited_for, vec![mesh.nodes[3].key]);
-    // Cut off from everybody there is nobody left to wait for, and nobody who confirmed it.
+    // An isolated node has no member to wait for, but no confirmation either.
     mesh.partition(&[0], &[1, 2, 3]);
     mesh.put(0, space, "doc", "{\"alone\":true}");
     mesh.run(seconds(600));
@@ -623,7 +623,7 @@ fn an_increment_never_passes_another_write_to_its_document() {
     ];
     assert!(mesh.batch(0, requests).into_iter().all(|reply| written(reply).changed));
     assert_eq!(mesh.document(0, space, "doc").unwrap().0, r#"{"m":{"$counter":5},"n":{"$counter":67}}"#);
-    // One for the other document; of this one: 3, the reset, 30, the other counter, 40, -3.
+    // One change for the other document, and six for this one: 3, the reset, 30, the other counter, 40, -3.
     assert_eq!(mesh.nodes[0].replica.held(), (2, 7));
 }
 
@@ -695,7 +695,7 @@ fn a_step_that_loads_more_than_memory_is_to_hold_puts_documents_away_in_between(
     let deltas = |mesh: &Mesh| mesh.nodes[0].store().rows(Table::Deltas, KeyRange::ALL, 1_000).unwrap().len();
     mesh.batch(0, writes(0)).into_iter().for_each(|reply| assert!(written(reply).changed));
     assert_eq!(deltas(&mesh), DOCUMENTS, "all of a document's changes are signed together");
-    // Less than a few documents take.
+    // A cache limit smaller than a few documents.
     mesh.nodes[0].replica.bound_documents(2_000);
     mesh.batch(0, writes(1_000)).into_iter().for_each(|reply| assert!(written(reply).changed));
     assert_eq!(deltas(&mesh), DOCUMENTS + 3 * DOCUMENTS);

@@ -1,6 +1,6 @@
-//! A node as a process against peers that send what no honest node sends. Of each it says one line with a
-//! stable name and moves a figure; it never panics, what its own users write before and after reads as
-//! written, and what is good beside the bad is taken.
+//! A node process under attack from malicious peers. For each bad message the node logs one line with a stable event
+//! name and increments one metric. It never panics, local writes keep working, and valid changes sent alongside the bad
+//! ones are accepted.
 
 mod cases;
 mod files;
@@ -21,7 +21,7 @@ use starling_node::network::{Command, Event};
 use starling_testkit::mesh::rogue::{poison, put};
 use victim::{Told, Victim};
 
-/// What a victim suffers from one peer, judged from before to after.
+/// One attack on a victim, checked by comparing its log and metrics before and after.
 struct Ordeal<'v> {
     victim: &'v Victim,
     name: String,
@@ -89,7 +89,7 @@ async fn answers(victim: &Victim, number: u8, case: &DeltaCase) {
     let ordeal = Ordeal::begin(victim, format!("{} in an answer", case.name), &case.told).await;
     let change = member.rogue.change(1, 1, &[], vec![put("good", 1)]);
     let mut sent = (case.deltas)(&member.rogue, &bad);
-    // Behind the bad one, so that it must not end the batch.
+    // The good delta comes last, to show that the bad one does not end the batch.
     sent.push(member.rogue.delta(&good, &[&change]));
     let answer = Response::Deltas {
         incarnations: vec![member.rogue.incarnation.certificate().clone()],
@@ -197,7 +197,7 @@ async fn a_stranger_that_asks_garbage_is_disconnected_and_the_node_goes_on() {
     assert_eq!(line["offence"], "garbage", "{line}");
     assert_eq!(line["peer"], peer.handle.local().to_string(), "{line}");
     peer.wait(|event| matches!(event, Event::PeerDown { .. }).then_some(())).await;
-    // What it did is told although it is gone.
+    // The peer's violations are still reported after it has disconnected.
     let key = peer.handle.local().to_string();
     let charged = async {
         loop {

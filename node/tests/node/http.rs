@@ -1,4 +1,4 @@
-//! The API of a real node, asked by the real client.
+//! Tests of a real node's HTTP API, using the real client.
 
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
@@ -29,10 +29,10 @@ mod surface;
 mod tokens;
 mod writes;
 
-/// Far above what any of these needs; passing it is a failure, not a pace.
+/// A generous timeout. Reaching it fails the test.
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// A node with a space named `shop`, on a directory of its own, alone.
+/// A standalone node with its own directory and a space named `shop`.
 struct Running {
     directory: tempfile::TempDir,
     client: Client,
@@ -92,7 +92,7 @@ async fn connect(node: &Running) -> UnixStream {
     UnixStream::connect(node.directory.path().join("api.sock")).await.expect("a connection")
 }
 
-/// The whole answer to a request that says `Connection: close`.
+/// Returns the whole response to a request with `Connection: close`.
 async fn raw(node: &Running, request: &str) -> String {
     let mut stream = connect(node).await;
     stream.write_all(request.as_bytes()).await.expect("sent");
@@ -215,7 +215,7 @@ async fn what_cannot_be_stored_is_refused_and_changes_nothing() {
     }
     let huge = node.client.put("shop", "d", "x".repeat(2 * 1024 * 1024), &WriteOptions::default()).await;
     match huge {
-        // The node may hang up while the rest of the body is on its way.
+        // The node may close the connection while the body is still being sent.
         Err(ClientError::Lost { .. }) => {}
         refused => assert_eq!(code(refused), (Code::BodyTooLarge, 413, ExitCode::Usage)),
     }
@@ -386,7 +386,7 @@ async fn a_batch_answers_each_line_in_order_and_bad_lines_stop_nothing() {
     }
     let value = |name: &'static str| async { node.client.document("shop", name).await.expect("found").value };
     assert_eq!(value("counted").await, json!({"n": {"$counter": 100}}));
-    // The last line about each document counts: lines about one document keep their order.
+    // The last line for each document wins, because lines for one document are applied in order.
     let last = (0..500).filter(|n| n % 5 > 1 && n % 7 == 3).max();
     assert_eq!(value("d3").await, json!({"n": last}));
     node.stop().await;
@@ -434,7 +434,7 @@ async fn a_watch_from_a_position_first_tells_what_was_missed() {
         positions.push(watch.position().cloned());
     }
     assert!(seen.values().all(|count| *count == 1));
-    // Whoever comes back at any position it was given misses nothing and hears nothing twice.
+    // Resuming from a returned position neither misses nor repeats an event.
     let middle = positions[1_500].clone().expect("a position");
     let upto =
         positions.iter().position(|position| position.as_ref() == Some(&middle)).expect("it was given");
@@ -475,7 +475,7 @@ async fn an_open_watch_does_not_keep_the_node_from_stopping() {
     let began = tokio::time::Instant::now();
     let directory = node.stop().await;
     assert!(began.elapsed() < Duration::from_secs(5), "a clean stop takes less than five seconds");
-    // The watch comes back by itself once the node does.
+    // The watch reconnects automatically when the node is back.
     let node = start_in(directory).await;
     node.put("after", json!({})).await;
     assert_eq!(next(&mut watch).await.name, "after");
@@ -538,7 +538,7 @@ async fn peers_are_added_blocked_and_unblocked() {
         let bytes = peers.first().and_then(|peer| peer.received_bytes.zip(peer.sent_bytes));
         bytes.filter(|(received, sent)| *received > 0 && *sent > 0)
     });
-    // Far less than a megabyte in so short a time: a ping, who they are, and what each follows.
+    // The traffic so far is small: a ping, identification and subscriptions.
     let (received, sent) = bytes.await;
     assert!(received < 1 << 20 && sent < 1 << 20, "{received} {sent}");
     node.client.remove_peer(&address).await.expect("forgotten");
@@ -549,7 +549,7 @@ async fn peers_are_added_blocked_and_unblocked() {
     other.stop().await;
 }
 
-/// Asks again and again until the answer is as wanted.
+/// Polls until `ask` returns a value.
 async fn until<T, F: Future<Output = Option<T>>>(what: &str, mut ask: impl FnMut() -> F) -> T {
     let asking = async {
         loop {

@@ -1,12 +1,12 @@
-//! A key file damaged in thousands of ways: it gives the key it was made for, or says what is wrong.
+//! Random corruption of a key file: loading it gives the original key or reports the damage.
 //!
-//! `STARLING_TEST_MUTATIONS=10000` asks for more than every run does.
+//! `STARLING_TEST_MUTATIONS=10000` runs more mutations than the default.
 
 use std::fs;
 
 use starling_node::identity::{IDENTITY_FILE, IdentityError, load, load_or_make};
 
-/// Mutations in every run of the tests.
+/// Default number of mutations.
 const MUTATIONS: u64 = 2_000;
 
 struct Draws(u64);

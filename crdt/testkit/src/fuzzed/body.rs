@@ -1,4 +1,4 @@
-//! Bodies of requests: operations, lines of a batch, patches, whole documents.
+//! Fuzzes request bodies: operations, batch lines, patches and whole documents.
 
 use starling_crdt::document::body::{
     Operation, batch_line, json_patch, merge_patch, operation, whole_document,
@@ -7,7 +7,7 @@ use starling_crdt::document::{Edit, Json};
 
 use super::patch::edits_alike;
 
-/// A kind, then the body as a client sends it.
+/// The first byte selects the kind of body; the rest is the body as a client sends it.
 pub fn body(bytes: &[u8]) {
     let Some((kind, body)) = bytes.split_first() else { return };
     let edit = match kind % 5 {
@@ -36,7 +36,7 @@ pub fn body(bytes: &[u8]) {
     }
 }
 
-/// Whatever an operation asks for, a line of a batch with a name before it asks for as well.
+/// Asserts that the operation, with a document name added, parses to the same edit as a batch line.
 fn says_the_same_in_a_batch(body: &[u8], edit: &Edit) {
     let Ok(Json::Map(mut members)) = Json::parse(body) else { panic!("it was read as an object") };
     assert_eq!(members.insert("doc".into(), Json::String("d".into())), None, "nothing is passed over");

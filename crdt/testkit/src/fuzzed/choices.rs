@@ -1,6 +1,6 @@
-//! Bytes as decisions: what a fuzzer varies, spent one by one.
+//! Turns fuzzer input into a sequence of decisions.
 
-/// Decisions made by bytes. Once they are spent every further one is the first that there is.
+/// Decisions read from bytes. Once the bytes are exhausted, every decision takes the first option.
 pub struct Choices<'b>(&'b [u8]);
 
 impl<'b> Choices<'b> {
@@ -19,13 +19,13 @@ impl<'b> Choices<'b> {
         *first
     }
 
-    /// A number below `bound`; one byte decides unless `bound` is more than a byte can say.
+    /// Returns a number below `bound`. Consumes one byte, or two if `bound` exceeds 256.
     pub fn below(&mut self, bound: usize) -> usize {
         let high = if bound > 256 { usize::from(self.next()) << 8 } else { 0 };
         (high | usize::from(self.next())) % bound.max(1)
     }
 
-    /// Something rare, which never happens once the bytes are spent.
+    /// Returns true in one of `chances` cases. A rare event never occurs once the bytes are exhausted.
     pub fn one_in(&mut self, chances: usize) -> bool {
         self.below(chances) + 1 == chances
     }
@@ -34,7 +34,7 @@ impl<'b> Choices<'b> {
         from[self.below(from.len())].clone()
     }
 
-    /// Up to `length` bytes as they are.
+    /// Takes up to `length` raw bytes.
     pub fn take(&mut self, length: usize) -> &'b [u8] {
         let (taken, rest) = self.0.split_at(length.min(self.0.len()));
         self.0 = rest;

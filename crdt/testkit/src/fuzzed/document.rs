@@ -1,5 +1,5 @@
-//! Whether the validator suffices: changes forged from pieces of honest ones, as the bytes choose, in any
-//! causal order and batches, either all fail alike or build one document whose file loads.
+//! Fuzzes the change validator with changes forged from pieces of honest ones. Every causal order and batching must
+//! reject the same changes and build the same document, whose file must load.
 
 mod forger;
 mod history;
@@ -14,13 +14,13 @@ use super::choices::Choices;
 use crate::draws::Draws;
 pub use history::{Known, honest_history};
 
-/// Changes by honest actors in one history, about.
+/// Maximum number of honest edits in one history.
 const HONEST_EDITS_MAX: usize = 12;
 
-/// Times a document is built from one history, beside all at once in the order in which it was made.
+/// Number of shuffled builds per history, in addition to one build in the original order.
 const ORDERS: usize = 2;
 
-/// What became of the changes of one history.
+/// Counts of the changes in one history, by outcome.
 #[derive(Default)]
 pub struct Tally {
     pub accepted: usize,
@@ -28,12 +28,12 @@ pub struct Tally {
     pub forged: usize,
 }
 
-/// Forges a history as the bytes choose and builds documents from it.
+/// Forges a history from the input and builds documents from it.
 pub fn document(bytes: &[u8]) {
     judged(bytes);
 }
 
-/// The same, and what became of it.
+/// Runs the `document` target and returns its counts.
 pub fn judged(bytes: &[u8]) -> Tally {
     let mut choices = Choices::new(bytes);
     let edits = 1 + choices.below(HONEST_EDITS_MAX);
@@ -44,7 +44,7 @@ pub fn judged(bytes: &[u8]) -> Tally {
     Tally { accepted, refused, forged: history.len() - honest }
 }
 
-/// The changes in another order that keeps dependencies before dependents.
+/// Returns a random order of the changes in which dependencies come first.
 fn causal_shuffle(draws: &mut Draws, history: &[Known]) -> Vec<usize> {
     let mut waiting: Vec<usize> = (0..history.len()).collect();
     let mut placed = BTreeSet::new();
@@ -84,7 +84,7 @@ fn build(draws: &mut Draws, history: &[Known]) -> (Document, Verdicts) {
     (document, verdicts)
 }
 
-/// The document's file loads, to the same heads and the same value.
+/// Asserts that the document's file loads with the same heads and value.
 fn check_file(document: &Document, shown: &Json) {
     let loaded = Automerge::load(&document.to_automerge_file());
     let loaded = loaded.unwrap_or_else(|error| panic!("the file does not load: {error}"));
@@ -96,7 +96,7 @@ fn check_file(document: &Document, shown: &Json) {
     assert_eq!(again.read(None, None).as_ref(), Ok(shown));
 }
 
-/// Every build of one history agrees on everything. Gives how many changes each of them took and refused.
+/// Asserts that all builds of one history agree. Returns the numbers of accepted and rejected changes.
 fn one_document(draws: &mut Draws, history: &[Known]) -> (usize, usize) {
     let all: Vec<&[u8]> = history.iter().map(|known| known.bytes.as_slice()).collect();
     let mut whole = Document::new();

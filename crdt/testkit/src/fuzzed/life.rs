@@ -1,6 +1,7 @@
-//! The stateful target: bytes become what may happen to one replica, in steps. Afterwards its store agrees
-//! with its history, what it acknowledged is there, a restart shows the same, and so does another member
-//! after repair. Commits may fail on the way, and the process may end after any step.
+//! The stateful fuzz target: the input is a sequence of events for one replica, including failed commits and restarts.
+//!
+//! At the end the store must be consistent with its history and contain every acknowledged write. The replica must show
+//! the same documents after a restart, and so must another member after anti-entropy.
 
 mod acts;
 mod doubtful;
@@ -28,16 +29,16 @@ use crate::mesh::rogue::{Made, Rogue};
 use crate::mesh::{EPOCH, Mesh, statements};
 use doubtful::{Doubtful, Fate};
 
-/// Things that happen in one life, at most.
+/// Maximum number of events in one run.
 const ACTIONS_MAX: usize = 48;
 
-/// Steps after which the store is held against its history, beside the end.
+/// Steps between verifications of the store. It is also verified at the end.
 const STEPS_PER_CHECK: u64 = 6;
 
-/// Built documents of a reader.
+/// Size of a reader's document cache.
 const READER_BYTES: usize = 1 << 24;
 
-/// A space of three members, as the first and the third of them store it; the second is the rogue.
+/// The initial stores of the first and third member of a three-member space. The second member is the rogue.
 struct Beginning {
     rows: WriteBatch,
     twin_rows: WriteBatch,
@@ -62,7 +63,7 @@ static BEGINNING: LazyLock<Beginning> = LazyLock::new(|| {
     Beginning { rows: rows(first), twin_rows: rows(twin), space, statements: statements(&mesh.nodes[0]) }
 });
 
-/// Documents that have a view, by name: whether it is deleted, its heads, its JSON.
+/// Visible documents by name: deleted flag, heads and JSON.
 type Shown = BTreeMap<String, (bool, Vec<ChangeHash>, String)>;
 
 struct Life<'b> {
@@ -75,7 +76,7 @@ struct Life<'b> {
     /// The rogue's changes by document, oldest first, with the counter of the next operation.
     made: BTreeMap<u8, Vec<(Made, u64)>>,
     payloads: Vec<Vec<u8>>,
-    /// Questions the replica put to the rogue.
+    /// IDs of the replica's requests to the rogue.
     asked: Vec<u64>,
     inputs: Vec<Input>,
     /// Documents of writes that wait for their reply, by ticket.
@@ -88,9 +89,9 @@ struct Life<'b> {
     steps: u64,
 }
 
-/// Lives what the bytes say. The first of them says how it ends: each end costs as much as a life.
+/// Runs the events in the input. The first byte selects the final checks, each of which costs as much as the run.
 pub fn replica(bytes: &[u8]) {
-    // Its history is verified again and again, which would be most of the work.
+    // Cache signature checks: verifying the history repeatedly would dominate the run time.
     remembering(|| live(bytes));
 }
 
@@ -180,7 +181,7 @@ impl<'b> Life<'b> {
         }
     }
 
-    /// The process ends, and starts again on what is durable.
+    /// Simulates a restart from the durable state.
     fn restart(&mut self) {
         self.inputs.clear();
         self.asked.clear();
@@ -212,7 +213,7 @@ impl<'b> Life<'b> {
         self.is_sound();
     }
 
-    /// What was acknowledged is in its document, whatever failed or ended since, unless a fork cut it.
+    /// Asserts that every acknowledged write is in its document, unless a fork cut it.
     fn keeps_its_word(&self) {
         for (document, heads) in &self.promised {
             let heads: Vec<_> = heads.iter().filter(|head| !self.is_cut(document, **head)).collect();
@@ -235,7 +236,7 @@ impl<'b> Life<'b> {
     }
 }
 
-/// Reads what a replica asked: a request or a notice.
+/// Decodes a replica's request or notice.
 fn question<S: Store>(receiver: &Replica<S>, peer: AuthorKey, id: u64, body: &[u8]) -> Event {
     let event = Event::asked(&receiver.screener(), peer, id, body);
     assert!(
@@ -259,7 +260,7 @@ fn shown<S: Store>(replica: &Replica<S>) -> Shown {
             })
             .expect("memory");
         assert!(poison.iter().all(|poison| poison.reason != PoisonReason::Crash), "{poison:?}");
-        // One of poison alone does not exist, whether anybody has looked yet or not.
+        // A document with only invalid changes does not exist, even before they have been quarantined.
         if !read.1.is_empty() {
             shown.insert(name.as_str().to_owned(), read);
         }

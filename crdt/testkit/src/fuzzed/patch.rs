@@ -1,4 +1,4 @@
-//! Bodies of writes: JSON, JSON Patch, JSON Merge Patch, JSON Pointer, and edits at a pointer.
+//! Fuzzes write bodies: JSON, JSON Patch, JSON Merge Patch, JSON Pointer, and edits at a pointer.
 
 use starling_crdt::document::{Commit, Document, Edit, Json, Patch, Pointer, canonical};
 use starling_crdt::id::Actor;
@@ -6,7 +6,7 @@ use starling_crdt::id::Actor;
 const PATCHED: &str = r#"{"a": {"b": [1, "two", {"c": null}], "n": {"$counter": 4}}, "t": {"$text": "text"},
     "": 0, "~/": {"$bytes": "AAE="}, "when": {"$time": "2026-01-01T00:00:00Z"}}"#;
 
-/// A kind; from the fourth on a pointer and a line break; then a value in JSON.
+/// Input: a kind byte, a pointer and a line break (for kinds 3 to 7), then a JSON value.
 pub fn patch(bytes: &[u8]) {
     let Some((kind, body)) = bytes.split_first() else { return };
     let (pointer, body) = match kind % 8 {
@@ -46,7 +46,7 @@ fn edit(kind: u8, pointer: Pointer, value: Json) -> Option<Edit> {
     })
 }
 
-/// An edit gives one change that means the same elsewhere, or changes nothing.
+/// Asserts that an edit has the same effect on another replica, or fails without changing anything.
 pub fn edits_alike(edit: &Edit) {
     let mut document = Document::new();
     let commit = |actor| Commit { actor: Actor([actor; 16]), time_seconds: 0, message: None };

@@ -1,5 +1,5 @@
-//! Good inputs to begin with, by target: one of each message, changes of every kind of edit, and random
-//! decisions where bytes decide.
+//! Seed inputs for each target: one of each message, changes for every kind of edit, and random bytes for the targets
+//! that read decisions.
 
 use minicbor::bytes::ByteArray;
 use starling_crdt::charter::{Amendment, Drafts, Genesis, Label, Revoke, Succession, Ticket};
@@ -20,10 +20,10 @@ use super::CERTIFICATE;
 use crate::draws::Draws;
 use crate::{mesh, messages};
 
-/// Random inputs of a target whose bytes are decisions.
+/// Number of random seeds for a target that reads decisions.
 const DECISIONS: u64 = 40;
 
-/// Bytes of such an input, at most.
+/// Maximum size of a random seed.
 const DECISION_BYTES_MAX: usize = 300;
 
 /// Inputs for the target of this name.
@@ -68,7 +68,7 @@ const PATCHES: [&str; 14] = [
     "7/a\n{\"b\":null,\"x\":{\"$time\":\"2026-06-01T12:00:00.5+02:00\"}}",
 ];
 
-/// A kind each: operation, line of a batch, JSON Patch, merge patch, whole document.
+/// The first byte is the kind: operation, batch line, JSON Patch, merge patch or whole document.
 const BODIES: [&str; 28] = [
     r#"0{"op":"increment","pointer":"/a/n","by":-2}"#,
     r#"0{"op":"set","pointer":"/a/b/-","value":{"$text":"new"}}"#,
@@ -107,7 +107,7 @@ fn ticket() -> Vec<u8> {
     let key = EpochKey::from_bytes([9; 32]);
     let address = "/ip4/10.0.0.2/tcp/4710".parse().expect("an address");
     let ticket = Ticket::new(genesis, key, StatementId([5; 32]), &messages::author(2), vec![address]);
-    // What the target puts the version before and the checksum behind.
+    // The target adds the version and the checksum.
     encode(&ticket)
 }
 
@@ -222,7 +222,7 @@ fn content(chunk: &[u8]) -> Vec<u8> {
     chunk[start..].to_vec()
 }
 
-/// Each behind its length in two bytes.
+/// Concatenates the contents, each prefixed with a two-byte length.
 fn pieces(contents: &[Vec<u8>]) -> Vec<u8> {
     let behind_length = |content: &Vec<u8>| {
         let length = u16::try_from(content.len()).expect("a short change").to_le_bytes();

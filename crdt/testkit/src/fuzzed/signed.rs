@@ -1,5 +1,4 @@
-//! What a fuzzer made, signed as an author who means ill would sign it, so that what lies behind the check
-//! of the signature is met.
+//! Signs fuzzer input as a malicious author would, so that it reaches the code behind the signature check.
 
 use minicbor::bytes::ByteVec;
 use starling_crdt::charter::{Statement, StatementBody};
@@ -16,7 +15,7 @@ use starling_crdt::seal::seal;
 
 use super::{CERTIFICATE, SCREENER, SPACE, author, epoch};
 
-/// What a delta's signature covers.
+/// Signs the fields that a delta's signature covers.
 fn signature(document: &DocumentName, actor: Actor, seq: u64, hash: &[u8; 32]) -> Signature {
     let signable = Signable::new("starling/delta")
         .bytes(&SPACE.0)
@@ -27,7 +26,7 @@ fn signature(document: &DocumentName, actor: Actor, seq: u64, hash: &[u8; 32]) -
     author().sign(&signable)
 }
 
-/// A delta of these changes by the author, signed over the last; none when that is no change.
+/// Builds the author's delta of these changes, signed over the last. Returns `None` if the last is not a valid chunk.
 pub fn delta_of(changes: Vec<Vec<u8>>) -> Option<Delta> {
     let last = ChangeChunk::parse(changes.last()?).ok()?;
     let (document, actor) = (DocumentName::new("fuzzed").expect("a name"), CERTIFICATE.actor());
@@ -42,7 +41,7 @@ fn screened(frame: &Frame) -> ScreenedFrame {
     screener.screen_gossip(*topic, &frame.seal(&epoch())).1
 }
 
-/// What the author signs is never refused for its signature.
+/// Signs the frame's contents and asserts that validation does not reject the signature.
 pub fn frame(frame: Frame) {
     match frame {
         Frame::Delta { delta: found, .. } => {
@@ -85,7 +84,7 @@ pub fn entry(bytes: &[u8]) {
     screener.screen_message(*topic, &seal(&epoch(), &frame));
 }
 
-/// An answer whose deltas are signed: each gets its own verdict, in the order in which they came.
+/// Signs the deltas of a response and asserts that each gets its own verdict.
 pub fn answer(response: Response) {
     let Response::Deltas { incarnations, deltas, more } = response else { return };
     let signed: Vec<ByteVec> = deltas

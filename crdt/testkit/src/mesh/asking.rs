@@ -1,4 +1,4 @@
-//! What a test has the nodes of a mesh do: requests of their users, and messages of peers that are no replicas.
+//! Inputs for the nodes of a mesh: client requests and messages from scripted peers.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use starling_crdt::seal::EpochKey;
 use super::{Answering, EPOCH, Mesh};
 
 impl Mesh {
-    /// Hands a node one input and gives what it did about it.
+    /// Steps a node with one input and returns its effects.
     pub fn give(&mut self, index: usize, input: Input) -> Vec<String> {
         let before = self.nodes[index].effects.len();
         self.nodes[index].inbox.push(input.into());
@@ -30,7 +30,7 @@ impl Mesh {
         self.nodes[index].inbox.push(input.into());
     }
 
-    /// Hands a node a question of a peer, read and checked as the shell does it.
+    /// Delivers a peer's request to a node, validated as in the shell.
     pub fn ask_node(&mut self, to: usize, peer: AuthorKey, id: u64, request: Request) -> Vec<String> {
         let request = Ok(self.nodes[to].replica.screener().screen(request));
         self.give(to, Input::Asked { peer, id, request })
@@ -56,7 +56,7 @@ impl Mesh {
         self.step(to);
     }
 
-    /// Lets a peer that is no replica be connected with a node.
+    /// Connects a scripted peer to a node.
     pub fn rogue_up(&mut self, to: usize, peer: AuthorKey, answers: Answering) {
         self.rogues.insert(peer, answers);
         let address = Address::new("mem").unwrap();
@@ -71,7 +71,7 @@ impl Mesh {
         }
     }
 
-    /// Asks a node and gives its reply, in one step.
+    /// Sends a request to a node and returns its reply, in one step.
     pub fn request(&mut self, index: usize, request: LocalRequest) -> Result<Reply, Refusal> {
         self.tickets += 1;
         let ticket = self.tickets;
@@ -88,7 +88,7 @@ impl Mesh {
         self.nodes[index].replies.remove(&self.tickets).expect("answered in the same step")
     }
 
-    /// Asks a node several things in one step.
+    /// Sends several requests to a node in one step.
     pub fn batch(&mut self, index: usize, requests: Vec<LocalRequest>) -> Vec<Result<Reply, Refusal>> {
         let first = self.tickets + 1;
         for request in requests {
@@ -101,7 +101,7 @@ impl Mesh {
         (first..=self.tickets).map(|ticket| replies.remove(&ticket).expect("answered")).collect()
     }
 
-    /// Asks a node whose reply may take until `time` has passed.
+    /// Sends a request, runs the mesh for `time` and returns the reply.
     pub fn request_later(
         &mut self,
         index: usize,
@@ -182,7 +182,7 @@ impl Mesh {
         self.write(index, space, name, edit).unwrap()
     }
 
-    /// Lets a node say farewell in all its spaces, as one that stops on purpose; what it says arrives.
+    /// Makes a node send its leave announcement in all spaces, as in a graceful shutdown, and delivers it.
     pub fn farewell(&mut self, index: usize) {
         let at = self.clock();
         let effects = self.nodes[index].replica.leave(at).expect("its store works");

@@ -1,29 +1,29 @@
-//! A store in memory that fails when told to.
+//! An in-memory store with injectable failures.
 
 use std::sync::{Arc, Mutex};
 
 use starling_crdt::id::StoreId;
 use starling_crdt::store::{KeyRange, MemoryStore, Row, Store, StoreError, StoreRead, Table, WriteBatch};
 
-/// How a store behaves.
+/// A store's failure mode.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum How {
     Works,
-    /// Commits fail, and nothing of them is there afterwards.
+    /// Commits fail and are not applied.
     Loses,
-    /// So do all but those that make room.
+    /// Commits fail, except those that free space.
     Full,
-    /// Commits fail after they happened.
+    /// Commits are applied but return an error.
     Keeps,
-    /// Commits fail, and what they wrote shows with the next one after the store works again.
+    /// Commits fail, and their rows appear with the first commit after the store recovers.
     Hides,
-    /// It works, but only single rows are read.
+    /// Range reads fail. Single-row reads and commits succeed.
     Patchy,
     /// Neither reads nor commits succeed.
     Unreadable,
 }
 
-/// A store that fails when told to; clones share rows and behaviour.
+/// A store with injectable failures. Clones share rows and failure mode.
 #[derive(Clone)]
 pub struct Failing {
     inner: MemoryStore,
@@ -36,7 +36,7 @@ impl Failing {
         Self { inner, how: Arc::new(Mutex::new(How::Works)), hidden: Arc::default() }
     }
 
-    /// Behaves like this from now on.
+    /// Sets the failure mode.
     pub fn now(&self, how: How) {
         *self.how.lock().unwrap() = how;
     }

@@ -1,4 +1,4 @@
-//! One node of a mesh: a replica over a store in memory, what it said, and how it starts again.
+//! One node of a mesh: a replica on an in-memory store, its recorded output, and restarts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,20 +31,20 @@ pub struct Node {
     pub(super) inbox: Vec<Event>,
 }
 
-/// What a node said in exchanges: questions and answers.
+/// Counts of the requests and responses that a node sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Exchanged {
-    /// Most bytes of answers that one step gave.
+    /// Maximum response bytes sent in one step.
     pub answered_in_one_step: usize,
     pub questions: usize,
     pub answers: usize,
     pub bytes: usize,
 }
 
-/// The key under which the mesh's spaces seal their gossip.
+/// The gossip encryption key of the mesh's spaces.
 pub const EPOCH: [u8; 32] = [9; 32];
 
-/// Every statement a node holds: what an honest author would cite, and more.
+/// Returns every statement that a node holds: a superset of those that an honest author would cite.
 pub fn statements(node: &Node) -> Vec<StatementId> {
     let mut ids = Vec::new();
     walk_prefix(node.store(), Table::Statements, &SpaceIndex(0).all(), |_, value| {
@@ -56,7 +56,7 @@ pub fn statements(node: &Node) -> Vec<StatementId> {
 }
 
 impl Rogue {
-    /// As a member of the mesh's space, with all it knows.
+    /// Creates a rogue with the node's identity that cites all of the node's statements.
     pub fn of(node: &Node, space: SpaceId, nonce: u8) -> Self {
         Self::new(node.identity(), space, EpochKey::from_bytes(EPOCH), nonce, statements(node))
     }
@@ -111,24 +111,24 @@ impl Node {
         }
     }
 
-    /// Replaces a row by bytes that are no record.
+    /// Overwrites a row with bytes that do not decode.
     pub fn damage(&mut self, table: Table, key: Vec<u8>) {
         let mut batch = WriteBatch::default();
         batch.put(table, key, vec![0xff; 9]);
         self.store.commit(&batch).expect("memory stores do not fail");
     }
 
-    /// Writes rows behind the replica's back; a restart makes it see them.
+    /// Writes rows directly to the store. The replica sees them after a restart.
     pub fn commit(&mut self, batch: &WriteBatch) {
         self.store.commit(batch).expect("memory stores do not fail");
     }
 
-    /// Puts an empty store in place of its own; a restart opens it.
+    /// Replaces the node's store with an empty one. Takes effect at the next restart.
     pub fn forget(&mut self) {
         self.store = Failing::new(MemoryStore::new(StoreId([self.seed ^ 0x80; 16])));
     }
 
-    /// Lets its store fail, or work again.
+    /// Sets the failure mode of the node's store.
     pub fn store_now(&self, how: How) {
         self.store.now(how);
     }
@@ -143,19 +143,19 @@ impl Node {
 }
 
 impl Mesh {
-    /// Stops a node as by a kill, and starts it on the same store.
+    /// Simulates a kill and restarts the node on the same store.
     pub fn restart(&mut self, index: usize) {
         self.restart_with_quota(index, None);
     }
 
-    /// Restarts a node whose clock, while it starts, shows the time at which the mesh began.
+    /// Restarts a node with its clock reset to the mesh's start time during startup.
     pub fn restart_with_clock_reset(&mut self, index: usize) {
         self.restart(index);
         let old = &self.nodes[index];
         self.nodes[index] = Node::open(old.seed, old.starts, Some((old.store.clone(), 1_000_000)), None);
     }
 
-    /// Restarts a node that keeps so many bytes of each space.
+    /// Restarts a node with a quota of `space_bytes_max` per space.
     pub fn restart_with_quota(&mut self, index: usize, space_bytes_max: Option<u64>) {
         for other in 0..self.nodes.len() {
             self.disconnect(index, other);

@@ -1,4 +1,4 @@
-//! An author that signs whatever it likes: changes made by hand, deltas no honest node would send.
+//! A malicious author that signs handcrafted changes and deltas that no honest node would send.
 
 use std::num::NonZeroU64;
 
@@ -40,7 +40,7 @@ pub fn put(key: &str, value: impl Into<ScalarValue>) -> Op {
     }
 }
 
-/// Admitted, and refused by every document: it writes into an object that does not exist.
+/// An operation that passes admission but fails document validation: it writes to an object that does not exist.
 pub fn poison(actor: Actor) -> Op {
     let nowhere = ObjectId::Id(OpId::new(1_000, &ActorId::from(actor.0)));
     Op { obj: nowhere, ..put("k", 1) }
@@ -78,7 +78,7 @@ impl Rogue {
         make(self.actor(), seq, start_op, dependencies, operations)
     }
 
-    /// Signs the last of `changes`, whatever they are.
+    /// Builds a delta signed over the last of `changes`, without validating them.
     pub fn delta(&self, document: &str, changes: &[&Made]) -> Delta {
         let last = changes.last().unwrap();
         let document = DocumentName::new(document).unwrap();
@@ -103,7 +103,7 @@ impl Rogue {
         Frame::Delta { incarnation, delta }.seal(&self.epoch)
     }
 
-    /// A sealed delta of `changes`.
+    /// Returns an encrypted gossip frame with a delta of `changes`.
     pub fn payload(&self, document: &str, changes: &[&Made]) -> Vec<u8> {
         self.frame(self.delta(document, changes))
     }
@@ -114,7 +114,7 @@ pub fn make(actor: Actor, seq: u64, start_op: u64, dependencies: &[ChangeHash], 
     altered(actor, seq, start_op, dependencies, operations, |_| {})
 }
 
-/// A change in automerge's own form, with something else about it.
+/// Encodes an Automerge change after applying `alter` to it.
 pub fn altered(
     actor: Actor,
     seq: u64,
@@ -142,7 +142,7 @@ pub fn altered(
     Made { hash: chunk_hash(&bytes), bytes, seq }
 }
 
-/// A signature of nothing.
+/// An invalid signature.
 pub fn no_signature() -> Signature {
     Signature([7; 64])
 }

@@ -1,4 +1,4 @@
-//! What the nodes of a mesh show.
+//! Queries of the visible state of a mesh's nodes.
 
 use starling_crdt::id::{ChangeHash, DocumentName, SpaceId};
 use starling_crdt::replica::{LocalRequest, MemberReport, Reply};
@@ -40,7 +40,7 @@ impl Mesh {
         }
     }
 
-    /// What a node says of how another stands.
+    /// Returns the member report that node `index` has for node `other`.
     pub fn sighting(&mut self, index: usize, space: SpaceId, other: usize) -> MemberReport {
         let key = self.nodes[other].key;
         match self.request(index, LocalRequest::Members { space }) {

@@ -1,9 +1,9 @@
-//! Patches, documents before and after: the RFCs' own examples and what their text says beyond them.
+//! Patch test cases: the RFCs' examples, and further cases derived from their text.
 
-/// What a row expects: the document afterwards, or the code of the refusal.
+/// The expected document or error code.
 pub type Expected = Result<&'static str, &'static str>;
 
-/// Name, document, patch, what comes of it. Appendix A of RFC 6902, whole.
+/// All of Appendix A of RFC 6902: name, document, patch and expected result.
 pub const APPENDIX_A: &[(&str, &str, &str, Expected)] = &[
     (
         "A.1",
@@ -72,7 +72,7 @@ pub const APPENDIX_A: &[(&str, &str, &str, Expected)] = &[
     ),
 ];
 
-/// What the RFC's text says beyond its examples, and what this store adds.
+/// Cases derived from the RFC's text, and Starling's extensions.
 pub const BEYOND: &[(&str, &str, &str, Expected)] = &[
     ("nothing", r#"{"a":1}"#, "[]", Ok(r#"{"a":1}"#)),
     ("add over a member", r#"{"a":1}"#, r#"[{"op":"add","path":"/a","value":[2]}]"#, Ok(r#"{"a":[2]}"#)),

@@ -1,4 +1,4 @@
-//! What follows a merge, stale bases, and writers that do not know the rules.
+//! Edits after a merge, puts on stale bases, and writers that do not use the merge rules.
 
 use automerge::transaction::Transactable;
 use automerge::{AutoCommit, ROOT, ReadDoc};

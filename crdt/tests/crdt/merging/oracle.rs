@@ -1,4 +1,4 @@
-//! A three-way merge of plain values, as a judge. It knows nothing of operations, and shares no code with the product.
+//! A test oracle: a three-way merge of plain values. It does not use operations and shares no code with the product.
 //!
 //! Lists hold distinct strings, or records with distinct names. Texts are lines of the form `name value`.
 
@@ -8,7 +8,7 @@ use starling_crdt::document::{Conflict, Json, Pointer};
 
 pub(super) struct Oracle<'a> {
     conflicts: &'a [Conflict],
-    /// Where the sides disagree.
+    /// Pointers at which the sides disagree.
     disputed: Vec<Pointer>,
 }
 

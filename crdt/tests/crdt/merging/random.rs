@@ -83,7 +83,8 @@ impl Mutation {
         }
     }
 
-    /// Whether one writer that made both would undo part of its own work, which a three-way merge cannot see.
+    /// Returns true if one writer making both mutations would undo part of its own work, which a three-way merge cannot
+    /// see.
     fn overlaps(&self, other: &Self) -> bool {
         self.path.starts_with(&other.path) || other.path.starts_with(&self.path)
     }

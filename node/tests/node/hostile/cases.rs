@@ -1,4 +1,4 @@
-//! What a hostile member sends, and what the node shall say and count about it.
+//! Messages from a hostile member, with the log events and metrics that each must cause.
 
 use minicbor::bytes::ByteVec;
 use starling_crdt::delta::{Announcement, Delta};
@@ -13,17 +13,17 @@ use starling_testkit::mesh::rogue::{Made, Rogue, altered, chunk_hash, make, no_s
 
 const REFUSED: &str = "starling_deltas_refused_total{code=\"{}\"}";
 
-/// Refused by code, and an offence of that kind.
+/// A rejection with this code, and a protocol violation of this kind.
 fn offence(code: &'static str, kind: &'static str) -> Told {
     Told { event: "refused", code: Some(code), figure: REFUSED, offence: Some((kind, code)) }
 }
 
-/// Refused by code, and nobody's offence.
+/// A rejection with this code, without a protocol violation.
 fn refused(code: &'static str) -> Told {
     Told { event: "refused", code: Some(code), figure: REFUSED, offence: None }
 }
 
-/// An offence that is no refusal of a delta.
+/// A protocol violation that is not a rejected delta.
 fn misuse(code: &'static str, figure: &'static str) -> Told {
     Told { event: "offence", code: Some(code), figure, offence: None }
 }
@@ -41,7 +41,7 @@ fn first(rogue: &Rogue) -> Made {
     rogue.change(1, 1, &[], vec![put("x", 1)])
 }
 
-/// Signed, whatever it is.
+/// Builds a signed delta of arbitrary bytes.
 fn signed(rogue: &Rogue, name: &str, bytes: Vec<u8>) -> Vec<Delta> {
     let hash = chunk_hash(&bytes);
     vec![rogue.delta(name, &[&Made { bytes, hash, seq: 1 }])]
@@ -56,8 +56,7 @@ fn many(count: u32) -> Vec<ChangeHash> {
     (0..count).map(hash).collect()
 }
 
-/// Ways in which a member's delta is not what an honest one writes, and admission can tell. One change that is wrong by
-/// itself is a file of `crdt/tests/hostile_changes`.
+/// Invalid deltas that admission detects. Single invalid changes are files in `crdt/tests/hostile_changes`.
 pub fn deltas() -> Vec<DeltaCase> {
     const STRUCTURE: &str = "structure_violation";
     const SEQUENCE: &str = "sequence_violation";
@@ -120,7 +119,7 @@ pub fn deltas() -> Vec<DeltaCase> {
     ]
 }
 
-/// Something else that a member says.
+/// A bad message other than a delta.
 pub struct MessageCase {
     pub name: &'static str,
     pub said: fn(&Member) -> Said,
@@ -130,7 +129,7 @@ pub struct MessageCase {
 pub enum Said {
     Gossip(Vec<u8>),
     Question(Vec<u8>),
-    /// To the node's wish to fetch.
+    /// A response to the node's fetch request.
     Answer(Vec<u8>),
 }
 

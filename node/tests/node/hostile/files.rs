@@ -14,7 +14,7 @@ use super::victim::{DEADLINE, LOOK_PAUSE, Told, Victim};
 use starling_testkit::hostile_changes::{Case, Names, TAKEN, base, cases};
 use starling_testkit::mesh::rogue::{Made, chunk_hash};
 
-/// What a node says that refuses a change, or waits for what it rests on; nothing where it takes it into history.
+/// The expected report for a change that is rejected or orphaned. `None` if the change enters history.
 fn told(case: &Case) -> Option<Told> {
     let (event, figure) = ("refused", "starling_deltas_refused_total{code=\"{}\"}");
     let offence = |kind, code| Some(Told { event, code: Some(code), figure, offence: Some((kind, code)) });
@@ -29,7 +29,7 @@ fn told(case: &Case) -> Option<Told> {
     }
 }
 
-/// Waits until the change shows in its document, or is kept out of it; by which rule.
+/// Waits until the change is visible or quarantined. Returns `TAKEN` or the quarantine code.
 async fn judged(victim: &Victim, name: &str, honest: &Value) -> String {
     let give_up = Instant::now() + DEADLINE;
     let query = QuarantineQuery { doc: Some(name.to_owned()), after: None };

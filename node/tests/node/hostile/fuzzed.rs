@@ -1,4 +1,4 @@
-//! What the fuzzer kept and found, said to a real node by peers that mean ill.
+//! Hostile peers replay the fuzzer's corpus and past failures against a real node.
 
 use starling_api::space::Role;
 use starling_crdt::exchange::{Response, decode_message};
@@ -9,10 +9,10 @@ use super::victim::Victim;
 use starling_testkit::kept;
 use starling_testkit::mesh::rogue::put;
 
-/// What one peer says before another takes over: a node sends away whoever offends too often.
+/// Inputs per peer. A node disconnects a peer after too many protocol violations.
 const INPUTS_PER_PEER: usize = 3;
 
-/// The first of these peers; the other tests' are below.
+/// The number of the first peer.
 const FIRST: usize = 1;
 
 fn inputs(target: &str) -> Vec<Vec<u8>> {

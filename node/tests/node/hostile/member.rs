@@ -1,4 +1,4 @@
-//! Peers that say what they like: with nothing but a connection, or as a member of the space.
+//! Scripted peers that send arbitrary messages, as strangers or as members of the space.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -22,10 +22,10 @@ use zeroize::Zeroizing;
 
 use starling_testkit::mesh::rogue::Rogue;
 
-/// Far above what any of these needs; passing it is a failure, not a pace.
+/// A generous timeout. Reaching it fails the test.
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// What a member answers when the node wants to fetch something.
+/// The scripted response to the node's next fetch request.
 type FetchAnswer = Arc<Mutex<Option<Vec<u8>>>>;
 
 /// A peer without a replica behind it.
@@ -53,7 +53,7 @@ impl Hostile {
                         // The node may be gone already.
                         let _ = handle.send(command);
                     }
-                    // The test that no longer reads has ended.
+                    // The receiver is gone only when the test has ended.
                     (event, _) => drop(sender.send(event)),
                 }
                 Ok(())
@@ -81,12 +81,12 @@ impl Hostile {
         self.send(Command::Request { peer: self.node, id: 1, body });
     }
 
-    /// Waits until a question is answered, or will not be.
+    /// Waits until a request is answered or fails.
     pub async fn answered(&mut self) {
         self.wait(|event| matches!(event, Event::Response { .. }).then_some(())).await;
     }
 
-    /// Gossips to the node, once it is known to listen.
+    /// Gossips to the node, after waiting for it to subscribe to the topic.
     pub async fn gossip(&mut self, topic: Topic, payload: Vec<u8>) {
         while !self.follows.contains(&topic) {
             self.wait(|event| matches!(event, Event::Follows { .. }).then_some(())).await;
@@ -94,7 +94,7 @@ impl Hostile {
         self.send(Command::Publish { topic, payload });
     }
 
-    /// The topic of the one space that the node has: it tells whoever connects what it follows.
+    /// Returns the topic of the node's only space. A node sends its subscriptions to every peer that connects.
     pub async fn topic(&mut self) -> Topic {
         while self.follows.is_empty() {
             self.wait(|event| matches!(event, Event::Follows { .. }).then_some(())).await;
@@ -118,7 +118,7 @@ impl Hostile {
     }
 }
 
-/// What a peer answers that has nothing to say but what a test gave it.
+/// Answers a request with the scripted fetch response, or else with an empty one.
 fn answer(question: &[u8], fetch_answer: &FetchAnswer) -> Vec<u8> {
     let nothing = || Response::Deltas { incarnations: vec![], deltas: vec![], more: false };
     let none = || Response::Statements { statements: vec![], lacking: vec![], more: false, tips: vec![] };
@@ -136,16 +136,16 @@ fn answer(question: &[u8], fetch_answer: &FetchAnswer) -> Vec<u8> {
     encode_message(&answer)
 }
 
-/// Where a node listens.
+/// Returns the node's listen address.
 pub async fn address(node: &Client) -> String {
     node.status().await.expect("a status").listen.first().expect("it listens").clone()
 }
 
-/// A member of the space, admitted as everybody is, that means ill.
+/// A malicious member, admitted to the space in the ordinary way.
 pub struct Member {
     pub peer: Hostile,
     pub rogue: Rogue,
-    /// The charter as the witness gave it.
+    /// The charter statements from the join response.
     pub statements: Vec<ByteVec>,
 }
 

@@ -1,4 +1,4 @@
-//! A node as a process, and what it tells about what it suffers.
+//! A node process under attack, with access to its log and metrics.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -10,16 +10,16 @@ use starling_api::client::WriteOptions;
 use starling_api::{Client, NodeAddress};
 use tokio::time::{Instant, sleep};
 
-/// What a node says and counts about one thing.
+/// The log line and metric that one bad message must cause.
 #[derive(Clone, Debug)]
 pub struct Told {
-    /// The stable name of the line in the log.
+    /// The stable event name of the log line.
     pub event: &'static str,
     /// The code in it, if it has one.
     pub code: Option<&'static str>,
-    /// The figure that moves; `{}` in it stands for the code.
+    /// The metric that is incremented. `{}` is a placeholder for the code.
     pub figure: &'static str,
-    /// The kind and code of the offence noted against the sender; none where an honest node may do it.
+    /// The kind and code of the sender's protocol violation. `None` if an honest node may send such a message.
     pub offence: Option<(&'static str, &'static str)>,
 }
 
@@ -29,7 +29,7 @@ impl Told {
     }
 }
 
-/// Far above what any of these needs; passing it is a failure, not a pace.
+/// A generous timeout. Reaching it fails the test.
 pub const DEADLINE: Duration = Duration::from_secs(30);
 pub const LOOK_PAUSE: Duration = Duration::from_millis(20);
 
@@ -84,19 +84,19 @@ impl Victim {
         lines.filter(wanted).collect()
     }
 
-    /// A figure with its labels; zero while it never moved.
+    /// Reads a metric by its name and labels. Zero if it is absent.
     pub async fn figure(&self, figure: &str) -> u64 {
         let figures = self.client.metrics().await.expect("the node serves its figures");
         let value = figures.lines().find_map(|line| line.strip_prefix(figure)?.strip_prefix(' '));
         value.map_or(0, |value| value.parse().expect("a number"))
     }
 
-    /// How often the node said and counted something so far.
+    /// Returns the current number of matching log lines and the metric's value.
     pub async fn heard(&self, told: &Told) -> (usize, u64) {
         (self.lines(told.event, told.code).len(), self.figure(&told.figure()).await)
     }
 
-    /// Waits until the node said and counted it once more than `before`, and then no more than once.
+    /// Waits until the log line count and the metric exceed `before`, and asserts that each rose by exactly one.
     pub async fn tells_once(&self, name: &str, told: &Told, before: (usize, u64)) {
         let wanted = (before.0 + 1, before.1 + 1);
         let give_up = Instant::now() + DEADLINE;
@@ -112,7 +112,7 @@ impl Victim {
         }
     }
 
-    /// Waits until a document reads as this.
+    /// Waits until a document equals `json`.
     pub async fn shows(&self, name: &str, json: &Value) {
         let give_up = Instant::now() + DEADLINE;
         loop {
@@ -125,7 +125,7 @@ impl Victim {
         }
     }
 
-    /// The node still writes and reads what its own users write.
+    /// Asserts that the node still serves local writes and reads.
     pub async fn works(&self, name: &str) {
         let honest = serde_json::json!({ "written": name });
         let options = WriteOptions::default();
@@ -133,7 +133,7 @@ impl Victim {
         self.shows("honest", &honest).await;
     }
 
-    /// Nothing ever panicked.
+    /// Asserts that the log contains no panic.
     pub fn is_sound(&self) {
         assert!(!self.log().contains("panicked"), "{}", self.log());
     }

@@ -1,5 +1,5 @@
-//! What happens at the bounds of a node, and after: too many clients, watchers that do not read, documents that are
-//! more than memory holds or larger than advised.
+//! Behaviour at and beyond a node's limits: too many clients, stalled watchers, documents that exceed the cache, and
+//! documents larger than advised.
 
 use tokio::{io::AsyncReadExt as _, net::TcpStream};
 
@@ -53,7 +53,7 @@ fn assert_told_to_come_back(told: &str, code: &str) {
     assert!(told.contains(code), "{told}");
 }
 
-/// Asks again until there is room.
+/// Retries until the request is no longer refused with 503.
 async fn until_taken(node: &Running, request: &str) {
     let give_up = tokio::time::Instant::now() + DEADLINE;
     while asked(node, request, "\r\n\r\n").await.1.starts_with("HTTP/1.1 503 ") {
@@ -171,7 +171,7 @@ async fn a_watcher_that_does_not_read_holds_nobody_up_and_misses_nothing() {
     const WRITES: usize = 200;
     let node = start().await;
     let (mut watch, _) = asked(&node, WATCH, "\r\n\r\n").await;
-    // More than the socket and the server's buffers hold, and then more commits than are kept in memory.
+    // Overflow the socket and server buffers, then make more commits than are buffered in memory.
     let name = |number: usize| format!("{number:04}/{}", "n".repeat(480));
     let lines = (0..FILLING).map(|number| BatchLine::Put { doc: name(number), value: json!({}), base: None });
     node.client.batch_all("shop", lines, |_| {}).await.expect("written");
@@ -254,7 +254,7 @@ async fn a_document_of_more_objects_than_advised_is_named_while_it_is_there() {
     let told = warnings(&node).await;
     assert!(named(told.clone(), "\"wide\" (5001)"), "{told:?}");
 
-    // What nobody touches costs nobody anything; the first who reads it is told.
+    // After a restart, the warning appears only once the document has been read.
     let node = start_in(node.stop().await).await;
     assert_eq!(warnings(&node).await, []);
     node.client.document("shop", "wide").await.expect("found");

@@ -1,4 +1,4 @@
-//! A node that nobody stops: it ends with the runtime it was started in, so that a test that fails fails.
+//! A node that is never stopped ends with its runtime, so that a failing test does not hang.
 
 use std::{sync::mpsc, thread};
 
@@ -11,7 +11,7 @@ fn a_runtime_that_is_dropped_ends_the_node_in_it() {
         .enable_all()
         .build()
         .expect("a runtime");
-    // The trigger is kept: dropped, it would ask the node to stop.
+    // Keep the shutdown trigger: dropping it would stop the node.
     let node = runtime.block_on(start());
     let (ended, end) = mpsc::channel();
     thread::spawn(move || {

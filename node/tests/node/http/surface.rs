@@ -1,5 +1,5 @@
-//! What holds of every route: what is described is served, what is refused is a problem, and what a
-//! client without this program's own library sees of conditions and watches.
+//! The raw HTTP surface: every described route is served, every refusal is a problem document, and conditional requests
+//! and watches work without the client library.
 
 use starling_api::{route, space::LeaveQuery};
 use tokio::io::AsyncReadExt as _;
@@ -8,7 +8,7 @@ use super::*;
 
 const METHODS: [&str; 5] = ["GET", "PUT", "POST", "PATCH", "DELETE"];
 
-/// The first line and head of an answer that may never end.
+/// Returns the status line and headers of a response whose body may never end.
 async fn head_of(node: &Running, request: &str) -> String {
     let mut stream = connect(node).await;
     stream.write_all(request.as_bytes()).await.expect("sent");
@@ -112,7 +112,7 @@ async fn conditions_work_as_plain_http_has_them() {
         ("PUT", "If-Match: \"00000000000000000000000000000000\"".to_owned(), "{\"n\":2}", 412),
         ("DELETE", "If-Match: \"x\"".to_owned(), "", 412),
         ("PUT", format!("If-Match: {etag}\r\nIdempotency-Key: once"), "{\"n\":3}", 200),
-        // The same write again: the condition no longer holds, and the answer is the first one.
+        // A repeated write returns the first response, although its condition no longer holds.
         ("PUT", format!("If-Match: {etag}\r\nIdempotency-Key: once"), "{\"n\":3}", 200),
         ("PUT", "Idempotency-Key: once".to_owned(), "{\"n\":4}", 400),
         ("GET", format!("If-None-Match: {etag}"), "", 200),
@@ -130,7 +130,7 @@ async fn conditions_work_as_plain_http_has_them() {
     let answer =
         raw(&node, &ask("PUT", "X-None: x", "{}").replace("docs/d ", &format!("docs/d?base={heads} "))).await;
     assert!(answer.starts_with("HTTP/1.1 200 "), "{answer}");
-    // Against what was read, the body removes n; somebody gave it another value since, which stays.
+    // Relative to its base the body removes `n`, but a later write to `n` wins.
     let merged = node.client.document("shop", "d").await.expect("found");
     assert_eq!(merged.value, json!({"n": 5}));
     assert!(!answer.contains("\r\netag: "), "the client has not seen what it was merged with: {answer}");
@@ -147,7 +147,7 @@ async fn watch_raw(node: &Running, query: &str, header: &str) -> tokio::net::Uni
     stream
 }
 
-/// Reads until the text has come.
+/// Reads until `wanted` has been received.
 async fn read_until(stream: &mut tokio::net::UnixStream, wanted: &str) -> String {
     let mut read = Vec::new();
     loop {

@@ -1,4 +1,4 @@
-//! What a token lets its holder do.
+//! Authorisation of API tokens.
 
 use starling_api::{
     feed::{FeedQuery, Update},

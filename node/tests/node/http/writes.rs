@@ -1,4 +1,4 @@
-//! Patches, operations, confirmation: how one document is written.
+//! Writes to a single document: patches, operations and confirmation.
 
 use starling_api::{
     client::{Confirm, PatchKind},
@@ -165,7 +165,7 @@ async fn a_batch_sent_again_under_one_name_happens_once_line_by_line() {
     let count =
         async || node.client.document("shop", "d").await.expect("found").value["n"]["$counter"].clone();
     let (one, two, three) = (add(1), add(10), add(100));
-    // Two lines alike are two writes; of a batch that broke off, those that came count.
+    // Identical lines are separate writes. When a truncated batch is retried, lines already applied are not repeated.
     let first = raw(&node, &batch("nightly", &[&one, "{", &one])).await;
     assert_eq!(count().await, json!(2));
     let again = raw(&node, &batch("nightly", &[&one, "{", &one, &two])).await;
@@ -248,7 +248,7 @@ async fn a_write_says_who_else_holds_it_who_does_not_and_who_was_not_waited_for(
     let confirmed = written.confirmed.expect("it was asked for");
     assert!(!confirmed.satisfied && confirmed.count <= 1, "{confirmed:?}");
     b.stop().await;
-    // Its farewell may be lost on the way; then its silence tells.
+    // The leave announcement may be lost, in which case the failure detector marks the node away.
     let is_gone = |state: MemberState| matches!(state, MemberState::Left | MemberState::Away);
     until("the other is known to be gone", || async {
         let members = a.client.members("shop").await.ok()?.items;

@@ -1,4 +1,4 @@
-//! Changes by hostile actors on top of random parts of a history, most of them on sound ones.
+//! Forges changes by hostile actors on top of random parts of a history, mostly valid parts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
@@ -19,7 +19,7 @@ const OPERATIONS_MAX: usize = 4;
 
 type Operations = Vec<(OpId, Op)>;
 
-/// Everything the given changes stand on, themselves included.
+/// Returns the given changes and their transitive dependencies.
 fn closure(history: &[Known], tips: &[usize]) -> BTreeSet<usize> {
     let place: BTreeMap<ChangeHash, usize> =
         history.iter().enumerate().map(|(place, known)| (known.chunk.hash, place)).collect();
@@ -52,7 +52,7 @@ fn action(choices: &mut Choices<'_>) -> OpType {
     }
 }
 
-/// What an operation may replace at the same place.
+/// Chooses predecessors for an operation from those at the same key.
 fn predecessors(choices: &mut Choices<'_>, op: &Op, id: OpId, visible: &Operations) -> SortedVec<OpId> {
     let same = |other: &&(OpId, Op)| {
         other.1.obj == op.obj
@@ -69,7 +69,7 @@ fn predecessors(choices: &mut Choices<'_>, op: &Op, id: OpId, visible: &Operatio
     SortedVec::from(found)
 }
 
-/// An operation at a place that exists, then made wrong here and there.
+/// Builds an operation on an existing key, and occasionally corrupts it.
 fn forge_op(choices: &mut Choices<'_>, visible: &Operations, anything: &Operations) -> Op {
     let from = if visible.is_empty() || choices.one_in(12) { anything } else { visible };
     let (id, model) = choices.pick(from);
@@ -100,7 +100,7 @@ fn forge_op(choices: &mut Choices<'_>, visible: &Operations, anything: &Operatio
     op
 }
 
-/// Where a forged change stands: its actor's last change, and what it depends on.
+/// The context of a forged change: its actor's last change and its dependencies.
 struct Ground {
     actor: Actor,
     own: Option<usize>,
@@ -109,7 +109,7 @@ struct Ground {
 }
 
 fn ground(choices: &mut Choices<'_>, history: &[Known], sound: &[usize], round: usize) -> Option<Ground> {
-    // An actor goes on until it has made something that stays out.
+    // An actor usually stops once one of its changes has been rejected.
     let actor = Actor([0xe0 + choices.below(1 + round / 2) as u8; 16]);
     let own = history.iter().rposition(|known| known.chunk.actor == actor);
     if own.is_some_and(|place| !sound.contains(&place)) && !choices.one_in(10) {
@@ -122,7 +122,7 @@ fn ground(choices: &mut Choices<'_>, history: &[Known], sound: &[usize], round: 
     let past = closure(history, &tips);
     let below = past.iter().flat_map(|place| &history[*place].chunk.dependencies).collect::<BTreeSet<_>>();
     let is_head = |place: &usize| !below.contains(&history[*place].chunk.hash);
-    // The heads of the past, and the own last change even if another stands on it.
+    // Depend on the heads of the causal past, and on the actor's last change even if it is not a head.
     let mut depends: BTreeSet<usize> = past.iter().copied().filter(is_head).chain(own).collect();
     if choices.one_in(30) {
         depends.pop_first();
@@ -160,7 +160,7 @@ fn forge_change(choices: &mut Choices<'_>, history: &[Known], ground: &Ground) -
     })
 }
 
-/// Adds forged changes to the history until the choices are spent.
+/// Adds forged changes to the history until the input is exhausted.
 pub fn forge(choices: &mut Choices<'_>, history: &mut Vec<Known>) {
     let mut scratch = Document::new();
     let honest: Vec<&[u8]> = history.iter().map(|known| known.bytes.as_slice()).collect();
@@ -173,7 +173,7 @@ pub fn forge(choices: &mut Choices<'_>, history: &mut Vec<Known>) {
             (0..history.len()).filter(|place| scratch.contains(&history[*place].chunk.hash)).collect();
         let Some(ground) = ground(choices, history, &sound, round) else { continue };
         let change = forge_change(choices, history, &ground);
-        // What the admission before refuses never gets here.
+        // Skip changes that admission would reject before they reach a document.
         if canonical(change.raw_bytes()).is_ok() {
             scratch.apply(&[change.raw_bytes()]);
             history.push(known(change.raw_bytes().to_vec()));

@@ -1,4 +1,4 @@
-//! Honest histories by three actors, and what a forger needs to know of each change.
+//! Generates honest histories by three actors, with the metadata that the forger needs.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use starling_crdt::id::Actor;
 
 use super::super::choices::Choices;
 
-/// A change, what it says of itself, and its operations with their ids.
+/// A change with its parsed header and its operations by ID.
 #[derive(Clone)]
 pub struct Known {
     pub bytes: Vec<u8>,
@@ -65,7 +65,7 @@ fn edit(choices: &mut Choices<'_>) -> Edit {
     }
 }
 
-/// An honest history by three actors who sometimes hear of each other.
+/// Generates an honest history by three actors that occasionally sync.
 pub fn honest_history(choices: &mut Choices<'_>, edits: usize) -> Vec<Known> {
     let mut replicas = [Document::new(), Document::new(), Document::new()];
     let mut history: Vec<Known> = Vec::new();
@@ -76,7 +76,7 @@ pub fn honest_history(choices: &mut Choices<'_>, edits: usize) -> Vec<Known> {
             assert_eq!(replicas[who].apply(&all), []);
         }
         let commit = Commit { actor: Actor([who as u8 + 1; 16]), time_seconds: time as i64, message: None };
-        // Paths that lead nowhere are part of the game.
+        // Some random paths do not exist, so edits may fail.
         if let Ok(edited) = replicas[who].edit(commit, &edit(choices)) {
             history.extend(edited.changes.into_iter().map(|change| known(change.bytes)));
         }

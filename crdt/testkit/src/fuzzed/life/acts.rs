@@ -1,4 +1,4 @@
-//! What may happen: people write, a member means ill, time passes, the disk fails, the process ends.
+//! The events of a run: local writes, a malicious member's messages, clock advances, store failures and restarts.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ use super::doubtful::Fate;
 use super::{BEGINNING, Life};
 use crate::mesh::rogue::{Made, make, no_signature, poison, put};
 
-/// Documents there are.
+/// Number of documents.
 const DOCUMENTS: usize = 3;
 
 fn name(number: usize) -> DocumentName {
@@ -60,7 +60,7 @@ fn edit(number: u8) -> Edit {
 }
 
 impl Life<'_> {
-    /// One thing happens.
+    /// Runs one event.
     pub(super) fn act(&mut self, what: u8) {
         match what {
             0..=7 => self.write(),
@@ -97,11 +97,11 @@ impl Life<'_> {
         self.local(LocalRequest::Write(Box::new(write)));
     }
 
-    /// A change of the other member, right or wrong in one of many ways.
+    /// Gossips a change by the rogue, either valid or invalid in one of many ways.
     fn rogue_writes(&mut self) {
         let (document, how) = (self.choices.below(DOCUMENTS), self.choices.next());
         let chain = self.made.entry(document as u8).or_default();
-        // Mostly the next; sometimes a second one with a number that is taken, or one that leaves a gap.
+        // Usually use the next sequence number; sometimes reuse or skip one.
         let place = match how % 8 {
             0 => chain.len().saturating_sub(1),
             1 => chain.len() + 1,
@@ -154,7 +154,7 @@ impl Life<'_> {
         }
     }
 
-    /// A frame whose inside nobody made on purpose.
+    /// Gossips a frame with random contents.
     fn babble(&mut self) {
         let length = self.choices.below(64);
         let inside = ByteVec::from(self.choices.take(length).to_vec());
@@ -236,7 +236,7 @@ impl Life<'_> {
         self.inputs.push(Input::Answered { peer: self.rogue.key(), id, answer });
     }
 
-    /// Everything before some item, or from it on, or both.
+    /// Returns the range before a random item, the range from it on, or both.
     fn tiles(&mut self) -> Tiles {
         let (cut, fingerprint) = (self.key(), u32::from(self.choices.next()));
         let before = RangeFingerprint { start: ItemKey::LOWEST, end: Some(cut), fingerprint };
@@ -246,7 +246,7 @@ impl Life<'_> {
         Tiles::of(told).expect("a hash is not the lowest key")
     }
 
-    /// A signed statement of one who is no admin.
+    /// Returns a statement signed by a member that is not an admin.
     fn statement(&mut self) -> Statement {
         let member = Identity::from_seed(&[self.choices.next(); 32]).key();
         let body = match self.choices.below(3) {
@@ -306,7 +306,7 @@ impl Life<'_> {
         self.gossip(Frame::Beacon(beacon).seal(&self.rogue.epoch));
     }
 
-    /// Somebody reads, and tells the replica what could not be applied.
+    /// Reads a document and reports its invalid changes to the replica.
     fn look(&mut self) {
         let (space, document) = (self.space, name(self.choices.below(DOCUMENTS)));
         let Ok(((), poison)) = self.reader.view(space, &document, |_, _| ()) else { return };
@@ -315,7 +315,7 @@ impl Life<'_> {
         }
     }
 
-    /// The next commit fails, or does so although it happened.
+    /// Makes the next commit fail, either before or after it is applied.
     fn doubt(&mut self) {
         self.store.decide(if self.choices.one_in(2) { Fate::FailsAfter } else { Fate::FailsBefore });
     }

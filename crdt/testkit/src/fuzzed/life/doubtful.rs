@@ -1,17 +1,17 @@
-//! A store in memory whose next commit may fail, with or without having happened.
+//! An in-memory store whose next commit can be made to fail, before or after it is applied.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
 use starling_crdt::id::StoreId;
 use starling_crdt::store::{KeyRange, MemoryStore, Row, Store, StoreError, StoreRead, Table, WriteBatch};
 
-/// What becomes of a commit.
+/// The outcome of a commit.
 #[derive(Clone, Copy, Debug)]
 pub enum Fate {
     Holds,
-    /// It fails, and nothing of it is there.
+    /// The commit fails and is not applied.
     FailsBefore,
-    /// It fails, and all of it is there.
+    /// The commit is applied but returns an error.
     FailsAfter,
 }
 
@@ -27,7 +27,7 @@ impl Doubtful {
         Self { rows, fate: Arc::new(Mutex::new(Fate::Holds)) }
     }
 
-    /// Decides about the next commit.
+    /// Sets the outcome of the next commit.
     pub fn decide(&self, fate: Fate) {
         *self.fate.lock().unwrap_or_else(PoisonError::into_inner) = fate;
     }

@@ -1,4 +1,4 @@
-//! Another member that was away hears of everything by repair, and shows the same.
+//! Checks that a member that was offline converges through anti-entropy.
 
 use starling_crdt::address::Address;
 use starling_crdt::exchange::{Response, decode_message};
@@ -8,7 +8,7 @@ use starling_crdt::verify::verify;
 
 use super::{BEGINNING, Shown, now, open, question, shown};
 
-/// Half a second each: two minutes, longer than repair leaves anything undone.
+/// Rounds of half a second: two minutes in total, which is enough for anti-entropy to finish.
 const ROUNDS_MAX: u64 = 240;
 
 /// Rounds after which the two are compared: 1, 2, 4 and so on, and at the end.
@@ -16,14 +16,14 @@ fn is_time_to_look(round: u64) -> bool {
     round.is_power_of_two() || round == ROUNDS_MAX
 }
 
-/// One of the two, and what waits for its next step.
+/// One of the two replicas and its pending inputs.
 struct Side<'r, S: Store> {
     replica: &'r mut Replica<S>,
     inputs: Vec<Event>,
 }
 
 impl<S: Store> Side<'_, S> {
-    /// One step; what it sends goes to the other side, and whoever else it asks is not there.
+    /// Runs one step and delivers its messages to the other side. Requests to any other peer fail.
     fn step<T: Store>(&mut self, at: u64, other: &mut Side<'_, T>) {
         let (own, peer) = (self.replica.key(), other.replica.key());
         let actions = self.replica.advance(now(at), std::mem::take(&mut self.inputs)).expect("memory");
@@ -48,10 +48,10 @@ impl<S: Store> Side<'_, S> {
     }
 }
 
-/// Connects `replica` with a twin that holds what there was at the beginning, and lets them repair.
+/// Connects `replica` to a twin that holds the initial state, and runs anti-entropy.
 ///
 /// # Panics
-/// When they do not end up with the same documents.
+/// If they do not end up with the same documents.
 pub fn agrees<S: Store>(replica: &mut Replica<S>, mut at: u64) {
     let store = MemoryStore::new(starling_crdt::id::StoreId([3; 16]));
     let mut filled = store.clone();
