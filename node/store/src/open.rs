@@ -27,8 +27,10 @@ pub struct StoreOptions {
     pub cache_bytes: usize,
     /// WAL size in bytes, used only when the store is created. See [`LOG_BYTES`] for the trade-off. Without a WAL, as
     /// in stores from early releases, every commit goes directly to redb.
+    #[doc(alias = "wal_bytes")]
     pub log_bytes: usize,
     /// The thread that checkpoints a full WAL segment into redb.
+    #[doc(alias = "checkpoint")]
     pub takeover: Takeover,
 }
 

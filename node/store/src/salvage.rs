@@ -33,6 +33,7 @@ pub struct Copied {
     /// Tables that could be read only in part, and why.
     pub partly: Vec<(Table, String)>,
     /// Description of the WAL's corruption, if any. Commits after the corruption were not copied.
+    #[doc(alias = "wal_corruption")]
     pub log_damage: Option<String>,
 }
 

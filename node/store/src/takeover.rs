@@ -11,6 +11,7 @@ use starling_crdt::store::StoreError;
 use crate::fault::contain;
 
 /// Checkpoint mode: selects the thread that writes a full WAL segment into redb.
+#[doc(alias = "checkpoint")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Takeover {
     /// Checkpoint on a background thread while commits continue in the other segment.
