@@ -12,6 +12,7 @@ use starling_crdt::store::StoreError;
 use starling_crdt::verify::Aside;
 
 /// A file of damaged rows, created when the first row is saved.
+#[doc(alias = "damaged_rows")]
 pub struct AsideFile {
     directory: PathBuf,
     open: Option<(PathBuf, File)>,

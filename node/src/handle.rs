@@ -17,6 +17,7 @@ use crate::network::{PeerBytes, TrafficByPeer};
 const CHANGES_BUFFERED: usize = 128;
 
 /// Error from a request to the replica.
+#[doc(alias = "RequestError")]
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AskError {
     /// The replica rejected the request.

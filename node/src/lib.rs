@@ -1,5 +1,6 @@
 //! A Starling node: the asynchronous shell around the core, with libp2p, HTTP, metrics and configuration.
 
+#[doc(alias = "damaged_rows")]
 pub mod aside;
 pub mod bootstrap;
 pub mod clock;

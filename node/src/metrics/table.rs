@@ -27,6 +27,7 @@ impl Kind {
 }
 
 /// The description of one metric.
+#[doc(alias = "Metric")]
 #[derive(Clone, Copy, Debug)]
 pub struct Figure {
     /// The name, without the suffix that its type adds.
@@ -46,6 +47,7 @@ pub struct Figure {
 macro_rules! figures {
     ($( $name:literal $kind:ident $unit:literal [$($label:literal),*] $meaning:literal, $worry:literal; )+) => {
         /// All metrics, in documentation order.
+        #[doc(alias = "METRICS")]
         pub const FIGURES: &[Figure] = &[
             $( Figure {
                 name: $name,
@@ -189,6 +191,7 @@ figures! {
 ///
 /// # Panics
 /// If no metric has this name. Such a bug shows at every start.
+#[doc(alias = "help")]
 #[must_use]
 pub fn meaning(name: &str) -> &'static str {
     let figure = FIGURES.iter().find(|figure| figure.name.strip_prefix("starling_") == Some(name));

@@ -98,6 +98,7 @@ pub enum DialFailure {
 }
 
 /// A protocol violation at the network layer.
+#[doc(alias = "ProtocolViolation")]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Offence {
     /// The peer sent a sync frame over the size limit.

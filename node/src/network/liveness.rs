@@ -19,6 +19,7 @@ pub(super) const LOOK_PERIOD: Duration = Duration::from_millis(500);
 const DOUBTED_GRACE: Duration = Duration::from_secs(3);
 
 /// Liveness timeouts: the ping interval and the connection timeout.
+#[doc(alias = "Timeouts")]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Patience {
     /// Interval between pings. Each costs about 60 bytes in both directions on every connection.
