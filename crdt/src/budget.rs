@@ -38,6 +38,7 @@ pub const STATEMENTS: Rate = Rate { per_second: 50, burst: 8_192 };
 
 /// Rate limit on a neighbour's gossip that fails to decrypt with the topic key. Nodes never forward such gossip, so
 /// apart from random corruption it originates at the neighbour. Payloads encrypted by a newer version do not count.
+#[doc(alias = "UNDECRYPTABLE")]
 pub const UNOPENED: Rate = Rate { per_second: 10, burst: 200 };
 /// Rate of throttled requests above which a peer is considered to be flooding. An honest node waits for the retry
 /// delay. Only its comparisons, up to 64 at a time, may retry after 100 ms.
@@ -65,6 +66,7 @@ pub enum Usage {
 }
 
 /// The peer has exceeded a rate limit.
+#[doc(alias = "RateLimited")]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("rate limit exceeded: try again after {} ms", retry_after.as_millis())]
 pub struct OverBudget {
@@ -73,6 +75,7 @@ pub struct OverBudget {
 }
 
 /// The penalty score and violation counts of a peer or author.
+#[doc(alias = "penalty score")]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Standing {
     /// Penalty points after decay, in thousandths.
@@ -98,6 +101,7 @@ struct Account {
 }
 
 /// Rate limiter and penalty tracker for peers and authors.
+#[doc(alias = "rate limiter")]
 #[derive(Debug, Default)]
 pub struct Budget {
     accounts: BTreeMap<AuthorKey, Account>,
@@ -129,6 +133,7 @@ impl Budget {
     }
 
     /// Records a protocol violation by `author` and returns the action to take.
+    #[doc(alias = "record_violation")]
     pub fn offend(&mut self, now: Moment, author: AuthorKey, offence: Offence) -> OffenceAction {
         self.account(now, author).record.add(now, offence)
     }

@@ -331,6 +331,7 @@ impl Charter {
 
     /// Returns the tips to advertise to a peer, sorted, at most [`STATEMENT_TIPS_TOLD_MAX`]. A peer that has all of
     /// them has this charter.
+    #[doc(alias = "advertised_tips")]
     pub fn told_tips(&self) -> Vec<StatementId> {
         self.graph.tips(STATEMENT_TIPS_TOLD_MAX)
     }

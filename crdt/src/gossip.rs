@@ -62,6 +62,7 @@ pub enum Frame {
 
 impl Frame {
     /// Encodes and encrypts the frame.
+    #[doc(alias = "encrypt")]
     pub fn seal(&self, key: &EpochKey) -> Vec<u8> {
         seal::seal(key, &codec::encode(self))
     }
@@ -122,6 +123,7 @@ impl Refused {
 
     /// Returns the sender's protocol violation, or `None` if an honest node could have sent this, such as a payload
     /// with an unknown key or kind.
+    #[doc(alias = "protocol violation")]
     pub fn offence(&self) -> Option<Offence> {
         match self {
             Self::UnknownTopic | Self::Sealed(_) | Self::Crash => None,
@@ -167,6 +169,7 @@ pub(crate) fn statement_offence(error: &StatementError) -> Option<Offence> {
 }
 
 /// A delta after stateless validation.
+#[doc(alias = "ValidatedDelta")]
 #[derive(Clone, Debug)]
 #[expect(clippy::large_enum_variant, reason = "nearly all are verified, so a box would only cost")]
 pub enum ScreenedDelta {
@@ -190,6 +193,7 @@ impl ScreenedDelta {
 }
 
 /// An announcement after stateless validation.
+#[doc(alias = "ValidatedAnnouncement")]
 #[derive(Clone, Debug)]
 pub enum ScreenedAnnouncement {
     /// The signature is valid. Includes the incarnation if it was attached.
@@ -199,9 +203,11 @@ pub enum ScreenedAnnouncement {
 }
 
 /// The validation result for one statement of a list.
+#[doc(alias = "ValidatedStatement")]
 pub type ScreenedStatement = Result<VerifiedStatement, StatementError>;
 
 /// A gossip payload after stateless validation.
+#[doc(alias = "ValidatedFrame")]
 #[derive(Clone, Debug)]
 pub enum ScreenedFrame {
     /// A delta.
@@ -217,6 +223,7 @@ pub enum ScreenedFrame {
 }
 
 /// An anti-entropy response after stateless validation.
+#[doc(alias = "ValidatedResponse")]
 #[derive(Clone, Debug)]
 pub enum ScreenedAnswer {
     /// Deltas, each validated separately.
@@ -248,6 +255,7 @@ pub enum ScreenedAnswer {
 }
 
 /// An anti-entropy request after stateless validation.
+#[doc(alias = "ValidatedRequest")]
 #[derive(Clone, Debug)]
 pub enum ScreenedRequest {
     /// Statements this node lacks.

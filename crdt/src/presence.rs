@@ -47,11 +47,13 @@ use crate::jitter::between;
 use crate::time::{Moment, Now, WallTime};
 
 /// Heartbeat intervals of silence after which a member is suspect. Two lost heartbeats are tolerated.
+#[doc(alias = "missed heartbeats")]
 pub const BEACONS_MISSED: u32 = 3;
 /// Base suspicion timeout: the time that a suspect has to refute the suspicion.
 ///
 /// A refutation takes a few round trips, and a dead neighbour is marked away everywhere well within ten seconds. The
 /// timeout is longer if this node was paused or reported lost, or if the member recently recovered from suspicion.
+#[doc(alias = "suspicion timeout")]
 pub const SUSPECT_FOR: Duration = Duration::from_secs(4);
 /// Maximum counter gap between one author's heartbeats that is attributed to reordering in transit.
 const OVERTAKEN_MAX: u64 = 16;
@@ -60,6 +62,7 @@ const OVERTAKEN_MAX: u64 = 16;
 const LOSS_REPORTS_ENOUGH: u8 = 3;
 
 /// The membership state and failure detector of one space.
+#[doc(alias = "membership", alias = "failure detector")]
 #[derive(Debug)]
 pub struct Presence {
     space: SpaceId,
@@ -127,6 +130,7 @@ impl Presence {
     ///
     /// A heartbeat with this node's own key and a higher counter comes from an earlier process whose clock was ahead.
     /// This node then continues above that counter.
+    #[doc(alias = "on_heartbeat")]
     pub fn on_beacon(
         &mut self,
         now: Moment,
@@ -252,21 +256,25 @@ impl Presence {
 
     /// Ends the heartbeat backoff if `holdings` differ from the last heartbeat or a member has returned. The next
     /// heartbeat is then due within the space's base interval, with jitter so that nodes do not all send at once.
+    #[doc(alias = "reset_backoff")]
     pub fn notice(&mut self, now: Moment, rng: &mut ChaCha8Rng, holdings: Holdings) {
         self.voice.notice(now, rng, holdings, self.members.len());
     }
 
     /// Returns true if this node's next heartbeat is due.
+    #[doc(alias = "heartbeat_due")]
     pub fn beacon_due(&self, now: Moment) -> bool {
         self.voice.next() <= now
     }
 
     /// Schedules an early heartbeat, for a peer that has not received one from this node yet.
+    #[doc(alias = "schedule_heartbeat")]
     pub fn speak_soon(&mut self, now: Moment, rng: &mut ChaCha8Rng) {
         self.voice.speak_early(now + between(rng, Duration::ZERO, REPORT_JITTER));
     }
 
     /// Builds this node's next heartbeat and schedules the following one.
+    #[doc(alias = "heartbeat")]
     pub fn beacon(
         &mut self,
         now: Now,
@@ -280,11 +288,13 @@ impl Presence {
     }
 
     /// Returns true if another process is sending heartbeats in this space with this node's identity.
+    #[doc(alias = "has_duplicate_identity")]
     pub fn has_twin(&self, now: Moment) -> bool {
         self.voice.has_twin(now)
     }
 
     /// Builds the leave announcement, this node's last heartbeat before it stops.
+    #[doc(alias = "leave announcement")]
     pub fn farewell(&mut self, now: Now, identity: &Identity, facts: Facts) -> VerifiedBeacon {
         self.speak(now, identity, facts, true)
     }
@@ -312,6 +322,7 @@ impl Presence {
 
     /// Charges one heartbeat to a member's rate limit. Returns false if the limit is exceeded or `author` is not a
     /// member.
+    #[doc(alias = "charge_heartbeat")]
     pub fn may_speak(&mut self, now: Moment, author: AuthorKey) -> bool {
         let sighting = self.members.get_mut(&author);
         sighting.is_some_and(|sighting| sighting.beacons.take(now, BEACONS, 1).is_ok())
@@ -336,6 +347,7 @@ impl Presence {
     }
 
     /// Returns true if this node is itself a member, which it is not until its join is witnessed.
+    #[doc(alias = "is_member")]
     pub fn belongs(&self) -> bool {
         self.belongs
     }
@@ -356,6 +368,7 @@ impl Presence {
     }
 
     /// This node's current heartbeat interval.
+    #[doc(alias = "heartbeat_interval")]
     pub fn own_period(&self) -> Duration {
         self.voice.period(self.members.len())
     }

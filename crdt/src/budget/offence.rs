@@ -20,6 +20,7 @@ const BLOCK_MAX: Duration = Duration::from_secs(60 * 60);
 ///
 /// Unknown versions, unknown statement kinds and missing dependencies are not violations, because honest nodes cause
 /// them too.
+#[doc(alias = "protocol violation")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Offence {
     /// Bytes that do not decode as a message.
@@ -90,6 +91,7 @@ impl Offence {
 }
 
 /// The action to take after a protocol violation.
+#[doc(alias = "penalty")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum OffenceAction {
     /// Reject the message only.

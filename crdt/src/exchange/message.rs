@@ -12,6 +12,7 @@ use crate::incarnation::Incarnation;
 use crate::limits::EXCHANGE_FRAME_BYTES_MAX;
 
 /// Version of the anti-entropy protocol that this node implements.
+#[doc(alias = "anti-entropy version")]
 pub const EXCHANGE_VERSION: u32 = 0;
 
 /// Maximum length of a list whose elements may be empty on the wire.
@@ -247,6 +248,7 @@ pub fn greeting_tag(space: SpaceId, asker: AuthorKey, asked: AuthorKey) -> [u8; 
 }
 
 /// The response for a range that differs.
+#[doc(alias = "RangeResponse")]
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub enum RangeAnswer {
     /// The responder's subranges, which cover the range exactly.
@@ -283,6 +285,7 @@ pub struct Want {
 }
 
 /// A request for a node's sync status in a space.
+#[doc(alias = "StatusRequest")]
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Look {
     /// The space.
@@ -294,6 +297,7 @@ pub struct Look {
 }
 
 /// A node's sync status in a space.
+#[doc(alias = "SyncStatus")]
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Standing {
     /// Position of the node's last commit.

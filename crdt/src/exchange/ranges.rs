@@ -76,6 +76,7 @@ fn parts(mine: &[Print], most: usize) -> Tiles {
 }
 
 /// An item on which the peer is behind, or that it lacks entirely.
+#[doc(alias = "PeerBehind")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Less {
     /// This node's state of the item.

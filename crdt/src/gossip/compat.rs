@@ -6,6 +6,7 @@ use crate::id::{SpaceId, Topic};
 
 impl Screener {
     /// Like [`Self::screen_message`], but refuses the kinds added since 0.1 as unknown.
+    #[doc(alias = "validate_gossip")]
     pub fn screen_gossip(&self, topic: Topic, payload: &[u8]) -> (Option<SpaceId>, ScreenedFrame) {
         match self.screen_message(topic, payload) {
             (space, ScreenedMessage::Frame(frame)) => (space, frame),

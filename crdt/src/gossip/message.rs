@@ -39,6 +39,7 @@ impl ExtendedFrame {
 }
 
 /// Any gossip payload after stateless validation.
+#[doc(alias = "ValidatedMessage")]
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 #[expect(clippy::large_enum_variant, reason = "nearly all are frames, so a box would only cost")]
@@ -52,6 +53,7 @@ pub enum ScreenedMessage {
 }
 
 /// A neighbour's one-way request after stateless validation.
+#[doc(alias = "ValidatedNotice")]
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum ScreenedNotice {

@@ -31,6 +31,7 @@ struct Known {
 const INCARNATIONS_MAX: usize = 4_096;
 
 /// Stateless validator that decrypts and checks network input on any thread. Clones share their keys and cache.
+#[doc(alias = "validator")]
 #[derive(Clone, Default)]
 pub struct Screener {
     known: Arc<RwLock<Known>>,
@@ -88,6 +89,7 @@ impl Screener {
     }
 
     /// Decrypts and validates a gossip payload.
+    #[doc(alias = "validate_message")]
     pub fn screen_message(&self, topic: Topic, payload: &[u8]) -> (Option<SpaceId>, ScreenedMessage) {
         let refused = |why| ScreenedMessage::Frame(ScreenedFrame::Refused(why));
         let Some((space, key)) = self.space(topic) else { return (None, refused(Refused::UnknownTopic)) };
@@ -153,6 +155,7 @@ impl Screener {
     }
 
     /// Decodes and validates an anti-entropy response.
+    #[doc(alias = "validate_response")]
     pub fn screen_answer(&self, bytes: &[u8]) -> ScreenedAnswer {
         match decode_message(bytes) {
             Ok(Response::Deltas { incarnations, deltas, more }) => {
@@ -184,6 +187,7 @@ impl Screener {
     ///
     /// # Errors
     /// [`MessageError`] if it cannot be decoded.
+    #[doc(alias = "validate_request")]
     pub fn screen_request(&self, bytes: &[u8]) -> Result<ScreenedRequest, MessageError> {
         Ok(self.screen(decode_message(bytes)?))
     }
@@ -195,6 +199,7 @@ impl Screener {
     }
 
     /// Validates a decoded request.
+    #[doc(alias = "validate")]
     pub fn screen(&self, request: Request) -> ScreenedRequest {
         match request {
             // Check signatures only for this node's spaces, so that requests for other spaces cost nothing.

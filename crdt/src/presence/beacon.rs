@@ -15,6 +15,7 @@ use crate::limits::{BEACON_BYTES_MAX, BEACON_LOST_MAX};
 use crate::time::WallTime;
 
 /// The status that a node reports in its heartbeat.
+#[doc(alias = "NodeStatus")]
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[cbor(map)]
 pub struct Facts {
@@ -45,6 +46,7 @@ pub struct Facts {
 }
 
 /// A loss report: the sender's connection to a neighbour broke.
+#[doc(alias = "LossReport")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 #[cbor(map)]
 pub struct Lost {
@@ -57,6 +59,7 @@ pub struct Lost {
 }
 
 /// A heartbeat as received. Only its encoding has been checked.
+#[doc(alias = "heartbeat")]
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[cbor(map)]
 pub struct Beacon {
@@ -94,6 +97,7 @@ fn decode_lost<'b, C>(d: &mut Decoder<'b>, ctx: &mut C) -> Result<Vec<Lost>, min
 }
 
 /// An error from decoding or verifying a heartbeat.
+#[doc(alias = "HeartbeatError")]
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BeaconError {
     /// The encoding is malformed, or a field exceeds its limit.
@@ -165,6 +169,7 @@ impl Beacon {
 }
 
 /// A heartbeat with a valid signature. Clones share one allocation, because each member's latest heartbeat is retained.
+#[doc(alias = "VerifiedHeartbeat")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct VerifiedBeacon(Arc<Beacon>);
 

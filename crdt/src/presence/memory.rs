@@ -10,6 +10,7 @@ use crate::id::AuthorKey;
 use crate::time::{Moment, Now, WallTime};
 
 /// The stored state of a member.
+#[doc(alias = "StoredMember")]
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[cbor(map)]
 pub struct SightingRecord {
@@ -36,6 +37,7 @@ pub struct SightingRecord {
 impl Presence {
     /// Restores a member's stored state, unless newer information has already arrived. An invalid heartbeat is dropped.
     /// The record of a non-member is marked for deletion.
+    #[doc(alias = "restore")]
     pub fn remember(&mut self, now: Now, author: AuthorKey, record: SightingRecord) {
         let Some(sighting) = self.members.get_mut(&author) else {
             self.news.insert(author);
@@ -68,6 +70,7 @@ impl Presence {
 
     /// Takes the member records to store, as selected by `everybody`. `None` means that a former member's record should
     /// be deleted.
+    #[doc(alias = "take_dirty")]
     pub fn take_news(&mut self, now: Now, everybody: Everybody) -> Vec<(AuthorKey, Option<SightingRecord>)> {
         let mut news = std::mem::take(&mut self.news);
         if everybody == Everybody::Too {
@@ -96,6 +99,7 @@ impl Presence {
     }
 
     /// Returns true if any state change has not been stored.
+    #[doc(alias = "is_dirty")]
     pub fn has_news(&self) -> bool {
         !self.news.is_empty()
     }

@@ -101,6 +101,7 @@ pub struct StateChange {
 
 impl StateChange {
     /// Returns true for a transition between alive and suspect, in either direction.
+    #[doc(alias = "is_suspicion")]
     pub fn is_doubt(&self) -> bool {
         let counted_on = |state| matches!(state, State::Alive | State::Suspect);
         counted_on(self.from) && counted_on(self.to)
@@ -136,6 +137,7 @@ pub struct Progress {
 }
 
 /// The membership record of one member.
+#[doc(alias = "MemberRecord")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Sighting {
     /// The membership state.

@@ -61,6 +61,7 @@ fn decode_entries<C>(d: &mut Decoder<'_>, ctx: &mut C) -> Result<Vec<Entry>, min
 }
 
 /// A member's heartbeat, passed on later by a neighbour.
+#[doc(alias = "RelayedHeartbeat")]
 #[derive(Clone, Debug)]
 pub struct Hearsay {
     pub(crate) beacon: VerifiedBeacon,

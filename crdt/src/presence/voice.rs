@@ -13,18 +13,24 @@ use crate::planted::is_planted;
 use crate::time::Moment;
 
 /// Heartbeat interval in a small, active space. Silence is detected after 15 s.
+#[doc(alias = "HEARTBEAT_INTERVAL_MIN")]
 pub const BEACON_PERIOD_MIN: Duration = Duration::from_secs(5);
 /// Maximum heartbeat interval. Rarer heartbeats would be too stale to be useful.
+#[doc(alias = "HEARTBEAT_INTERVAL_MAX")]
 pub const BEACON_PERIOD_MAX: Duration = Duration::from_secs(60 * 60);
 /// Member count up to which the minimum heartbeat interval is used.
+#[doc(alias = "HEARTBEAT_MEMBERS_FLAT")]
 pub const BEACON_MEMBERS_FLAT: u32 = 5;
 /// Increase in the heartbeat interval per additional member, so that a large space carries one heartbeat every four
 /// seconds. With forwarding and gossip announcements, a heartbeat costs each node up to 3 kB, so the total stays under
 /// 1 kB/s in a space of any size.
+#[doc(alias = "HEARTBEAT_INTERVAL_PER_MEMBER")]
 pub const BEACON_PERIOD_PER_MEMBER: Duration = Duration::from_secs(4);
 /// Maximum idle backoff, in doublings. The heartbeat interval doubles with each heartbeat that reports no change.
+#[doc(alias = "idle backoff")]
 pub const CALM_DOUBLINGS_MAX: u32 = 4;
 /// Minimum time between two heartbeats of one node, which bounds the cost of a flapping link.
+#[doc(alias = "HEARTBEAT_SPACING_MIN")]
 pub const BEACON_SPACING_MIN: Duration = Duration::from_secs(1);
 /// Rate limit on accepting and forwarding one member's heartbeats. The rate matches [`BEACON_SPACING_MIN`], and the
 /// burst allows for a stalled network. Excess heartbeats reach only the member's neighbours.
@@ -37,6 +43,7 @@ pub(super) const REPORT_JITTER: Duration = Duration::from_millis(400);
 const REPEAT_SPACING: Duration = Duration::from_secs(10);
 
 /// The heartbeat interval in a space with this many members, before idle backoff.
+#[doc(alias = "heartbeat_interval")]
 pub fn own_beacon_period(members: usize) -> Duration {
     let further = u32::try_from(members).unwrap_or(u32::MAX).saturating_sub(BEACON_MEMBERS_FLAT);
     let grown = BEACON_PERIOD_MIN.saturating_add(BEACON_PERIOD_PER_MEMBER.saturating_mul(further));
@@ -44,6 +51,7 @@ pub fn own_beacon_period(members: usize) -> Duration {
 }
 
 /// Fingerprints of a node's statements and documents.
+#[doc(alias = "fingerprints")]
 pub type Holdings = ([u8; 8], [u8; 8]);
 
 /// This node's heartbeat schedule and pending loss reports.
