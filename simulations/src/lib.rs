@@ -1,8 +1,8 @@
-//! The simulator of Starling: rehearse the partition with the code you deploy.
+//! Starling's deterministic simulator: runs the real replication code in virtual time, under faults.
 //!
-//! A [`scenario`] says what fleet runs, what is written and what goes wrong; the [`runner`] runs it and
-//! yields a [`record::RunRecord`], from which every [`report`] is made; [`command`] is what people call.
-//! The [`charter_model`] judges authority by itself.
+//! A [`scenario`] describes a fleet, a workload and faults. The [`runner`] executes it and returns a
+//! [`record::RunRecord`], from which every [`report`] is rendered. [`command`] implements the command line. The
+//! [`charter_model`] is a separate model of the access control rules.
 
 pub mod charter_model;
 pub mod command;

@@ -1,8 +1,9 @@
-//! The oracle: it knows what was written, what was acknowledged, and who holds what.
+//! The oracle: an external record of what was written, what was acknowledged and which node holds it.
 //!
-//! It watches from outside: replies to clients, the rows of stores, and what documents show. It
-//! shares no code with the core beyond its public reading interface, and judges nothing: that is
-//! what [`crate::properties`] does with what it knows.
+//! It observes client replies, store rows and document heads, and uses only the core's public read interface. It only
+//! collects facts; [`crate::properties`] checks them.
+//!
+//! A *chain* is the sequence of one actor's changes to one document. Identifiers such as `RunKey` call it a run.
 
 pub mod causal;
 pub mod chunk;
@@ -24,72 +25,72 @@ use self::wrong::Wrong;
 use crate::world::World;
 use crate::world::queue::Time;
 
-/// Rows read at once.
+/// Rows per store read.
 const PAGE_ROWS: usize = 1_024;
 
-/// An arrival that took long.
+/// A change that was slow to reach a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wait {
-    /// Where.
+    /// The receiving node.
     pub node: usize,
-    /// Whose change it is.
+    /// The node that made the change.
     pub author: usize,
-    /// Of which run.
+    /// The change's chain.
     pub key: RunKey,
-    /// Of which change in it.
+    /// The change's sequence number.
     pub seq: u64,
-    /// How long it took.
+    /// Delivery latency.
     pub took: Time,
-    /// When it came.
+    /// Arrival time.
     pub at: Time,
 }
 
-/// Everything acknowledged until a fault was over, to be held by everyone.
+/// Convergence target: every honest node must receive all writes acknowledged before a fault ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Goal {
-    /// When the fault was over.
+    /// Time at which the fault ended.
     pub since: Time,
-    /// Pairs of honest nodes and changes still missing.
+    /// Outstanding deliveries, counted as (honest node, change) pairs.
     pub missing: u64,
-    /// When none was missing any more.
+    /// Time at which `missing` reached zero.
     pub reached: Option<Time>,
 }
 
-/// Arrivals that took at least this long are remembered, in microseconds.
+/// Minimum delivery latency that is recorded as a wait, in microseconds.
 const WAIT_MIN: Time = 1_000_000;
-/// Remembered waits. Past twice as many the shorter half is forgotten.
+/// Number of waits to keep. Above twice this many, only the longest are retained.
 const WAITS_MAX: usize = 2_000;
 
-/// What is known from outside.
+/// The fleet's writes and deliveries, as observed from outside the nodes.
 #[derive(Default)]
 pub struct Oracle {
-    /// Every change and who holds it.
+    /// All changes and the nodes that hold them.
     pub ledger: Ledger,
-    /// Times from a change's birth to its arrival at another node, in microseconds.
+    /// Delivery latencies from a change's creation to its arrival at another node, in microseconds.
     pub delays: Vec<u64>,
-    /// Long ones that nobody has taken yet.
+    /// Waits that `fresh_waits` has not returned yet.
     fresh: Vec<Wait>,
-    /// The longest of those that were.
+    /// The longest waits that `fresh_waits` has returned.
     pub waits: Vec<Wait>,
-    /// What everyone is to have caught up with.
+    /// The current convergence target.
     pub goal: Option<Goal>,
-    /// Nodes that did not keep to the protocol at some time: nothing is asked of them, and nothing
-    /// they hold counts as held.
+    /// Nodes that are hostile at some point in the run. They are exempt from checks, and their copies of changes do not
+    /// count.
     pub hostile: BTreeSet<usize>,
-    /// A write that was given up turned up again: whoever counts what is missing counts anew.
+    /// Set when a write that was considered lost reappears. Missing writes must then be recounted.
     pub revived: bool,
-    /// The highest change of each run that a restarted node had already received.
+    /// For each restarted node, the highest sequence number that it had already received in each chain.
     delivered: BTreeMap<usize, BTreeMap<RunKey, u64>>,
     authors: BTreeMap<Actor, usize>,
-    /// Digests of deltas whose signatures were checked: the same bytes need it once.
+    /// Digests of deltas with verified signatures, so that identical bytes are checked only once.
     verified: RefCell<BTreeSet<Hash>>,
     index: Option<SpaceIndex>,
 }
 
-/// Every row whose key begins with `prefix`.
+/// Reads every row whose key starts with `prefix`.
 ///
 /// # Errors
-/// What the store says.
+/// The store's error message.
 pub fn rows(store: &dyn StoreRead, table: Table, prefix: &[u8]) -> Result<Vec<Row>, String> {
     let end = after_prefix(prefix).unwrap_or_else(|| vec![0xff; 8]);
     let mut start = prefix.to_vec();
@@ -110,12 +111,12 @@ pub fn rows(store: &dyn StoreRead, table: Table, prefix: &[u8]) -> Result<Vec<Ro
 }
 
 impl Oracle {
-    /// Of a fleet in which these do not keep to the protocol from the start.
+    /// Creates an oracle for a fleet in which the given nodes are hostile from the start.
     pub fn watching(hostile: BTreeSet<usize>) -> Self {
         Self { hostile, ..Self::default() }
     }
 
-    /// Takes note of what every node starts with.
+    /// Records the initial chains that every node starts with.
     pub fn founding(&mut self, world: &World, nodes: usize) {
         for node in 0..nodes {
             if let Some(store) = world.node(node).reader().map(|reader| reader.store()) {
@@ -134,15 +135,15 @@ impl Oracle {
         Some(space.index)
     }
 
-    /// The number of the fleet's space in its stores.
+    /// The index of the fleet's space in the nodes' stores.
     pub fn space_index(&self) -> SpaceIndex {
         self.index.unwrap_or(SpaceIndex(0))
     }
 
-    /// How far each run of a document has come in a store: of all documents, if `of` is empty.
+    /// Reads the tip of each chain of the document with key prefix `of`, or of all documents if `of` is empty.
     ///
     /// # Errors
-    /// What is wrong with the store.
+    /// A message if the store is unreadable or a row is malformed.
     pub fn frontiers(&self, store: &dyn StoreRead, of: &[u8]) -> Result<Vec<(RunKey, u64, Hash)>, String> {
         let prefix = [self.space_index().all().as_slice(), of].concat();
         let mut found = Vec::new();
@@ -154,10 +155,10 @@ impl Oracle {
         Ok(found)
     }
 
-    /// The changes one run holds in a store after `after`: sequence numbers, hashes, dependencies.
+    /// Reads the stored changes of one chain whose sequence numbers are above `after`.
     ///
     /// # Errors
-    /// What is wrong with the store.
+    /// A message if the store is unreadable or a row is malformed.
     pub fn stored(
         &self,
         store: &dyn StoreRead,
@@ -180,13 +181,13 @@ impl Oracle {
         Ok(found)
     }
 
-    /// A document changed at a node, or all of them if it just started.
+    /// Updates the ledger from a node's frontiers, for one document or for all. Returns the anomalies found.
     pub fn look(&mut self, world: &World, node: usize, document: Option<&str>) -> Vec<Wrong> {
         let mut wrong = Vec::new();
         let Some(reader) = world.node(node).reader() else { return wrong };
         let store = reader.store();
         let of = document.map_or(Vec::new(), |name| [name.as_bytes(), &[0]].concat());
-        // A store that cannot be read now is looked at again at the next change or sweep.
+        // An unreadable store is inspected again at the next change or sweep.
         let Ok(tips) = self.frontiers(store, &of) else { return wrong };
         let mut news = Vec::new();
         for (key, seq, hash) in tips {
@@ -207,18 +208,18 @@ impl Oracle {
         wrong
     }
 
-    /// The first of these changes of a run that a node holds without something it rests on.
+    /// Finds the first change in `first..=last` for which the node lacks a dependency.
     fn bare(&self, node: usize, key: &RunKey, first: u64, last: u64) -> Option<Wrong> {
         let run = self.ledger.run(key)?.iter().enumerate();
         let mut news = run.take(last as usize).skip(first.saturating_sub(1) as usize);
-        // What every node started with is known by no hash: sweeps look at the whole.
+        // The ledger has no hashes for the initial changes; sweeps check those.
         let lacks =
             |on: &Hash| self.ledger.change(&key.0, on).is_some() && !self.ledger.holds(node, &key.0, on);
         let (place, _) = news.find(|(_, entry)| entry.dependencies.iter().any(lacks))?;
         Some(Wrong::Bare { document: key.0.clone(), seq: place as u64 + 1 })
     }
 
-    /// Takes note of changes of a run that nobody has seen before, if their author made them.
+    /// Adds a chain's new changes to the ledger, provided that their claimed author made them.
     fn births(
         &mut self,
         world: &World,
@@ -233,7 +234,7 @@ impl Oracle {
             return;
         }
         let Some(author) = self.author(world, store, key.1) else { return };
-        // A twin writes under the same key: what it makes is its own.
+        // A clone has the same key as its original, but its changes are attributed to the clone.
         let is_here = world.node(node).key == world.node(author).key;
         let here = if is_here { node } else { author };
         for change in self.stored(store, key, known).unwrap_or_default() {
@@ -250,9 +251,10 @@ impl Oracle {
         }
     }
 
-    /// Whether an author made a change that is first seen elsewhere. What a node makes is in its
-    /// store before anybody hears of it, so an honest author has it, or its process is gone; a
-    /// hostile one may have made it by hand.
+    /// Returns true if `author` made a change that was first observed at another node.
+    ///
+    /// A node commits a change before sending it, so an honest author has it in its store unless its process is down. A
+    /// hostile author may have crafted it outside its replica.
     fn made_by(&self, world: &World, author: usize, key: &RunKey, change: &chunk::Change) -> bool {
         if world.made_by_hand(&change.hash) {
             return self.hostile.contains(&author);
@@ -265,17 +267,17 @@ impl Oracle {
         })
     }
 
-    /// Whether these bytes were checked before.
+    /// Returns true if the delta with this digest was already verified.
     pub fn has_verified(&self, digest: &Hash) -> bool {
         self.verified.borrow().contains(digest)
     }
 
-    /// Remembers that these bytes are signed as they should be.
+    /// Records that the delta with this digest has a valid signature.
     pub fn note_verified(&self, digest: Hash) {
         self.verified.borrow_mut().insert(digest);
     }
 
-    /// Who wrote as an actor: a place in the fleet.
+    /// Returns the index of the node that owns an actor.
     pub fn author(&mut self, world: &World, store: &dyn StoreRead, actor: Actor) -> Option<usize> {
         if let Some(author) = self.authors.get(&actor) {
             return Some(*author);
@@ -334,7 +336,7 @@ impl Oracle {
         }
     }
 
-    /// Long waits that ended since this was asked last; the longest of all are kept in [`Oracle::waits`].
+    /// Returns the waits recorded since the last call. The longest are also kept in [`Oracle::waits`].
     pub fn fresh_waits(&mut self) -> Vec<Wait> {
         let fresh = std::mem::take(&mut self.fresh);
         self.waits.extend(fresh.iter().cloned());

@@ -1,7 +1,7 @@
-//! The properties: what must hold, one file each, by its number in the design.
+//! Checkers for the invariants, numbered as in `docs/architecture.md`.
 //!
-//! They share no code with the core: each is a plain function over what the oracle and the world saw,
-//! and has a test in which it fails. 6 and 15 are tested with injected defects.
+//! Each is a plain function of the observations of the oracle and the world. It shares no code with the core, and has a
+//! test in which it fails. Properties 6 and 15 are tested with injected defects.
 
 pub mod authenticity;
 pub(crate) mod authority;
@@ -61,22 +61,22 @@ pub fn all() -> impl Iterator<Item = &'static (u32, &'static str)> {
     ALL.iter().chain(ADDED)
 }
 
-/// Something that does not hold.
+/// A violation of a property.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     /// The property's number.
     pub property: u32,
-    /// Where, if at one node.
+    /// The node at which it was observed, if any.
     pub node: Option<usize>,
-    /// In which document, if in one.
+    /// The affected document, if any.
     pub document: Option<String>,
-    /// Whom it is about, if not the node where it shows: `{other}` in the words.
+    /// Another node involved. Its name replaces `{other}` in `words`.
     pub other: Option<usize>,
-    /// The hostile node that sent what should have been refused, if it is known.
+    /// The hostile node that sent the invalid data, if known.
     pub sent_by: Option<usize>,
-    /// Since when what went wrong may have happened, if before it was noticed.
+    /// Earliest time at which the violation may have occurred, if before its detection.
     pub since: Option<u64>,
-    /// What, in a sentence.
+    /// A one-sentence description.
     pub words: String,
 }
 
@@ -92,28 +92,28 @@ impl Finding {
         Self { node: Some(node), ..Self::fleet(property, words) }
     }
 
-    /// The same, in one document.
+    /// Sets the affected document.
     #[must_use]
     pub fn in_document(mut self, document: &str) -> Self {
         self.document = Some(document.to_owned());
         self
     }
 
-    /// The same, about another node than the one where it shows.
+    /// Sets the other node involved.
     #[must_use]
     pub fn about(mut self, other: usize) -> Self {
         self.other = Some(other);
         self
     }
 
-    /// The same, of something that this hostile node sent.
+    /// Sets the hostile sender.
     #[must_use]
     pub fn sent_by(mut self, node: Option<usize>) -> Self {
         self.sent_by = node;
         self
     }
 
-    /// The same, which may have happened at any time since `at`.
+    /// Sets the earliest time at which the violation may have occurred.
     #[must_use]
     pub fn since(mut self, at: u64) -> Self {
         self.since = Some(at);

@@ -1,7 +1,6 @@
-//! Runs a scenario: one seed, or many on all cores.
+//! The scenario runner: executes one seed, or many in parallel.
 //!
-//! A run is a pure function of (binary, scenario, seed): nothing here reads a clock except to say how
-//! long it took.
+//! A run is a pure function of (binary, scenario, seed). The real clock is read only to report the elapsed time.
 
 mod act;
 mod blame;
@@ -49,21 +48,21 @@ use crate::scenario::{Loaded, Role, Scenario};
 use crate::world::founding::Founding;
 use crate::world::log::EventLog;
 
-/// Why a run could not begin.
+/// A run could not start.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot start the run: {0}")]
 pub struct RunError(String);
 
-/// The defect planted in this process, if any.
+/// The name of the defect injected into this process, if any.
 pub fn planted() -> Option<&'static str> {
     starling_crdt::planted::chosen()
 }
 
-/// A scenario whose fleet is founded: ready for any number of seeds.
+/// A prepared scenario with its initial fleet state, reusable for any number of seeds.
 pub struct Stage<'a> {
     scenario: &'a Scenario,
     extensions: Extensions,
-    /// The whole scenario, as runs save it.
+    /// The complete scenario text, which is saved in each run record.
     toml: String,
     founding: Founding,
 }
@@ -93,15 +92,15 @@ impl<'a> Stage<'a> {
     /// Runs one seed.
     ///
     /// # Errors
-    /// [`RunError`] when a node's store cannot be made.
+    /// [`RunError`] if a node's store cannot be created.
     pub fn run(&self, seed: u64) -> Result<RunRecord, RunError> {
         self.run_logged(seed, None)
     }
 
-    /// Runs one seed and writes its events to a log as they happen, if there is one.
+    /// Runs one seed and streams its events to `log`, if given.
     ///
     /// # Errors
-    /// [`RunError`] when a node's store cannot be made.
+    /// [`RunError`] if a node's store cannot be created.
     pub fn run_logged(&self, seed: u64, log: Option<EventLog>) -> Result<RunRecord, RunError> {
         let faults = faults::plan(self.scenario, seed);
         let mut record = self.execute(seed, faults.clone(), log)?;
@@ -129,21 +128,21 @@ impl<'a> Stage<'a> {
         remembering(run).map_err(RunError)
     }
 
-    /// Runs one seed twice: two runs that go different ways are a violation of their own.
+    /// Runs one seed twice and reports a determinism violation if the traces differ.
     ///
     /// # Errors
-    /// [`RunError`] when a node's store cannot be made.
+    /// [`RunError`] if a node's store cannot be created.
     pub fn run_twice(&self, seed: u64) -> Result<RunRecord, RunError> {
         let first = self.run(seed)?;
         let second = self.run_once(seed)?;
         Ok(compared(first, &second))
     }
 
-    /// Runs seeds on `jobs` threads, telling of each when it is done, in no order. The
-    /// records come back in the order of the seeds, as whoever was told left them.
+    /// Runs seeds on `jobs` threads and calls `done` as each finishes, in any order. Returns the records in seed order,
+    /// including any changes that `done` made.
     ///
     /// # Errors
-    /// [`RunError`] when any could not begin.
+    /// [`RunError`] if any run could not start.
     pub fn run_seeds(
         &self,
         seeds: &[u64],
@@ -178,17 +177,17 @@ impl<'a> Stage<'a> {
     }
 }
 
-/// How often each seed is run.
+/// Number of runs per seed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Turns {
     /// Once.
     #[default]
     Once,
-    /// Twice, and the two are compared.
+    /// Twice, comparing the traces.
     Twice,
 }
 
-/// The first of two runs of one seed, with what their comparison says.
+/// Adds the result of the determinism check to the first of two runs with the same seed.
 fn compared(mut first: RunRecord, second: &RunRecord) -> RunRecord {
     let found = determinism::check(&first.trace_hash, &second.trace_hash);
     if let Some(count) = first.properties.iter_mut().find(|count| count.number == determinism::NUMBER) {

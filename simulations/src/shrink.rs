@@ -16,7 +16,7 @@ use crate::scenario::fault::Shape;
 use crate::scenario::{FaultKind, Loaded, Scenario, Selector, load_text};
 use crate::world::chance::Chance;
 
-/// Why shrinking could not start.
+/// Shrinking could not start.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ShrinkError {
     #[error(
@@ -29,7 +29,7 @@ pub(crate) enum ShrinkError {
     Run(#[from] RunError),
 }
 
-/// What a smaller scenario must reproduce.
+/// The failure that a smaller scenario must reproduce.
 #[derive(PartialEq, Eq)]
 struct Failure {
     name: String,

@@ -1,11 +1,11 @@
-//! The world: virtual time, chance, a network, disks, and the real core on every node.
+//! The simulated world: virtual time, randomness, a network and disks, with the real core on every node.
 //!
-//! Only this module knows time and chance. It runs `Replica` as the product's driver does (inbox,
-//! screening, one step, effects released after the commit), with the gossip layer, connections and
-//! disks as models. Promises: events happen in (time, sequence) order; equal seeds give equal traces;
-//! nothing outside decides anything but through [`World`]'s methods.
+//! It runs each `Replica` as the real driver does: it queues inputs, validates them, runs one step and releases the
+//! effects after the commit. Gossip, connections and disks are modelled. Events happen in (time, sequence) order, and
+//! equal seeds give equal traces. All time and randomness come from this module, and callers affect a run only through
+//! the methods of [`World`].
 //!
-//! Left out: threads, sockets and the HTTP surface; those are tested on real processes.
+//! Threads, sockets and the HTTP API are not modelled; they are tested on real processes.
 
 mod authority;
 pub mod chance;
@@ -51,39 +51,39 @@ use self::reach::Reach;
 use self::trace::Trace;
 pub use self::traffic::Traffic;
 
-/// What a world is made from.
+/// The initial configuration of a world.
 pub struct WorldSetup {
-    /// The seed of every draw.
+    /// The seed for all randomness.
     pub seed: u64,
     /// The nodes.
     pub nodes: Vec<NodeSetup>,
     /// The space they share.
     pub space: SpaceId,
-    /// The key its gossip is sealed with.
+    /// The key that encrypts the space's gossip.
     pub epoch_key: EpochKey,
-    /// The different links there are.
+    /// The distinct link types.
     pub links: Vec<Link>,
-    /// For each pair of nodes, from first to second, which link it is.
+    /// The index into `links` for each ordered pair of nodes, at `from * nodes + to`.
     pub link_of: Vec<u16>,
-    /// Whether all nodes are on one network, so that their operator has them notice a dead connection soon.
+    /// True if nodes use the `lan` profile, which detects dead connections sooner.
     pub local: bool,
 }
 
-/// What came of letting the world go on.
+/// The result of advancing the world by one event.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Progress {
-    /// Something happened inside.
+    /// An internal event was handled.
     Inside,
-    /// What was put on the agenda is due.
+    /// The action that the caller scheduled under this number is due.
     Agenda(u64),
-    /// Nothing will happen any more.
+    /// The event queue is empty.
     Nothing,
 }
 
-/// Observations kept until somebody takes them. Past it none are added, and the run is undecided.
+/// Maximum buffered observations. Further ones are dropped, which makes the run undecided.
 pub const OBSERVATIONS_MAX: usize = 1_000_000;
 
-/// The world.
+/// The simulated nodes, their network and the event queue.
 pub struct World {
     now: Time,
     queue: Queue<Event>,
@@ -104,18 +104,18 @@ pub struct World {
     tickets: u64,
     observations: Vec<Seen>,
     events: u64,
-    /// Frames that were sent and have not arrived.
+    /// Number of frames in flight.
     under_way: u64,
-    /// Hashes of the changes that hostile nodes made beside their cores.
+    /// Hashes of the changes that hostile nodes crafted outside their replicas.
     made_by_hand: BTreeSet<[u8; 32]>,
-    /// Who sent a delta that its author did not sign, by the hash of its last change and its signature.
+    /// The sender of each forged delta, by the delta's last change hash and signature.
     forged: BTreeMap<([u8; 32], [u8; 64]), usize>,
-    /// Observations that found no room.
+    /// Number of observations dropped because the buffer was full.
     unseen: u64,
 }
 
 impl World {
-    /// A world at time zero in which no process runs yet.
+    /// Creates a world at time zero, with no process running.
     pub fn new(setup: WorldSetup) -> Self {
         let fleet_screener = Screener::default();
         let topic = fleet_screener.learn_space(setup.space, setup.epoch_key.clone());
@@ -158,7 +158,7 @@ impl World {
         self.space
     }
 
-    /// The source of draws.
+    /// The source of random streams.
     pub fn chance(&self) -> Chance {
         self.chance
     }
@@ -173,7 +173,7 @@ impl World {
         &self.nodes[node]
     }
 
-    /// What a node's process had most of since this was asked last.
+    /// Returns a node's peak resource use since the last call.
     pub fn most(&mut self, node: usize) -> Most {
         self.nodes[node].most()
     }
@@ -188,7 +188,7 @@ impl World {
         self.events
     }
 
-    /// Frames that were sent and have not arrived, those to ends that are gone by now among them.
+    /// Number of frames in flight, including those whose receiver is gone.
     pub fn frames_under_way(&self) -> u64 {
         self.under_way
     }
@@ -211,25 +211,25 @@ impl World {
         }
     }
 
-    /// Notes something that whoever drives the world did.
+    /// Adds an action by the caller to the trace.
     pub fn trace_note(&mut self, node: usize, detail: &[u8]) {
         let now = self.now;
         self.trace.note(now, 1, node, detail);
     }
 
-    /// Who holds a key, clones included.
+    /// The nodes that use a key, including clones.
     pub fn nodes_of(&self, key: AuthorKey) -> impl Iterator<Item = usize> + '_ {
         self.nodes.iter().enumerate().filter(move |(_, node)| node.key == key).map(|(index, _)| index)
     }
 
-    /// Takes what was observed since the last time, and leaves `emptied` to be filled again: nearly every
-    /// event is observed, so their memory goes to and fro.
+    /// Takes the pending observations and installs `emptied` as the next buffer. Nearly every event is observed, so the
+    /// caller reuses the allocation.
     pub fn observations(&mut self, emptied: Vec<Seen>) -> Vec<Seen> {
         debug_assert!(emptied.is_empty());
         std::mem::replace(&mut self.observations, emptied)
     }
 
-    /// Observations that found no room: a run that has any cannot tell.
+    /// Number of observations dropped because the buffer was full. Any such drop makes the run undecided.
     pub fn unseen(&self) -> u64 {
         self.unseen
     }
@@ -248,13 +248,12 @@ impl World {
         }
     }
 
-    /// Comes back as [`Progress::Agenda`] at `at`.
+    /// Schedules a caller's action, to be returned as [`Progress::Agenda`] at time `at`.
     pub fn schedule(&mut self, at: Time, agenda: u64) {
         self.queue.schedule(at.max(self.now), Event::Agenda(agenda));
     }
 
-    /// Asks a node as a client on its host does. Gives the number of the request; nothing when no
-    /// process is there to take it.
+    /// Submits a request as a local client. Returns its ticket, or `None` if the node is down.
     pub fn submit(&mut self, node: usize, request: LocalRequest) -> Option<u64> {
         self.nodes[node].process.as_ref()?;
         self.tickets += 1;
@@ -263,7 +262,7 @@ impl World {
         Some(ticket)
     }
 
-    /// Lets the next thing happen.
+    /// Advances virtual time to the next event and handles it.
     pub fn go_on(&mut self) -> Progress {
         let Some((at, event)) = self.queue.pop() else { return Progress::Nothing };
         self.now = self.now.max(at);

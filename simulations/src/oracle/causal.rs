@@ -1,26 +1,25 @@
-//! Which change of a document rests on which, from their dependencies alone.
+//! Causal order of a document's changes, computed from their dependencies alone.
 //!
-//! Every change rests on its author's previous one, so what it rests on is told by one number for
-//! each actor. Changes that every node started with are left out: everything rests on them.
+//! Each change depends on its actor's previous one, so a version vector describes its causal past. The fleet's initial
+//! changes are omitted, because every other change depends on them.
 
 use std::collections::BTreeMap;
 
 use super::chunk::Hash;
 use super::ledger::{Actor, Ledger};
 
-/// The past of every change of one document.
+/// The causal past of every change in one document.
 #[derive(Default)]
 pub struct Causality {
-    /// For each change: its actor, its place, and the highest place of each actor in its past, its
-    /// own among them.
+    /// For each change: its actor, its sequence number and its version vector, which includes the change itself.
     pasts: BTreeMap<Hash, (Actor, u64, Past)>,
 }
 
-/// The highest sequence number of each actor.
+/// A version vector: the highest sequence number of each actor.
 pub type Past = BTreeMap<Actor, u64>;
 
 impl Causality {
-    /// Of one document, as far as the ledger knows it.
+    /// Computes the causal order of the changes that the ledger has for one document.
     pub fn of(ledger: &Ledger, document: &str) -> Self {
         let first = (document.to_owned(), [0; 16]);
         let last = (document.to_owned(), [0xff; 16]);
@@ -33,7 +32,7 @@ impl Causality {
                 })
             })
             .collect();
-        // A change is first seen after what it rests on.
+        // The ledger numbers a change after its dependencies, so this is a topological order.
         changes.sort_unstable_by_key(|change| change.0);
         let mut known = Self::default();
         for (_, actor, seq, hash, dependencies) in changes {
@@ -48,7 +47,7 @@ impl Causality {
         self.pasts.insert(hash, (actor, seq, past));
     }
 
-    /// Everything that these changes rest on, and they themselves.
+    /// Returns the version vector of `heads` and all their ancestors.
     pub fn past_of(&self, heads: &[Hash]) -> Past {
         let mut all = Past::new();
         for (_, _, past) in heads.iter().filter_map(|head| self.pasts.get(head)) {
@@ -60,7 +59,7 @@ impl Causality {
         all
     }
 
-    /// Whether the second change rests on the first.
+    /// Returns true if `second` depends on `first`, directly or transitively.
     pub fn rests_on(&self, first: &Hash, second: &Hash) -> bool {
         let (Some((actor, seq, _)), Some((_, _, past))) = (self.pasts.get(first), self.pasts.get(second))
         else {

@@ -1,31 +1,31 @@
-//! The oracle's own reader of automerge change chunks: what it needs and nothing more.
+//! A minimal, independent decoder for Automerge change chunks.
 //!
-//! Written from the format's description, not from the core: the two check each other. Format:
-//! <https://automerge.org/automerge-binary-format-spec/>, change chunks.
+//! It follows the specification and shares no code with the core's decoder, so the two check each other. See "change
+//! chunks" in <https://automerge.org/automerge-binary-format-spec/>.
 
 use sha2::{Digest, Sha256};
 
-/// A hash of a change.
+/// A change hash.
 pub type Hash = [u8; 32];
 
-/// What a change says of itself.
+/// The header fields of a change.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Change {
-    /// SHA-256 over the chunk behind its magic and checksum.
+    /// SHA-256 of the chunk, excluding its magic bytes and checksum.
     pub hash: Hash,
-    /// The changes it rests on.
+    /// Hashes of its direct dependencies.
     pub dependencies: Vec<Hash>,
     /// Its actor.
     pub actor: Vec<u8>,
-    /// Its place among its actor's changes.
+    /// Its sequence number.
     pub seq: u64,
-    /// How long its chunk is.
+    /// Size of the chunk in bytes.
     pub bytes: u64,
 }
 
 const MAGIC: [u8; 4] = [0x85, 0x6f, 0x4a, 0x83];
 
-/// Reads the head of a change chunk.
+/// Decodes the header of a change chunk. Returns `None` if it is malformed.
 pub fn read(chunk: &[u8]) -> Option<Change> {
     let (magic, rest) = chunk.split_first_chunk::<4>()?;
     let (checksum, hashed) = rest.split_first_chunk::<4>()?;
@@ -68,7 +68,7 @@ fn leb(bytes: &mut &[u8]) -> Option<u64> {
 mod tests {
     use super::*;
 
-    /// A chunk as the format describes it.
+    /// Encodes a chunk according to the specification.
     pub(crate) fn chunk(dependencies: &[Hash], actor: &[u8], seq: u8) -> Vec<u8> {
         let mut body = vec![dependencies.len() as u8];
         dependencies.iter().for_each(|dependency| body.extend_from_slice(dependency));

@@ -1,7 +1,7 @@
-//! The ledger: every change that was ever made, by whom, when, and who holds it.
+//! The ledger: every change made in a run, with its author, its time and the nodes that hold it.
 //!
-//! Filled from what nodes acknowledge, from the frontiers their stores show, and from the chunks their
-//! stores hold; nothing here asks the core what it thinks.
+//! It is built from acknowledgements, stored frontiers and stored chunks, without relying on the core's in-memory
+//! state.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -9,66 +9,66 @@ use super::chunk::{Change, Hash};
 use super::wrong::Wrong;
 use crate::world::queue::Time;
 
-/// An actor, as the frontier names it.
+/// An actor ID, as stored in a frontier.
 pub type Actor = [u8; 16];
-/// A document, by its name.
+/// A document name.
 pub type Document = String;
-/// One actor's run in one document.
+/// Identifies a chain: the sequence of one actor's changes to one document.
 pub type RunKey = (Document, Actor);
 
-/// Changes looked at to see whether heads rest on earlier ones.
+/// Maximum changes visited when checking that new heads descend from old ones.
 const PAST_WALKED_MAX: usize = 4_096;
 
-/// One change.
+/// The ledger's record of one change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Who made it: a place in the fleet.
+    /// Index of the node that made it.
     pub author: usize,
-    /// When it was first seen at its author.
+    /// Time at which it was first observed.
     pub born: Time,
-    /// When a client was told that it is durable.
+    /// Time at which it was acknowledged to a client.
     pub acknowledged: Option<Time>,
     /// Its hash.
     pub hash: Hash,
-    /// Its number among all changes.
+    /// Its position among all changes, in order of observation, from 1.
     pub number: u64,
-    /// The changes it rests on.
+    /// Hashes of its direct dependencies.
     pub dependencies: Vec<Hash>,
-    /// How long its chunk is.
+    /// Size of its chunk in bytes.
     pub bytes: u64,
-    /// It went with a disk that was destroyed or set back, and no honest node holds it: nothing that
-    /// Starling does could bring it back. Until somebody turns out to hold it after all.
+    /// Set if it was lost with a destroyed or rolled-back disk and no honest node holds it, so Starling cannot recover
+    /// it. Cleared if a copy reappears.
     pub excused: bool,
 }
 
-/// What one node holds.
+/// The changes and heads that one node holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Holding {
-    /// The highest change of each run, with its hash.
+    /// The highest sequence number of each chain, with its hash.
     pub tips: BTreeMap<RunKey, (u64, Hash)>,
-    /// Heads of each document it shows.
+    /// The heads of each document.
     pub heads: BTreeMap<Document, Vec<Hash>>,
-    /// A hash over all heads: equal on nodes that show the same.
+    /// A hash of all heads, equal on nodes that show the same state.
     pub shown: u64,
-    /// Acknowledged changes it holds.
+    /// Number of acknowledged changes held.
     pub acknowledged: u64,
 }
 
-/// The ledger.
+/// All changes of a run, and each node's share of them.
 #[derive(Default)]
 pub struct Ledger {
     runs: BTreeMap<RunKey, Vec<Entry>>,
-    /// By document and hash: one actor that makes the same change in two documents which began alike gives both one
-    /// hash.
+    /// Keyed by document as well as hash: the same edit by one actor in two documents with identical histories has the
+    /// same hash.
     by_hash: BTreeMap<Document, BTreeMap<Hash, (RunKey, u64)>>,
     holdings: Vec<Holding>,
     acknowledged: u64,
-    /// Acknowledged changes that are excused.
+    /// Number of acknowledged changes that were lost with a disk.
     excused: u64,
     numbers: u64,
-    /// Changes every node started with: nobody asked for them.
+    /// The initial chains that every node starts with. They are not part of the workload.
     pub(super) founding: BTreeSet<RunKey>,
-    /// Runs with several branches. Like the founding ones, their changes are not tracked.
+    /// Forked chains. As with the initial chains, their changes are not tracked.
     pub(crate) forked: BTreeSet<RunKey>,
 }
 
@@ -81,7 +81,7 @@ fn mixed(document: &str, heads: &[Hash]) -> u64 {
 }
 
 impl Ledger {
-    /// What a node holds.
+    /// Returns a node's holding, creating an empty one if needed.
     pub fn holding(&mut self, node: usize) -> &mut Holding {
         if self.holdings.len() <= node {
             self.holdings.resize_with(node + 1, Holding::default);
@@ -89,23 +89,23 @@ impl Ledger {
         &mut self.holdings[node]
     }
 
-    /// Whether a node holds something of everything that the fleet began with.
+    /// Returns true if a node holds at least part of every initial chain.
     pub fn holds_founding(&self, node: usize) -> bool {
         let held = self.holdings.get(node).map(|holding| &holding.tips);
         self.founding.iter().all(|key| held.is_some_and(|tips| tips.contains_key(key)))
     }
 
-    /// What every node holds.
+    /// The holdings of all nodes, by node index.
     pub fn holdings(&self) -> &[Holding] {
         &self.holdings
     }
 
-    /// Every run with its changes.
+    /// Every chain with its changes.
     pub fn runs(&self) -> impl Iterator<Item = (&RunKey, &Vec<Entry>)> {
         self.runs.iter()
     }
 
-    /// The runs from the first to the last key, both included.
+    /// The chains with keys in `first..=last`.
     pub fn runs_between(
         &self,
         first: &RunKey,
@@ -118,27 +118,27 @@ impl Ledger {
         self.by_hash.get(document)?.get(hash)
     }
 
-    /// The change with this hash in a document: its run, its place in it, and the entry.
+    /// Looks up a change by hash. Returns its chain, sequence number and entry.
     pub fn change(&self, document: &str, hash: &Hash) -> Option<(&RunKey, u64, &Entry)> {
         let (key, seq) = self.place(document, hash)?;
         Some((key, *seq, self.runs.get(key)?.get(*seq as usize - 1)?))
     }
 
-    /// Whether a node holds the change with this hash in a document. Of changes that nobody knows nobody holds any.
+    /// Returns true if a node holds the change. Returns false for a hash that is not in the ledger.
     pub fn holds(&self, node: usize, document: &str, hash: &Hash) -> bool {
         let Some((key, seq)) = self.place(document, hash) else { return false };
         let tips = self.holdings.get(node).map(|holding| &holding.tips);
         tips.and_then(|tips| tips.get(key)).is_some_and(|(held, _)| held >= seq)
     }
 
-    /// Of the heads a document had, the first that is neither among its new heads nor in their past.
+    /// Returns the first head in `before` that is neither in `after` nor an ancestor of it.
     pub fn dropped(&self, document: &str, before: &[Hash], after: &[Hash]) -> Option<Hash> {
-        // Changes that every node started with are known by no hash, and everything rests on them.
+        // Skip the initial changes: the ledger has no hashes for them, and every change depends on them.
         let gone = before.iter().filter(|head| !after.contains(head) && self.place(document, head).is_some());
         let mut gone: BTreeSet<Hash> = gone.copied().collect();
         let (mut next, mut seen) = (VecDeque::from(after.to_vec()), BTreeSet::new());
         while let Some(hash) = next.pop_front().filter(|_| !gone.is_empty()) {
-            // What is that far away is not told any more.
+            // Give up on a long search without reporting a dropped head.
             if seen.len() >= PAST_WALKED_MAX {
                 return None;
             }
@@ -151,33 +151,33 @@ impl Ledger {
         gone.pop_first()
     }
 
-    /// A run's changes.
+    /// The changes of one chain.
     pub fn run(&self, key: &RunKey) -> Option<&Vec<Entry>> {
         self.runs.get(key)
     }
 
-    /// Whether a run is untracked: every node started with it, or its author forked it.
+    /// Returns true if a chain is untracked, because it is an initial chain or its author forked it.
     pub fn is_founding(&self, key: &RunKey) -> bool {
         self.founding.contains(key) || self.forked.contains(key)
     }
 
-    /// Acknowledged changes.
+    /// Number of acknowledged changes.
     pub fn acknowledged(&self) -> u64 {
         self.acknowledged
     }
 
-    /// Acknowledged changes that went with a disk, so that nobody honest holds them.
+    /// Number of acknowledged changes that were lost with a disk and that no honest node holds.
     pub fn lost_with_disks(&self) -> u64 {
         self.excused
     }
 
-    /// Acknowledged changes a node does not hold and could: those excused are nobody's to have.
+    /// Number of acknowledged changes that a node lacks, excluding those lost with a disk.
     pub fn missing(&self, node: usize) -> u64 {
         let held = self.holdings.get(node).map_or(0, |holding| holding.acknowledged);
         (self.acknowledged - self.excused).saturating_sub(held)
     }
 
-    /// Notes which heads a node shows of a document.
+    /// Records a node's heads for a document.
     pub fn show(&mut self, node: usize, document: &str, heads: Vec<Hash>) {
         let holding = self.holding(node);
         if let Some(old) = holding.heads.get(document) {
@@ -187,12 +187,12 @@ impl Ledger {
         holding.heads.insert(document.to_owned(), heads);
     }
 
-    /// Forgets what a node showed and held: its process starts anew. Gives what it held.
+    /// Clears a node's holding after a restart, and returns the old one.
     pub fn forget(&mut self, node: usize) -> Holding {
         std::mem::take(self.holding(node))
     }
 
-    /// Notes that a change was made.
+    /// Records a new change. Reports a fork if its sequence number already has a different hash.
     pub fn born(&mut self, key: &RunKey, change: &Change, author: usize, at: Time) -> Option<Wrong> {
         let seq = change.seq;
         let run = self.runs.entry(key.clone()).or_default();
@@ -219,7 +219,7 @@ impl Ledger {
         None
     }
 
-    /// Notes that a client was told that the change with this hash is durable. Gives who made it.
+    /// Records that a change was acknowledged to a client. Returns its author.
     pub fn acknowledge(&mut self, document: &str, hash: &Hash, at: Time) -> Option<usize> {
         let (key, seq) = self.place(document, hash)?.clone();
         let entry = self.runs.get_mut(&key)?.get_mut(seq as usize - 1)?;
@@ -238,8 +238,7 @@ impl Ledger {
         Some(author)
     }
 
-    /// Notes how far a node holds a run. Gives the changes it did not hold before, by number of the
-    /// first and last, or what is wrong.
+    /// Records a node's tip of a chain. Returns the first and last newly held sequence numbers, or the anomaly found.
     pub fn hold(&mut self, node: usize, key: &RunKey, seq: u64, hash: Hash) -> Result<(u64, u64), Wrong> {
         let run = self.runs.get(key);
         if let Some(known) = run.and_then(|run| run.get(seq as usize - 1)) {
@@ -263,8 +262,7 @@ impl Ledger {
         Ok((held + 1, seq))
     }
 
-    /// After a disk was destroyed or set back: of what it held, the changes that nobody who is
-    /// `trusted` holds any more are excused.
+    /// Marks as excused the changes of a destroyed or rolled-back disk that no `trusted` node holds.
     pub fn excuse(&mut self, lost: &Holding, trusted: impl Fn(usize) -> bool) {
         for (key, (seq, _)) in &lost.tips {
             let holders = self.holdings.iter().enumerate().filter(|(node, _)| trusted(*node));
@@ -279,8 +277,8 @@ impl Ledger {
         }
     }
 
-    /// Somebody trusted holds these changes of a run: none of them is excused any more. Says whether
-    /// any acknowledged one was.
+    /// Clears `excused` on changes `first..=last` of a chain, because a trusted node holds them. Returns true if that
+    /// restored an acknowledged change.
     pub fn revive(&mut self, key: &RunKey, first: u64, last: u64) -> bool {
         if self.excused == 0 {
             return false;
@@ -296,7 +294,7 @@ impl Ledger {
         revived > 0
     }
 
-    /// Every change with its place: run, sequence number, entry.
+    /// Every change, as (chain, sequence number, entry).
     pub fn entries(&self) -> impl Iterator<Item = (&RunKey, u64, &Entry)> {
         self.runs.iter().flat_map(|(key, run)| {
             run.iter().enumerate().map(move |(place, entry)| (key, place as u64 + 1, entry))

@@ -1,47 +1,47 @@
-//! What a store may show that no honest node lets happen.
+//! Anomalies that must never appear in an honest node's store.
 
 use super::ledger::{Actor, Document};
 
-/// Something about a tip that must not be.
+/// An anomaly in one actor's chain of changes at a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wrong {
-    /// Two different changes have one place in a run.
+    /// Two different changes have the same actor and sequence number.
     Forked {
-        /// Whose run.
+        /// The node that owns the actor.
         author: usize,
-        /// Which, where that is known.
+        /// The actor, if known.
         actor: Option<Actor>,
-        /// Where.
+        /// The document.
         document: Document,
-        /// At which place.
+        /// The sequence number.
         seq: u64,
     },
-    /// A node holds less of a run than it did.
+    /// A node's frontier moved backwards.
     Shrunk {
-        /// In which document.
+        /// The document.
         document: Document,
-        /// How much it held.
+        /// The earlier sequence number.
         from: u64,
-        /// How much it holds.
+        /// The current sequence number.
         to: u64,
     },
-    /// A node's frontier speaks of a change of its own that it does not store.
+    /// A node's frontier includes a change of its own that is not in its store.
     Hollow {
-        /// In which document.
+        /// The document.
         document: Document,
-        /// Which.
+        /// Sequence number of the missing change.
         seq: u64,
     },
-    /// A node holds a change without one that it rests on.
+    /// A node holds a change but lacks one of its dependencies.
     Bare {
-        /// In which document.
+        /// The document.
         document: Document,
-        /// Which.
+        /// Sequence number of the change.
         seq: u64,
     },
-    /// A run by nobody who may write: no honest node made it.
+    /// A node holds a change that its claimed author never made.
     Foreign {
-        /// In which document.
+        /// The document.
         document: Document,
     },
 }

@@ -1,4 +1,4 @@
-//! 5. Only changes validly signed by an author whom the charter admits are shown.
+//! Property 5: only changes with a valid signature from an authorised author are shown.
 
 use ed25519_dalek::{Signature, VerifyingKey};
 
@@ -6,21 +6,21 @@ use super::Finding;
 use crate::oracle::chunk::Change;
 use crate::oracle::wrong::Wrong;
 
-/// What a node takes a delta for.
+/// The purpose for which a node stores a delta.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Taken {
-    /// The work of the author it names.
+    /// Part of a document's history.
     Work,
-    /// Proof, with another one, that this author forked.
+    /// One half of a fork proof.
     Proof,
 }
 
-/// One stored delta as its signature covers it.
+/// A stored delta, with the fields that its signature covers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Signed {
-    /// What the node takes it for.
+    /// The purpose for which it is stored.
     pub taken: Taken,
-    /// Where it is stored.
+    /// The node that stores it.
     pub node: usize,
     /// The space.
     pub space: [u8; 32],
@@ -32,18 +32,18 @@ pub struct Signed {
     pub last_seq: u64,
     /// Its last hash.
     pub last_hash: [u8; 32],
-    /// The author its actor's incarnation names.
+    /// The author named in the actor's incarnation.
     pub author: [u8; 32],
     /// The signature.
     pub signature: [u8; 64],
-    /// Whether the fleet admits the author as a writer.
+    /// True if the author has write access.
     pub may_write: bool,
-    /// Whether each of its changes is by the actor and rests on the one before it: only then does a signature over
-    /// the last cover all.
+    /// True if all changes are by the actor and each depends on the previous one. Only then does a signature on the
+    /// last cover them all.
     pub is_chain: bool,
 }
 
-/// Whether changes are consecutive ones of one actor, of which each rests on the one before it.
+/// Returns true if `changes` are consecutive changes by `actor`, each depending on the previous one.
 pub fn is_chain(actor: &[u8], changes: &[Change]) -> bool {
     changes.iter().all(|change| change.actor == actor)
         && changes
@@ -51,7 +51,7 @@ pub fn is_chain(actor: &[u8], changes: &[Change]) -> bool {
             .all(|pair| pair[1].seq == pair[0].seq + 1 && pair[1].dependencies.contains(&pair[0].hash))
 }
 
-/// What is wrong with a delta that a node shows.
+/// Checks a stored delta's authorisation, hash chain and signature.
 pub fn check(signed: &Signed) -> Option<Finding> {
     let found = |words: String| Some(Finding::at(5, signed.node, words).in_document(&signed.document));
     let seq = signed.last_seq;
@@ -89,13 +89,13 @@ pub fn check(signed: &Signed) -> Option<Finding> {
     })
 }
 
-/// A delta that a node accepted although its author never signed it, whether or not it had the change before.
+/// Reports that a node accepted a delta with a forged signature, even if it already had the change.
 pub fn accepted(node: usize, document: &str, author: usize, seq: u64) -> Finding {
     let words = format!("accepted change {seq} of {{other}} under a signature that {{other}} never made");
     Finding::at(5, node, words).in_document(document).about(author).since(0)
 }
 
-/// A change that nobody in the fleet made, honest or not.
+/// Reports a change that no node in the fleet made, honest or hostile.
 pub fn foreign(node: usize, wrong: &Wrong) -> Option<Finding> {
     let Wrong::Foreign { document } = wrong else { return None };
     Some(Finding::at(5, node, "shows a change that its claimed author never made").in_document(document))

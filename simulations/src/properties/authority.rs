@@ -1,13 +1,15 @@
-//! 6. A fork does not split honest nodes or cost them their edits.
+//! Properties 6 and 15: forks and revocations.
 //!
-//! 15. A node that knows a revocation neither builds on what it excludes nor shares anything with the revoked key.
+//! - 6: a fork does not split honest nodes or lose their edits.
+//! - 15: a node that knows a revocation neither builds on the changes it excludes nor shares anything with the revoked
+//!   key.
 
 use super::Finding;
 
 pub(crate) const FORKS: u32 = 6;
 pub(crate) const REVOCATION: u32 = 15;
 
-/// What the oracle saw at an honest node.
+/// A violation of either property at an honest node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Breach {
     ShowsBranch,

@@ -1,25 +1,25 @@
-//! 13. Every node reads and writes locally through any partition.
+//! Property 13: every node serves local reads and writes during any partition.
 
 use super::Finding;
 
-/// How long a local write may take on a node whose process runs and whose disk works, in
-/// microseconds: a thousand times a commit.
+/// Latency limit for a local write on a running node with a working disk, in microseconds. About a thousand times the
+/// duration of a commit.
 pub const ANSWER_WITHIN: u64 = 5_000_000;
 
-/// How a request fared at a node that ran all the while.
+/// The outcome of a local write request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fared {
-    /// Where.
+    /// The node that received it.
     pub node: usize,
-    /// How long it took, in microseconds; for one without an answer, how long it has waited.
+    /// Its latency in microseconds, or the time so far if it is unanswered.
     pub took: u64,
-    /// Why it was refused, if it was.
+    /// The reason, if it was refused.
     pub refused: Option<String>,
-    /// The node's process stood still, its disk was broken or full, or it was killed meanwhile.
+    /// True if the node was paused or killed, or its disk was failing or full, during the request.
     pub harmed: bool,
 }
 
-/// A request that should have gone well.
+/// Checks that an unimpaired node accepted a write in time.
 pub fn check(fared: &Fared) -> Option<Finding> {
     if fared.harmed {
         return None;
@@ -31,7 +31,7 @@ pub fn check(fared: &Fared) -> Option<Finding> {
     (fared.took > ANSWER_WITHIN).then(|| Finding::at(13, fared.node, words))
 }
 
-/// A document that could not be read at a node that runs.
+/// Reports a failed read, unless the node was impaired.
 pub fn check_read(node: usize, document: &str, harmed: bool, why: &str) -> Option<Finding> {
     let words = format!("refused a local read: {why}");
     (!harmed).then(|| Finding::at(13, node, words).in_document(document))

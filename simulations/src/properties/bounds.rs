@@ -1,37 +1,36 @@
-//! 11. Bounded memory, queues, disk and work per message under hostile peers.
+//! Property 11: memory, queues, disk use and work per message are bounded under hostile peers.
 
 use super::Finding;
 
-/// Inputs that may wait at one node, and those under way to it when it was full.
+/// A node's inbox capacity, plus slack for inputs that were in flight when it filled.
 const INBOX_MAX: usize = 4_096 + 1_024;
-/// Orphans in all, in bytes, and one delta above.
+/// The total limit on orphans in bytes, plus slack for one delta.
 const ORPHANS_MAX: usize = 16 * 1024 * 1024 + 1024 * 1024;
-/// Memory for histories and built documents, in bytes, before it is trimmed at the end of a step.
+/// Memory limit for histories and built documents in bytes, before eviction at the end of a step.
 const VIEWS_MAX: usize = (64 + 256) * 1024 * 1024;
-/// Effects one input may cause beside what was waiting for it: orphans that wake, documents touched.
+/// Effects allowed per input. One input can release many waiting orphans and change many documents.
 const EFFECTS_PER_INPUT_MAX: usize = 4_096;
 
-/// Bytes on a disk for each byte of a change in history, in records of its delta, its frontier, its
-/// incarnation and its document: what is stored more than once is an index.
+/// Disk bytes allowed per byte of change, across the delta, frontier, incarnation and document records. Only indexes
+/// duplicate data.
 const DISK_FACTOR: u64 = 2;
-/// Bytes on a disk for each change beside its own: keys, signature, an incarnation of its own.
+/// Disk overhead allowed per change, in bytes: keys, a signature and possibly its own incarnation.
 const DISK_BYTES_PER_CHANGE: u64 = 1_024;
-/// Bytes on a disk that are there whatever is written: the charter, peers, answers to requests,
-/// signed runs of which a part is pending.
+/// Fixed disk allowance in bytes: the charter, peers, stored replies, and signed deltas that are partly pending.
 const DISK_BYTES_ALWAYS: u64 = 4 * 1024 * 1024;
 
-/// What one node has on its disk.
+/// A node's disk use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Disk {
-    /// Bytes of all its rows.
+    /// Total size of its rows in bytes.
     pub stored: u64,
-    /// Changes it has admitted.
+    /// Number of admitted changes.
     pub changes: u64,
-    /// Their bytes.
+    /// Total size of the admitted changes in bytes.
     pub admitted: u64,
 }
 
-/// A disk that holds more than what was admitted explains: what strangers send is not kept.
+/// Checks that admitted changes account for a node's disk use. Data from non-members must not be stored.
 pub fn check_disk(node: usize, disk: &Disk) -> Option<Finding> {
     let most = DISK_BYTES_ALWAYS + DISK_FACTOR * disk.admitted + DISK_BYTES_PER_CHANGE * disk.changes;
     let Disk { stored, changes, .. } = disk;
@@ -39,10 +38,10 @@ pub fn check_disk(node: usize, disk: &Disk) -> Option<Finding> {
     (*stored > most).then(|| Finding::at(11, node, words))
 }
 
-/// What one node uses.
+/// A node's queue length and memory use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Use {
-    /// Inputs that wait.
+    /// Queued inputs.
     pub inbox: usize,
     /// Bytes of orphans.
     pub orphans: usize,
@@ -50,7 +49,7 @@ pub struct Use {
     pub views: usize,
 }
 
-/// What a node has too much of.
+/// Checks a node's queue length and memory use against their limits.
 pub fn check(node: usize, used: &Use) -> Option<Finding> {
     let over = [
         ("inputs waiting", used.inbox, INBOX_MAX),
@@ -61,7 +60,7 @@ pub fn check(node: usize, used: &Use) -> Option<Finding> {
     Some(Finding::at(11, node, format!("{used} {what} (limit {max})")))
 }
 
-/// A step that did too much for what came in.
+/// Checks that a step's number of effects is proportionate to its inputs.
 pub fn check_step(node: usize, inputs: usize, effects: usize) -> Option<Finding> {
     let max = (inputs + 1) * EFFECTS_PER_INPUT_MAX;
     (effects > max)

@@ -1,4 +1,4 @@
-//! 4. A document never shows a change without its dependencies.
+//! Property 4: a document never shows a change without its dependencies.
 
 use std::collections::BTreeSet;
 
@@ -6,14 +6,14 @@ use super::Finding;
 use crate::oracle::chunk::Change;
 use crate::oracle::wrong::Wrong;
 
-/// A change that just came to a node which does not hold what it rests on.
+/// Reports a newly arrived change for which the node lacks a dependency.
 pub fn bare(node: usize, wrong: &Wrong) -> Option<Finding> {
     let Wrong::Bare { document, seq } = wrong else { return None };
     let words = format!("stored an actor's change {seq} without its dependencies");
     Some(Finding::at(4, node, words).in_document(document))
 }
 
-/// Whether every change of a document's stored history below its frontiers has what it rests on.
+/// Checks that a document's stored history, up to its frontier, contains all of its dependencies.
 pub fn check(node: usize, document: &str, admitted: &[Change]) -> Vec<Finding> {
     let held: BTreeSet<_> = admitted.iter().map(|change| change.hash).collect();
     let bare = admitted.iter().find(|change| change.dependencies.iter().any(|on| !held.contains(on)));

@@ -1,10 +1,10 @@
-//! 19. In a healthy, connected fleet a write is confirmed in time. A node that confirms a write has it.
+//! Property 19: in a healthy, connected fleet a write is confirmed in time. A node that confirms a write has it.
 
 use super::Finding;
 
 pub(crate) const NUMBER: u32 = 19;
 
-/// Checks a confirmation in a healthy fleet, where `all` asks for every other node.
+/// Checks that a write in a healthy fleet was confirmed by at least `asked` nodes.
 pub(crate) fn check(node: usize, write: u64, confirmed: usize, asked: usize) -> Option<Finding> {
     let words = || format!("write {write} was confirmed by {confirmed} of {asked} nodes in a healthy fleet");
     (confirmed < asked).then(|| Finding::at(NUMBER, node, words()))

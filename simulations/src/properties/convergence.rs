@@ -1,25 +1,25 @@
-//! 1. Equal records give equal heads and equal JSON, in any order, batching or duplication.
+//! Property 1: the same records give the same heads and JSON, in any order, batching or duplication.
 
 use std::collections::BTreeMap;
 
 use super::Finding;
 
-/// What one node holds and shows of one document.
+/// One node's records and view of one document.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shown {
-    /// Where.
+    /// The node.
     pub node: usize,
-    /// Which document.
+    /// The document.
     pub document: String,
-    /// What it holds of it: each run with its last change.
+    /// Its frontier: each actor with its last sequence number and hash.
     pub records: Vec<([u8; 16], u64, [u8; 32])>,
     /// Its heads.
     pub heads: Vec<[u8; 32]>,
-    /// Its JSON text, where it was read.
+    /// Its JSON text, if it was read at this node.
     pub json: Option<String>,
 }
 
-/// Compares what nodes show with what they hold.
+/// Checks that nodes with equal frontiers show equal heads and JSON.
 pub fn check(shown: &[Shown]) -> Vec<Finding> {
     let mut first: BTreeMap<_, &Shown> = BTreeMap::new();
     let mut first_read: BTreeMap<_, &Shown> = BTreeMap::new();
@@ -28,7 +28,7 @@ pub fn check(shown: &[Shown]) -> Vec<Finding> {
         let mut other = *first.entry((&this.document, &this.records)).or_insert(this);
         let mut what = "heads";
         if other.heads == this.heads {
-            // Documents are not read as JSON everywhere.
+            // JSON is read at only some nodes.
             if this.json.is_none() {
                 continue;
             }

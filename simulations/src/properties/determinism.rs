@@ -1,11 +1,11 @@
-//! 17. One (binary, scenario, seed) gives one trace hash.
+//! Property 17: the same binary, scenario and seed give the same trace hash.
 
 use super::Finding;
 
-/// Its number in the design.
+/// The property's number.
 pub const NUMBER: u32 = 17;
 
-/// Two runs of one seed.
+/// Compares the trace hashes of two runs with the same seed.
 pub fn check(first: &str, second: &str) -> Option<Finding> {
     (first != second)
         .then(|| Finding::fleet(NUMBER, format!("one seed produced two traces: {first} and {second}")))

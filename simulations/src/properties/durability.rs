@@ -1,29 +1,29 @@
-//! 3. No acknowledged write is lost: it is in its document, or quarantined with a reason.
+//! Property 3: no acknowledged write is lost. It is in its document, or quarantined with a reason.
 
 use std::collections::BTreeSet;
 
 use super::Finding;
 
-/// What became of one acknowledged write.
+/// The final state of one acknowledged write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fate {
     /// Its number.
     pub number: u64,
-    /// Who wrote it.
+    /// The node that made it.
     pub author: usize,
-    /// In which document.
+    /// The document.
     pub document: String,
-    /// When it was acknowledged.
+    /// Time of the acknowledgement.
     pub acknowledged: u64,
-    /// Whether its author holds it.
+    /// True if its author holds it.
     pub at_author: bool,
-    /// How many honest nodes hold it.
+    /// Number of honest nodes that hold it.
     pub holders: usize,
-    /// It went with a disk that was destroyed, and nobody honest holds it.
+    /// True if it was lost with a destroyed disk and no honest node holds it.
     pub excused: bool,
 }
 
-/// A write that is gone.
+/// Checks that an acknowledged write is still held, including by its author.
 pub fn check(fate: &Fate) -> Option<Finding> {
     if fate.excused || (fate.at_author && fate.holders > 0) {
         return None;
@@ -36,42 +36,42 @@ pub fn check(fate: &Fate) -> Option<Finding> {
     Some(Finding::at(3, fate.author, words).in_document(&fate.document).since(fate.acknowledged))
 }
 
-/// Changes of one run that a node holds and does not show.
+/// Changes that a node stores but does not show.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hidden {
-    /// Where.
+    /// The node.
     pub node: usize,
-    /// In which document.
+    /// The document.
     pub document: String,
-    /// The places of those among them that no reason was given for.
+    /// Sequence numbers of the changes that have no quarantine reason.
     pub without_reason: Vec<u64>,
 }
 
-/// A change that is held, not shown, and not quarantined with a reason either.
+/// Reports a stored change that is neither shown nor quarantined with a reason.
 pub fn check_hidden(hidden: &Hidden) -> Option<Finding> {
     let seq = hidden.without_reason.first()?;
     let words = format!("stores an actor's change {seq}, but neither shows nor quarantines it");
     Some(Finding::at(3, hidden.node, words).in_document(&hidden.document))
 }
 
-/// A change that came to a node, of which the node says that it has it, and which it does not hold.
+/// A gossiped change that a node accepted but does not hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Vanished {
-    /// Where.
+    /// The receiving node.
     pub node: usize,
-    /// In which document.
+    /// The document.
     pub document: String,
-    /// Who wrote it.
+    /// The node that made the change.
     pub author: usize,
-    /// Its number.
+    /// The write's number.
     pub write: u64,
-    /// The name of whoever sent it.
+    /// The sender's name.
     pub from: String,
-    /// What it rests on and the node did not hold yet: a write and the name of who wrote it.
+    /// A dependency that the node lacked at the time: its write number and its author's name.
     pub before: Option<(u64, String)>,
 }
 
-/// What vanished where a node vouched for it: nobody will send it again.
+/// Reports a change that a node accepted and then lost. No peer will send it again.
 pub fn check_vanished(vanished: &Vanished) -> Finding {
     let Vanished { node, document, author, write, from, before } = vanished;
     let words = match before {
@@ -86,48 +86,48 @@ pub fn check_vanished(vanished: &Vanished) -> Finding {
     Finding::at(3, *node, words).in_document(document).about(*author)
 }
 
-/// Where a write puts its value.
+/// The location in a document that a write sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Place {
-    /// At this member of the map.
+    /// The map entry with this number.
     Member(u64),
-    /// As an item of the list.
+    /// An item of the list.
     Item,
-    /// As the whole text.
+    /// The whole text.
     Text,
 }
 
 /// An acknowledged write whose change a node shows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Effect {
-    /// Where its value is.
+    /// The location of its value.
     pub place: Place,
-    /// Its value, which no other write has.
+    /// Its value, which is unique to the write.
     pub value: String,
-    /// A later write that the node shows as well was made knowing this one, in the same place.
+    /// True if the node also shows a causally later write to the same location.
     pub replaced: bool,
-    /// Its node's disk was destroyed or set back, so that a repeated request may have done it twice.
+    /// True if its node's disk was destroyed or rolled back, so a retry may have applied it twice.
     pub may_repeat: bool,
 }
 
-/// A document as a reader sees it.
+/// A document as read at one node, with the writes to check it against.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reading {
-    /// Where.
+    /// The node.
     pub node: usize,
-    /// Which document.
+    /// The document.
     pub document: String,
     /// Its JSON.
     pub json: serde_json::Value,
-    /// The acknowledged writes it is to show.
+    /// The acknowledged writes that it must reflect.
     pub effects: Vec<Effect>,
-    /// Values of writes without an answer: each may be there or not.
+    /// Values of unacknowledged writes, which may or may not be present.
     pub perhaps: Vec<(Place, String)>,
-    /// Everything that anybody was asked to write there.
+    /// Every value that a client tried to write to the document.
     pub asked: BTreeSet<(Place, String)>,
 }
 
-/// A document that shows less than its history says.
+/// Checks a document's JSON against the writes in its history.
 pub fn check_shown(reading: &Reading) -> Vec<Finding> {
     let found = |words: String| Finding::at(3, reading.node, words).in_document(&reading.document);
     let mut findings = Vec::new();
@@ -161,7 +161,7 @@ pub fn check_shown(reading: &Reading) -> Vec<Finding> {
     findings
 }
 
-/// Something that the document shows and nobody was asked to write.
+/// Finds a value in the document that no client tried to write.
 fn invented(reading: &Reading, items: &[&str]) -> Option<String> {
     let members = reading.json.get("map").and_then(|map| map.as_object()).into_iter().flatten();
     let members = members.filter_map(|(name, value)| {
@@ -173,7 +173,7 @@ fn invented(reading: &Reading, items: &[&str]) -> Option<String> {
     Some(format!("shows {value:?}, which nobody was asked to write there"))
 }
 
-/// What is wrong with a place that holds one value: it must be of a write that no other replaced.
+/// Checks that a single-valued location shows a write that no other write has replaced.
 fn not_among(reading: &Reading, place: Place) -> Option<String> {
     let here = reading.effects.iter().filter(|effect| effect.place == place && !effect.replaced);
     let mut may_be: Vec<&str> = here.map(|effect| effect.value.as_str()).collect();
@@ -184,7 +184,7 @@ fn not_among(reading: &Reading, place: Place) -> Option<String> {
         Place::Member(member) => {
             (format!("map/k{member}"), reading.json.get("map").and_then(|map| map.get(format!("k{member}"))))
         }
-        // Concurrent texts are interleaved: only one that nobody disputes can be told.
+        // Concurrent text edits interleave, so the text is checked only if there is a single candidate.
         _ if may_be.len() > 1 => return None,
         _ => ("text".to_owned(), reading.json.get("text")),
     };

@@ -16,9 +16,9 @@ pub(crate) struct Sighting {
     pub(crate) is_shown: bool,
     /// Time since the entry's last put.
     pub(crate) age_ms: i64,
-    /// The same by this node's clock and the author's.
+    /// The same interval, measured from the author's wall clock to this node's.
     pub(crate) apparent_age_ms: i64,
-    /// Whether the fleet has been healthy since that put, with clocks within the skew.
+    /// True if the fleet has been healthy since that put, with clocks within the skew.
     pub(crate) is_healthy: bool,
 }
 

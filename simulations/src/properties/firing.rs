@@ -1,6 +1,6 @@
-//! 18. Every fault requested really fired.
+//! Property 18: every requested fault takes effect.
 
-/// The faults that a scenario asked for and that did nothing: (name, times it fired).
+/// Reports the requested faults that had no effect. Each item is (name, times fired).
 pub fn check<'a>(requested: impl IntoIterator<Item = (&'a str, u64)>) -> Vec<String> {
     requested
         .into_iter()
@@ -9,7 +9,7 @@ pub fn check<'a>(requested: impl IntoIterator<Item = (&'a str, u64)>) -> Vec<Str
         .collect()
 }
 
-/// The nodes that were to be hostile from the start and never did anything: (name, what they did).
+/// Reports the nodes that are configured as hostile but never misbehaved. Each item is (name, hostile acts).
 pub fn check_behaviours<'a>(hostile: impl IntoIterator<Item = (&'a str, u64)>) -> Vec<String> {
     hostile
         .into_iter()

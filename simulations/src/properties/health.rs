@@ -1,16 +1,16 @@
 //! The precondition of properties 19 and 20: a fleet that has been connected and free of faults for a while.
 
-/// How long a fleet may take to correct its member lists, in microseconds.
+/// Time that a fleet may take to correct its member lists, in microseconds.
 const RECOVERY: u64 = 15_000_000;
 
-/// Since when a fleet has been healthy without interruption.
+/// Tracks the start of the fleet's current healthy period.
 #[derive(Default)]
 pub(crate) struct Health {
     since: Option<u64>,
 }
 
 impl Health {
-    /// Records that something is wrong.
+    /// Ends the healthy period.
     pub(crate) fn disturb(&mut self) {
         self.since = None;
     }
@@ -35,7 +35,7 @@ impl Health {
         self.since = self.since.or(Some(now)).filter(|_| !reached.contains(&false));
     }
 
-    /// Whether the fleet had recovered by `at` and has stayed healthy.
+    /// Returns true if the fleet had recovered by `at` and has stayed healthy.
     pub(crate) fn holds_since(&self, at: u64) -> bool {
         self.since.is_some_and(|since| since + RECOVERY <= at)
     }

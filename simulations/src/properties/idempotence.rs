@@ -1,10 +1,10 @@
-//! 9. Any replayed message or request id changes nothing.
+//! Property 9: a replayed message or request ID changes nothing.
 
 use super::Finding;
 
 pub(crate) const DIFFERENT_REPLY: &str = "answered a retried request with a different change";
 
-/// Two replies to one request id at one node.
+/// Checks that a node's two replies to one request ID have the same heads.
 pub fn check_replies(
     node: usize,
     document: &str,
@@ -15,7 +15,7 @@ pub fn check_replies(
     (first != second).then(|| Finding::at(9, node, words).in_document(document))
 }
 
-/// A counter against the increments that were made: those acknowledged for certain, others perhaps.
+/// Checks a counter against the sums of acknowledged (`sure`) and unacknowledged (`perhaps`) increments.
 pub fn check_counter(
     node: usize,
     document: &str,

@@ -1,22 +1,22 @@
-//! 10. A store is whole after a fault at any I/O step.
+//! Property 10: the store stays consistent after a fault at any I/O operation.
 
 use super::Finding;
 use crate::oracle::wrong::Wrong;
 
-/// A run's frontier row beside what its deltas say.
+/// One actor's frontier row and stored changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Row {
-    /// Where.
+    /// The node.
     pub node: usize,
-    /// In which document.
+    /// The document.
     pub document: String,
-    /// What the frontier says.
+    /// The frontier's sequence number and hash.
     pub tip: (u64, [u8; 32]),
-    /// Sequence numbers and hashes of the run's stored changes, or why they cannot be read.
+    /// Sequence numbers and hashes of the actor's stored changes, or the read error.
     pub stored: Result<Vec<(u64, [u8; 32])>, String>,
 }
 
-/// A store whose rows disagree.
+/// Checks that a frontier row matches the stored changes.
 pub fn check(row: &Row) -> Option<Finding> {
     let words = match &row.stored {
         Err(why) => format!("an actor's stored changes cannot be read: {why}"),
@@ -34,14 +34,14 @@ pub fn check(row: &Row) -> Option<Finding> {
     Some(Finding::at(10, row.node, words).in_document(&row.document))
 }
 
-/// A node that says it has a change of its own and does not store it.
+/// Reports a node whose frontier includes a change of its own that is not in its store.
 pub fn hollow(node: usize, wrong: &Wrong) -> Option<Finding> {
     let Wrong::Hollow { document, seq } = wrong else { return None };
     let words = format!("claims its own change {seq}, but does not store it");
     Some(Finding::at(10, node, words).in_document(document))
 }
 
-/// A process that could not start on its disk although nothing was done to it that may destroy it.
+/// Reports a store that failed to open, unless a fault may have destroyed it (`may_fail`).
 pub fn check_start(node: usize, may_fail: bool, why: &str) -> Option<Finding> {
     (!may_fail).then(|| Finding::at(10, node, format!("its store does not open: {why}")))
 }

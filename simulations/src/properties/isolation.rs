@@ -1,22 +1,21 @@
-//! 12. One bad change, document, peer or space never blocks another.
+//! Property 12: one bad change, document, peer or space blocks no other.
 
 use super::Finding;
 
-/// How long an acknowledged honest write may be on its way to an honest node, in microseconds, while
-/// somebody misbehaves and nothing else is wrong: two rounds of repair, the first of which may have
-/// been with the liar.
+/// Delivery deadline for an acknowledged write between honest nodes while hostile peers are the only fault, in
+/// microseconds. Allows two anti-entropy rounds, because the first may be with a hostile peer.
 pub const ARRIVES_WITHIN: u64 = 60_000_000;
 
-/// How honest work got on while somebody misbehaved and nothing else was wrong.
+/// Delivery progress at an honest node while hostile peers are the only fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress {
-    /// Where.
+    /// The node.
     pub node: usize,
     /// Acknowledged honest writes older than [`ARRIVES_WITHIN`] that this honest node lacks.
     pub overdue: u64,
 }
 
-/// Honest work that stands in a liar's shadow.
+/// Checks that hostile peers have not delayed honest writes past the deadline.
 pub fn check_progress(progress: &Progress) -> Option<Finding> {
     let words = format!(
         "lacks {} acknowledged writes after {} s although the only fault is a hostile peer",
@@ -26,18 +25,18 @@ pub fn check_progress(progress: &Progress) -> Option<Finding> {
     (progress.overdue > 0).then(|| Finding::at(12, progress.node, words))
 }
 
-/// What honest nodes made of each other by the end of a run.
+/// The impact on honest nodes at the end of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Despite {
-    /// Whether anybody misbehaved.
+    /// True if any node was hostile.
     pub harm: bool,
-    /// Pairs of honest nodes and acknowledged honest writes that never met.
+    /// Acknowledged writes that were never delivered, counted as (honest node, write) pairs.
     pub missing: u64,
-    /// Honest nodes whose disks are sound and that other honest nodes charged: who, by whom, how often.
+    /// Protocol violations recorded between honest nodes with intact disks, as (accused, accuser, count).
     pub charged: Vec<(usize, usize, u64)>,
 }
 
-/// Honest nodes that paid for what others did.
+/// Checks that hostile nodes blocked no honest write, and that no honest node was penalised.
 pub fn check(despite: &Despite) -> Vec<Finding> {
     let kept_away =
         || format!("{} deliveries of honest writes were blocked by hostile nodes", despite.missing);

@@ -1,32 +1,32 @@
-//! 2. Once a connected set of honest nodes is free of faults, it converges within a stated bound.
+//! Property 2: connected honest nodes converge within a time limit once faults end.
 
 use super::Finding;
 
-/// How long an acknowledged write may be on its way to the nodes of its own side of a partition, in microseconds,
-/// while nothing but the partition is wrong: several rounds of repair.
+/// Delivery deadline for an acknowledged write within its own side of a partition while no other fault is active, in
+/// microseconds. Allows several anti-entropy rounds.
 pub const SIDE_WITHIN: u64 = 120_000_000;
 
-/// A node that lacks writes of its own side, all older than [`SIDE_WITHIN`].
+/// Reports a node that lacks `overdue` writes from its own side, all older than [`SIDE_WITHIN`].
 pub fn check_side(node: usize, overdue: u64) -> Option<Finding> {
     let seconds = SIDE_WITHIN / 1_000_000;
     let words = format!("lacks {overdue} writes of its own side of the partition after {seconds} s");
     (overdue > 0).then(|| Finding::at(2, node, words))
 }
 
-/// How far the fleet had come when the time to settle was over.
+/// The fleet's state at the end of the drain period.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settled {
-    /// Honest nodes that run, with how many acknowledged writes each still misses.
+    /// Running honest nodes, each with the number of acknowledged writes that it lacks.
     pub missing: Vec<(usize, u64)>,
-    /// Honest nodes whose processes do not run.
+    /// Honest nodes that are down.
     pub down: Vec<usize>,
-    /// Different states among them.
+    /// Number of distinct states among the running honest nodes.
     pub states: usize,
-    /// How long the fleet had, in microseconds.
+    /// Time allowed for convergence, in microseconds.
     pub within: u64,
 }
 
-/// Whether everyone got there.
+/// Checks that all honest nodes are up, hold every write and show the same state.
 pub fn check(settled: &Settled) -> Vec<Finding> {
     let seconds = settled.within / 1_000_000;
     let behind = settled.missing.iter().filter(|(_, missing)| *missing > 0);

@@ -1,4 +1,4 @@
-//! 20. In a healthy, connected fleet no member is shown as away or left.
+//! Property 20: in a healthy, connected fleet no member is shown as away or left.
 
 use super::Finding;
 

@@ -1,14 +1,15 @@
-//! Property 21: merges keep what the writers meant.
+//! Property 21: concurrent writes merge according to the merge rules.
 //!
-//! In a race, up to three nodes create the same document at one moment, and each then makes one more write. The right
-//! result follows from which of those writes were acknowledged, and from whether the first node had seen the others'.
+//! In a race, up to three nodes create the same document simultaneously, and each then makes one more write. The
+//! expected result depends on which of those writes were acknowledged, and on whether the first node had seen the
+//! others' writes.
 
 use serde_json::{Value, json};
 
 /// The property's number.
 pub(crate) const NUMBER: u32 = 21;
 
-/// What the nodes of a race write after creating the document.
+/// The writes that the nodes of a race make after creating the document.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Race {
     /// All put the same new version.
@@ -17,17 +18,17 @@ pub(crate) enum Race {
     RemovedRecord,
     /// The first deletes the document. Each of the others sets a field.
     Deletion,
-    /// Each sets another field.
+    /// Each sets a different field.
     DifferentFields,
     /// Each increments a counter that does not exist.
     NewCounter,
 }
 
-/// What became of a race on one node.
+/// The result of a race on one node.
 pub(crate) struct Outcome {
     /// The ranks of the nodes whose second write was acknowledged.
     pub(crate) writers: Vec<usize>,
-    /// Whether the first node made its write without having seen one of the others.
+    /// True if the first node wrote without having seen at least one of the other nodes' writes.
     pub(crate) is_concurrent: bool,
     /// Null for a deleted document.
     pub(crate) shown: Value,
@@ -72,7 +73,7 @@ impl Race {
         }
     }
 
-    /// The right document, and the pointer and a value of the conflict that must be listed.
+    /// The expected document, and the pointer and losing value of the conflict that must be listed.
     fn expected(self, outcome: &Outcome) -> (Value, Option<(&'static str, Value)>) {
         let (mut value, writers) = (first_version(), &outcome.writers);
         let mut conflict = None;
@@ -96,7 +97,7 @@ impl Race {
         (value, conflict.filter(|_| outcome.is_concurrent))
     }
 
-    /// What is wrong with an outcome.
+    /// Describes how an outcome differs from the expected one, if it does.
     pub(crate) fn check(self, outcome: &Outcome) -> Option<String> {
         let (value, conflict) = self.expected(outcome);
         if outcome.shown != value {

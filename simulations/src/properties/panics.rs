@@ -1,17 +1,17 @@
-//! 16. No panic, no deadlock; clock skew harms no safety property.
+//! Property 16: no panic or deadlock. Clock skew does not affect safety.
 
 use super::Finding;
 
-/// How a process misbehaved.
+/// A process failure.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Misbehaved {
-    /// It panicked.
+    /// A panic, with its message.
     Panicked(String),
-    /// It asks to be woken for ever without doing anything.
+    /// A busy loop: the timer keeps firing without progress.
     Spins,
 }
 
-/// A process that panicked or spins.
+/// Reports a panic or busy loop.
 pub fn check(node: usize, misbehaved: &Misbehaved) -> Finding {
     match misbehaved {
         Misbehaved::Panicked(words) => Finding::at(16, node, format!("panicked: {words}")),
@@ -19,7 +19,7 @@ pub fn check(node: usize, misbehaved: &Misbehaved) -> Finding {
     }
 }
 
-/// A fleet in which something happens without end and time does not pass.
+/// Reports a livelock: events keep occurring while virtual time does not advance.
 pub fn stands_still(at: u64) -> Finding {
     Finding::fleet(16, format!("livelock at {at} µs: virtual time does not advance"))
 }

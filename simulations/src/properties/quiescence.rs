@@ -1,56 +1,56 @@
-//! 14. Without changes traffic falls to the beacon budget; a heal causes no storm.
+//! Property 14: an idle fleet sends little more than heartbeats, and a heal causes no traffic storm.
 
 use super::Finding;
 
-/// Bytes of one beacon with its frame.
+/// Size of one heartbeat in bytes, including framing.
 const BEACON_BYTES: u64 = 600;
-/// Seconds between two beacons of one member in a fleet of up to [`BEACON_MEMBERS`]; in proportion
-/// longer in larger ones, so that the fleet as a whole speaks no more often.
+/// Heartbeat interval in seconds for fleets of up to [`BEACON_MEMBERS`]. It grows in proportion in larger fleets, which
+/// keeps the fleet-wide rate constant.
 const BEACON_SECONDS: u64 = 5;
-/// The fleet up to which the period is the shortest.
+/// The largest fleet that is allowed the shortest heartbeat interval.
 const BEACON_MEMBERS: u64 = 10;
-/// Neighbours to whom a member passes a beacon on: all of them, and a node aims for twelve.
+/// Copies of a heartbeat that a node forwards: one per neighbour, and a node aims for twelve neighbours.
 const BEACON_COPIES: u64 = 12;
 
-/// Bytes a second that each node of a fleet may send in the first minutes of rest, when beacons still come as
-/// often as while something happens: every member's beacon, to its neighbours.
+/// Traffic limit per node in the first idle minutes, in bytes per second. Heartbeats have not backed off yet, and each
+/// node forwards every member's heartbeat to its neighbours.
 pub fn lively_bytes_max(nodes: u64) -> u64 {
     nodes.min(BEACON_MEMBERS) * BEACON_COPIES.min(nodes.saturating_sub(1)) * BEACON_BYTES / BEACON_SECONDS
 }
 
-/// Bytes a second that each node of a fleet at rest may send, however large the fleet is: the larger it is, the
-/// more seldom each member speaks.
+/// Traffic limit per node after a long idle period, in bytes per second. It does not depend on fleet size, because the
+/// heartbeat interval grows with the fleet.
 const REST_BYTES_MAX: u64 = 2_000;
-/// Seconds after which a fleet is at rest: whoever was reported lost has long been found again, which is all that
-/// makes a beacon come early.
+/// Idle seconds after which the lower limit applies. Only a report of a lost member triggers an early heartbeat, and by
+/// then all such members have been found again.
 const REST_SECONDS: u64 = 300;
 
-/// How often a missing byte may be sent after a heal: more than one neighbour may have brought it.
+/// Copies allowed of each missing byte after a heal, since several neighbours may deliver it.
 const STORM_FACTOR: u64 = 2;
-/// Bytes that two connected nodes may spend on finding out how they differ, whatever is missing:
-/// dials, summaries of everything, wants, and beacons that tell of the news.
+/// Reconciliation overhead allowed per connected pair, in bytes, regardless of how much is missing: dials, summaries,
+/// fetch requests and heartbeats that announce new changes.
 const STORM_BYTES_PER_PAIR: u64 = 64 * 1_024;
 
-/// Events a second and node of a fleet that does nothing but talk: a hundred times what the busiest shipped scenario
-/// has.
+/// Events per second and node that count as a message storm: a hundred times the rate of the busiest built-in scenario.
 const TALK_EVENTS_MAX: u64 = 5_000;
-/// Events at each node that one write explains beside them: it comes from several neighbours, is judged and passed on.
+/// Additional events allowed per write and node, for receiving it from several neighbours, validating it and forwarding
+/// it.
 const TALK_EVENTS_PER_WRITE: u64 = 32;
 
-/// Traffic of the last part of a run, when nothing was written any more.
+/// Traffic in the final period of a run, after writes have stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Idle {
     /// Bytes sent by all nodes.
     pub bytes: u64,
-    /// In how many seconds.
+    /// Length of the period in seconds.
     pub seconds: u64,
-    /// By how many nodes.
+    /// Number of nodes.
     pub nodes: u64,
-    /// For how many seconds nothing had been written, and nothing had been wrong, when this part began.
+    /// Seconds without writes or faults before the period began.
     pub rested: u64,
 }
 
-/// A fleet that does not come to rest.
+/// Checks idle traffic against its limit.
 pub fn check(idle: &Idle) -> Option<Finding> {
     let rate = idle.bytes / (idle.seconds * idle.nodes).max(1);
     let lively = lively_bytes_max(idle.nodes);
@@ -59,23 +59,22 @@ pub fn check(idle: &Idle) -> Option<Finding> {
     (rate > most).then(|| Finding::fleet(14, words))
 }
 
-/// What it took to agree again once everything was healed.
+/// The cost of converging after all faults were healed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Heal {
     /// Bytes sent by all nodes from the heal to the end.
     pub bytes: u64,
-    /// For how many seconds that was.
+    /// Length of that period in seconds.
     pub seconds: u64,
-    /// By how many nodes.
+    /// Number of nodes.
     pub nodes: u64,
-    /// Bytes of changes that nodes lacked at the heal or that were made after it, once for each node
-    /// that came to hold them.
+    /// Bytes of changes that were missing at the heal or made after it, counted once per receiving node.
     pub lacking: u64,
-    /// Pairs of nodes that are connected.
+    /// Number of connected pairs of nodes.
     pub pairs: u64,
 }
 
-/// A heal that was a storm.
+/// Checks that traffic after the heal was proportionate to the missing data.
 pub fn check_heal(heal: &Heal) -> Option<Finding> {
     let idle = lively_bytes_max(heal.nodes) * heal.seconds * heal.nodes;
     let most = idle + STORM_FACTOR * heal.lacking + STORM_BYTES_PER_PAIR * heal.pairs;
@@ -86,20 +85,20 @@ pub fn check_heal(heal: &Heal) -> Option<Finding> {
     (heal.bytes > most).then(|| Finding::fleet(14, words))
 }
 
-/// What a fleet did for some seconds.
+/// Fleet activity in a time window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Talk {
-    /// Everything that happened.
+    /// Number of simulator events.
     pub events: u64,
-    /// In how many seconds.
+    /// Length of the window in seconds.
     pub seconds: u64,
-    /// At how many nodes.
+    /// Number of nodes.
     pub nodes: u64,
-    /// Writes asked for meanwhile.
+    /// Writes submitted during the window.
     pub writes: u64,
 }
 
-/// A fleet that does nothing but talk: the run ends there.
+/// Detects a message storm, which ends the run.
 pub fn storm(talk: &Talk) -> Option<Finding> {
     let Talk { events, seconds, nodes, writes } = *talk;
     let most = (TALK_EVENTS_MAX * seconds + TALK_EVENTS_PER_WRITE * writes) * nodes;

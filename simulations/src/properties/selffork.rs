@@ -1,12 +1,12 @@
-//! 7. No honest node forks itself: not after kill, failed commit, restart, restore or a cloned disk.
+//! Property 7: an honest node never forks itself after a kill, failed commit, restart, restore or disk clone.
 //!
-//! What somebody forged in an honest node's name is no fork of that node: it is told apart by its signature
-//! before it comes here, and is found under 5.
+//! A change forged in an honest node's name is not a fork by that node. The runner filters forgeries out by their
+//! signatures first, and reports them under property 5.
 
 use super::Finding;
 use crate::oracle::wrong::Wrong;
 
-/// A fork of an honest author that somebody saw.
+/// Reports a fork observed at `seen_at` if its author is honest.
 pub fn check(seen_at: usize, wrong: &Wrong, is_honest: impl Fn(usize) -> bool) -> Option<Finding> {
     let Wrong::Forked { author, document, seq, .. } = wrong else { return None };
     is_honest(*author).then(|| {

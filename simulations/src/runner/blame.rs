@@ -35,7 +35,7 @@ pub(super) fn verify<E>(
     Ok(())
 }
 
-/// The faults worth a rerun: those that were near a violation first, then the most recent.
+/// The faults to test by rerunning: first those active near a violation, then the most recent.
 fn suspects(record: &RunRecord) -> Vec<u32> {
     let mut fired: Vec<_> = (0..).zip(&record.faults).filter(|(_, fault)| fault.fired > 0).collect();
     fired.sort_by_key(|(index, fault)| {

@@ -7,16 +7,16 @@ use crate::scenario::Scenario;
 /// Runs one seed of a scenario.
 ///
 /// # Errors
-/// [`RunError`] when it could not begin.
+/// [`RunError`] if the run could not start.
 pub fn run(scenario: &Scenario, seed: u64) -> Result<RunRecord, RunError> {
     Stage::new(scenario)?.run(seed)
 }
 
-/// Runs seeds of a scenario on `jobs` threads, telling of each when it is done, in no order. The
-/// records come back in the order of the seeds, as whoever was told left them.
+/// Runs seeds of a scenario on `jobs` threads and calls `done` as each finishes, in any order. Returns the records in
+/// seed order, including any changes that `done` made.
 ///
 /// # Errors
-/// [`RunError`] when any could not begin.
+/// [`RunError`] if any run could not start.
 pub fn run_seeds(
     scenario: &Scenario,
     seeds: &[u64],

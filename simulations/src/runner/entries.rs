@@ -1,4 +1,4 @@
-//! The `entries` of a workload: services that register, refresh for a while, die and come back.
+//! The expiring entries workload: services that register, refresh for a while, stop and return.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::properties::entries::{self, SKEW_MS, Sighting, TTL_MS};
 use crate::world::queue::{MILLISECOND, SECOND, Time};
 
 const REFRESH_SECONDS: u64 = 7;
-/// Of each cycle of this many refresh periods, a service is up for the first few.
+/// Refresh periods per cycle. A service is up for the first `UP` periods of each cycle.
 const CYCLE: u64 = 12;
 const UP: u64 = 4;
 
@@ -30,7 +30,7 @@ struct LastPut {
 }
 
 impl Run<'_> {
-    /// Checks every node, makes the puts that are due, and comes back in a second.
+    /// Checks every node, submits the puts that are due, and reschedules itself in one second.
     pub(super) fn entries_due(&mut self) {
         let (now, count) = (self.world.now(), self.extensions.workload.entries);
         self.put(now + SECOND, Agenda::Entries);

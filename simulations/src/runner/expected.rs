@@ -1,4 +1,4 @@
-//! What a scenario expects, held against what was measured.
+//! Evaluation of a scenario's `[expect]` limits against the run's measurements.
 
 use std::fmt::Display;
 
@@ -7,7 +7,7 @@ use crate::record::{Judged, Propagation};
 use crate::scenario::{Expect, Span};
 
 impl Run<'_> {
-    /// Every expectation of the scenario, judged.
+    /// Evaluates every expectation of the scenario.
     pub(super) fn expectations(&self, converged: Option<u64>, propagation: &Propagation) -> Vec<Judged> {
         let expect = &self.scenario.expect;
         let arrivals = self.arrivals_expected(expect, converged.map(Span), propagation);
@@ -16,7 +16,7 @@ impl Run<'_> {
         arrivals.into_iter().chain(costs).chain(reports).flatten().collect()
     }
 
-    /// How soon and how surely writes are everywhere.
+    /// Expectations on convergence time, write loss, write acceptance and delivery latency.
     fn arrivals_expected(
         &self,
         expect: &Expect,
@@ -54,7 +54,7 @@ impl Run<'_> {
         lost.count()
     }
 
-    /// What it takes of links and memory.
+    /// Expectations on traffic, queues and memory.
     fn costs_expected(&self, expect: &Expect) -> [Option<Judged>; 5] {
         let traffic = self.world.traffic();
         let bytes = |name, bound: u64, measured| Judged {
@@ -80,7 +80,7 @@ impl Run<'_> {
         ]
     }
 
-    /// Bytes that each node sent a second in the last part of the run.
+    /// Bytes per second sent by each node in the final period of the run.
     fn idle_rate(&self) -> Option<f64> {
         let (from, bytes) = self.idle_from?;
         let seconds = (self.world.now() - from) as f64 / 1e6;
@@ -88,7 +88,7 @@ impl Run<'_> {
         Some(sent / seconds.max(1.0) / self.world.nodes().len() as f64)
     }
 
-    /// What nodes say of each other.
+    /// Expectations on protocol violations and failure detection.
     fn reports_expected(&self, expect: &Expect) -> [Option<Judged>; 5] {
         let charged = |honest: bool| -> u64 {
             let all = self.offences.iter();
@@ -112,7 +112,7 @@ impl Run<'_> {
     }
 }
 
-/// Holds if something was measured and is no more than `bound`.
+/// Holds if there is a measurement and it is at most `bound`.
 pub(crate) fn at_most<T: PartialOrd + Display>(name: &str, bound: T, measured: Option<T>) -> Judged {
     Judged {
         name: name.to_owned(),
@@ -122,7 +122,7 @@ pub(crate) fn at_most<T: PartialOrd + Display>(name: &str, bound: T, measured: O
     }
 }
 
-/// Holds if what was measured is no less than `bound`.
+/// Holds if the measurement is at least `bound`.
 pub(crate) fn at_least<T: PartialOrd + Display>(name: &str, bound: T, measured: T) -> Judged {
     Judged {
         name: name.to_owned(),

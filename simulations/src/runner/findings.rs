@@ -1,4 +1,4 @@
-//! Findings: what does not hold, once for each place, and the fault that may be behind it.
+//! Violation tracking: deduplicates findings and picks the fault most likely to have caused each.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,28 +9,28 @@ use crate::record::{Band, FaultSpan, PropertyCount, Verdict, Violation};
 use crate::scenario::FaultKind;
 use crate::world::queue::{SECOND, Time};
 
-/// Violations kept of one run: the first ones tell the cause.
+/// Maximum violations recorded per run. The earliest are kept, because they point to the cause.
 const VIOLATIONS_MAX: usize = 100;
 
-/// What a run found out.
+/// The check results of a run.
 #[derive(Default)]
 pub(crate) struct Findings {
     pub(crate) violations: Vec<Violation>,
-    /// Places at which each property is known not to hold.
+    /// The (property, node, document) combinations that were already reported.
     known: BTreeSet<(u32, Option<usize>, Option<String>)>,
-    /// How often each property was checked.
+    /// Number of checks per property.
     checks: BTreeMap<u32, u64>,
-    /// What keeps the run from telling.
+    /// Reasons that make the run undecided.
     pub(crate) undecided: Vec<String>,
 }
 
 impl Findings {
-    /// Notes that a property was checked so many times.
+    /// Adds `times` to a property's check count.
     pub(crate) fn count_checks(&mut self, property: u32, times: u64) {
         *self.checks.entry(property).or_default() += times;
     }
 
-    /// Records a finding as a violation, unless its property already failed at that place.
+    /// Records a finding as a violation, unless its property already failed for that node and document.
     pub(crate) fn add<'a>(
         &mut self,
         finding: Finding,
@@ -67,7 +67,7 @@ impl Findings {
         }
     }
 
-    /// How often each property was checked and did not hold.
+    /// The number of checks and violations of each property.
     pub(crate) fn counts(&self) -> Vec<PropertyCount> {
         let counts = properties::all().map(|(number, name)| PropertyCount {
             number: *number,
@@ -80,12 +80,12 @@ impl Findings {
 }
 
 impl Run<'_> {
-    /// Notes that a property was checked.
+    /// Counts one check of a property.
     pub(super) fn count_check(&mut self, property: u32) {
         self.findings.count_checks(property, 1);
     }
 
-    /// Notes that something does not hold, once for each place.
+    /// Records a finding with its suspected fault and responsible nodes, unless it is a duplicate.
     pub(super) fn find(&mut self, finding: Finding) {
         let at = self.world.now();
         let fault = self.culprit(&finding, at);
@@ -95,12 +95,12 @@ impl Run<'_> {
         }
     }
 
-    /// The nodes whose doing it is, where that can be told: whoever went wrong, and who was hostile.
+    /// The nodes responsible for a finding, if known: the node that malfunctioned and any hostile node involved.
     fn culprits(&self, finding: &Finding, fault: Option<u32>) -> Vec<u32> {
         let places = match finding.property {
-            // What a node does wrong that nothing struck is its own doing.
+            // Without a fault to explain it, the node itself is responsible.
             3 | 4 | 8 | 10 | 16 if fault.is_none() => vec![finding.node],
-            // Whoever forked, wherever it was noticed.
+            // Blame the fork's author, not its observer.
             7 => vec![finding.other],
             5 => vec![finding.node, finding.sent_by],
             12 => self.oracle.hostile.iter().copied().map(Some).collect(),
@@ -109,20 +109,20 @@ impl Run<'_> {
         places.into_iter().flatten().map(|node| node as u32).collect()
     }
 
-    /// The fault that explains a finding best, if one could.
+    /// The fault most likely to have caused a finding, if any.
     fn culprit(&self, finding: &Finding, at: Time) -> Option<u32> {
         let node = finding.node?;
         let from = finding.since.unwrap_or(at);
         match finding.property {
-            // What a node loses or does wrong by itself is explained by what struck it, never by a line.
+            // A local failure can be caused by a fault on that node, but never by a network fault.
             3 | 7 | 8 | 10 | 16 => self.strike_at(finding.other.unwrap_or(node), from, at),
-            // Whatever strangers make a node show or suffer, somebody hostile sent.
+            // Forgeries and blocked deliveries come from hostile nodes.
             5 | 12 => self.hostility(finding.sent_by, at),
             _ => self.blame(node, finding.other, from, at),
         }
     }
 
-    /// The last fault of a process, a disk or a clock that struck a node within a span.
+    /// The latest process, disk or clock fault that affected a node between `from` and `to`.
     fn strike_at(&self, node: usize, from: Time, to: Time) -> Option<u32> {
         let strikes = self.faults.iter().enumerate().filter(|(_, fault)| {
             !matches!(fault.kind, FaultKind::Partition(_) | FaultKind::Hostile { .. })
@@ -137,7 +137,7 @@ impl Run<'_> {
         struck.max().map(|(_, fault)| fault)
     }
 
-    /// The last fault that made this node, or somebody, hostile until then.
+    /// The latest hostile fault that started by `until`, on the given node or on any node.
     fn hostility(&self, whom: Option<usize>, until: Time) -> Option<u32> {
         let is_meant = |span: &&FaultSpan| whom.is_none_or(|whom| span.nodes.contains(&(whom as u32)));
         let faults = self.faults.iter().enumerate();
@@ -149,11 +149,11 @@ impl Run<'_> {
         begun.max().map(|(_, fault)| fault)
     }
 
-    /// The fault that stood between a node and another, or any other, from the start of a span.
+    /// The fault that delayed traffic between `node` and `other` (or any node) from the start of a period.
     pub(super) fn blame(&self, node: usize, other: Option<usize>, from: Time, to: Time) -> Option<u32> {
         // A write that was already late when a fault began was not delayed by it.
         let is_active = |span: &FaultSpan| span.from_us <= to.min(from + SECOND) && span.to_us >= from;
-        // A twin stands on the side of the node it is a copy of.
+        // A clone is on its original's side of a partition.
         let place = |node: usize| self.world.stands_at(node);
         let bands =
             self.bands.iter().filter(|band| self.faults[band.fault as usize].spans.iter().any(is_active));
@@ -172,7 +172,8 @@ impl Run<'_> {
     }
 }
 
-/// Whether a fault can delay any write to or from the nodes it affects. A partition delays only writes that cross it.
+/// Returns true if a fault can delay any write to or from the nodes it affects. A partition delays only writes that
+/// cross it.
 fn delays_its_nodes(kind: &FaultKind) -> bool {
     !matches!(
         kind,
@@ -185,7 +186,8 @@ fn delays_its_nodes(kind: &FaultKind) -> bool {
     )
 }
 
-/// The cut that kept a node from another, or from anybody, for most of a span; of two that did as long the earlier.
+/// The partition that separated a node from another (or from any node) for the longest part of a period. The earlier
+/// one wins a tie.
 pub(crate) fn cut_between<'a>(
     bands: impl IntoIterator<Item = &'a Band>,
     nodes: (usize, Option<usize>),
@@ -205,7 +207,7 @@ pub(crate) fn cut_between<'a>(
     stood.into_iter().find(|(_, covered)| *covered == longest).map(|(fault, _)| fault)
 }
 
-/// Whether a cut has one of two nodes in a side, and the other not in that side.
+/// Returns true if a partition separates the two nodes.
 fn parts(band: &Band, (node, other): (usize, Option<usize>)) -> bool {
     let side = |node: usize| band.sides.iter().position(|side| side.contains(&(node as u32)));
     let apart = other.is_none_or(|other| band.sides.len() == 1 || side(node) != side(other));

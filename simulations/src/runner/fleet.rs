@@ -1,4 +1,4 @@
-//! From a scenario to a world: nodes, disks, links, and who knows whom.
+//! World setup: builds the nodes, disks, links and seed addresses that a scenario describes.
 
 use std::collections::BTreeMap;
 
@@ -18,16 +18,16 @@ use crate::world::founding::Founding;
 use crate::world::link::{Link, shaped};
 use crate::world::node::NodeSetup;
 
-/// Most addresses an operator gives one node in a `full` topology: more are learnt from beacons.
+/// Maximum seed addresses per node in a `full` topology. Nodes learn the rest from heartbeats.
 const SEEDS_GIVEN_MAX: usize = 16;
 /// Addresses that a node gets in a larger fleet. It dials every seed at least once, so with 16 it would have 32
 /// connections, and the fleet would spend its first minutes pruning them.
 const SEEDS_SAMPLED: usize = 8;
 
-/// Everything a world needs to begin.
+/// Builds the initial state of a world.
 ///
 /// # Errors
-/// What a store said that could not be made.
+/// The store's error message if a node's store cannot be created.
 pub fn setup(scenario: &Scenario, founding: &Founding, seed: u64) -> Result<WorldSetup, String> {
     setup_with(scenario, &Extensions::default(), founding, seed)
 }
@@ -80,7 +80,7 @@ pub(crate) fn regions(scenario: &Scenario) -> Vec<Region> {
     nodes.map(|(index, plan)| plan.group.region.unwrap_or(REGIONS[index % REGIONS.len()])).collect()
 }
 
-/// Whose addresses each node has at the start.
+/// The seed nodes of each node.
 pub(crate) fn topology(scenario: &Scenario, behind_nat: &[bool], chance: &Chance) -> Vec<Vec<usize>> {
     let plans = scenario.nodes();
     let count = plans.len();
@@ -120,7 +120,8 @@ pub(crate) fn topology(scenario: &Scenario, behind_nat: &[bool], chance: &Chance
     known
 }
 
-/// Gives each node so many others' addresses: a ring in random order connects the whole, the rest is drawn.
+/// Gives each node up to `degree` seeds. A ring in random order keeps the fleet connected, and the other seeds are
+/// random.
 fn know_some(known: &mut [Vec<usize>], degree: usize, draws: &mut Draws) {
     let count = known.len();
     let mut order: Vec<usize> = (0..count).collect();
@@ -140,7 +141,7 @@ fn know_some(known: &mut [Vec<usize>], degree: usize, draws: &mut Draws) {
     }
 }
 
-/// The different links there are, and which each pair has.
+/// Returns the distinct link types, and the type index of each ordered pair of nodes.
 pub(crate) fn links(scenario: &Scenario, regions: &[Region], chance: &Chance) -> (Vec<Link>, Vec<u16>) {
     let count = regions.len();
     let plans = &scenario.network.links;
@@ -152,7 +153,7 @@ pub(crate) fn links(scenario: &Scenario, regions: &[Region], chance: &Chance) ->
         is_member
     };
     let ends = plans.iter().enumerate().map(|(number, plan)| {
-        // The first stream is that of the topology.
+        // Stream 0 is used for the topology.
         let mut draws = chance.stream(Purpose::Topology, number as u64 + 1, 0);
         (members(&plan.from, &mut draws), members(&plan.to, &mut draws))
     });

@@ -45,7 +45,8 @@ impl Run<'_> {
         }
     }
 
-    /// Notes an acknowledged write if it depends on a branch. Other nodes then owe its re-issue, not the change itself.
+    /// Records an acknowledged write if it depends on a fork branch, and returns true if so. Other nodes must then
+    /// receive its re-issue instead of the original change.
     pub(super) fn note_if_cut(&mut self, write: &PlannedWrite, heads: &[Hash]) -> bool {
         let author = self.branch_below(write.document, heads);
         self.forks.cut.extend(author.map(|author| (write.number, (write.clone(), heads[0], author))));
@@ -66,7 +67,8 @@ impl Run<'_> {
         None
     }
 
-    /// Liveness checks that the nodes agree, and idempotence that re-issued increments count once.
+    /// Checks that no node shows a branch and that dependent writes were recovered. The liveness check covers
+    /// agreement, and the idempotence check covers re-issued increments.
     pub(super) fn judge_forks(&mut self) {
         for fork in &self.extensions.equivocate {
             let name = document_name(fork.document);

@@ -1,4 +1,4 @@
-//! What is wrong with nodes, whatever the cause: nobody asks of them what they cannot do.
+//! Node impairments. Checks use them to exempt nodes that a fault prevents from working.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,31 +6,31 @@ use super::run::Run;
 use crate::scenario::FaultKind;
 use crate::world::queue::Time;
 
-/// Which nodes do not do as they should, and why.
+/// The impaired nodes, by cause.
 #[derive(Default)]
 pub(super) struct Harm {
-    /// Nodes with broken disks or halted processes, by the number of faults behind it.
+    /// Number of active disk or process faults on each node.
     struck: BTreeMap<usize, u32>,
-    /// When each node was last harmed.
+    /// The last time each node was impaired.
     until: BTreeMap<usize, Time>,
-    /// Nodes whose disk was destroyed or set back since their process ran: their losses are excused.
+    /// Nodes whose disk was destroyed or rolled back since their last start. Their data loss is not a violation.
     pub(super) destroyed: BTreeSet<usize>,
-    /// Nodes that may not open their store: bits of it rotted.
+    /// Nodes whose store may fail to open because of bit rot.
     pub(super) unsound: BTreeSet<usize>,
-    /// Nodes that lack some of what the fleet began with, since their disk was lost: a write into a document
-    /// that a node does not hold is rightly refused.
+    /// Nodes that lost their disk and still lack some initial documents. They correctly refuse writes to those
+    /// documents.
     pub(super) bare: BTreeSet<usize>,
-    /// Nodes whose disk is as full as its capacity lets it be, and since when.
+    /// Nodes whose disk has reached its configured capacity, with the time at which it did.
     pub(super) filled: BTreeMap<usize, Time>,
 }
 
 impl Harm {
-    /// A fault strikes a node's disk or process.
+    /// Records the start of a disk or process fault on a node.
     pub(super) fn begin(&mut self, node: usize) {
         *self.struck.entry(node).or_default() += 1;
     }
 
-    /// One such fault is over.
+    /// Records the end of such a fault.
     pub(super) fn end(&mut self, node: usize, now: Time) {
         if let Some(faults) = self.struck.get_mut(&node) {
             *faults = faults.saturating_sub(1);
@@ -38,31 +38,31 @@ impl Harm {
         self.note(node, now);
     }
 
-    /// All such faults are over.
+    /// Ends all disk and process faults.
     pub(super) fn end_all(&mut self, now: Time) {
         for (node, _) in std::mem::take(&mut self.struck).into_iter().filter(|(_, faults)| *faults > 0) {
             self.note(node, now);
         }
     }
 
-    /// Until now a node was harmed.
+    /// Records that a node was impaired until `now`.
     pub(super) fn note(&mut self, node: usize, now: Time) {
         self.until.insert(node, now);
     }
 
-    /// When something was last wrong with a node.
+    /// The last time a node was impaired.
     pub(super) fn last(&self, node: usize) -> Option<Time> {
         self.until.get(&node).copied()
     }
 
-    /// Whether a fault has a node's disk or process now.
+    /// Returns true if a disk or process fault is active on the node.
     pub(super) fn is_struck(&self, node: usize) -> bool {
         self.struck.get(&node).is_some_and(|faults| *faults > 0)
     }
 }
 
 impl Run<'_> {
-    /// Whether something keeps a node from answering as it should.
+    /// Returns true if the node is impaired and so cannot be expected to serve requests.
     pub(super) fn is_harmed(&self, node: usize) -> bool {
         self.harm.is_struck(node)
             || self.harm.filled.contains_key(&node)
@@ -71,19 +71,18 @@ impl Run<'_> {
             || self.world.node(node).is_paused()
     }
 
-    /// Whether a fault that ends processes still has a node: its process starts when the last of them is over, or
-    /// when everything is healed.
+    /// Returns true if a fault keeps the node down. It restarts when the last such fault ends, or at the final heal.
     pub(super) fn is_held_down(&self, node: usize) -> bool {
         let now = self.world.now();
         now < self.scenario.duration.0 && self.faults.iter().any(|fault| fault.holds_down(node, now))
     }
 
-    /// Whether bits of a node's disk rot in this run.
+    /// Returns true if the node's disk suffers bit rot at any time in this run.
     pub(super) fn is_rotten(&self, node: usize) -> bool {
         self.strikes(node, |kind| matches!(kind, FaultKind::BitRot { .. }))
     }
 
-    /// Whether a node's disk is destroyed or set back in this run.
+    /// Returns true if the node's disk is wiped, rolled back or corrupted at any time in this run.
     pub(super) fn loses_disk(&self, node: usize) -> bool {
         self.strikes(node, |kind| {
             matches!(kind, FaultKind::Wipe | FaultKind::Restore { .. } | FaultKind::BitRot { .. })

@@ -1,4 +1,5 @@
-//! Sweeps: everything is looked at when the fleet is healed, and when the run is over.
+//! Sweeps and final checks. A sweep inspects every honest node; one runs at the final heal and one at the end of the
+//! run.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,16 +13,16 @@ use crate::properties::{self, availability, bounds, durability, integrity, isola
 use crate::scenario::FaultKind;
 use crate::world::queue::Time;
 
-/// When a sweep is made.
+/// The point in a run at which a sweep happens.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Occasion {
-    /// All faults are over, and nodes may still differ.
+    /// All faults have ended, but nodes may still differ.
     Heal,
-    /// The run is over.
+    /// The end of the run.
     End,
 }
 
-/// What was noted when everything was healed.
+/// Measurements taken at the final heal.
 #[derive(Clone, Copy)]
 pub(super) struct HealNoted {
     at: Time,
@@ -30,10 +31,10 @@ pub(super) struct HealNoted {
 }
 
 impl Run<'_> {
-    /// A full sweep over every honest node.
+    /// Checks the store and documents of every running honest node.
     pub(super) fn sweep_all(&mut self, occasion: Occasion) {
         for node in self.sound() {
-            // What a node has committed and not let out yet is in its store and in nobody's ears.
+            // Pick up commits whose effects have not been released, and so not observed, yet.
             self.look_into(node, None);
             self.count_anew();
         }
@@ -44,7 +45,7 @@ impl Run<'_> {
         self.read_all(occasion);
     }
 
-    /// Everything one node stores: whole, closed, signed.
+    /// Checks one node's store for integrity, causal closure and valid signatures.
     pub(super) fn sweep_store(&mut self, node: usize) {
         if !self.is_honest(node) {
             return;
@@ -64,7 +65,7 @@ impl Run<'_> {
             let stored =
                 stored.map(|changes| changes.iter().map(|change| (change.seq, change.hash)).collect());
             let row = integrity::Row { node, document: key.0.clone(), tip: *tip, stored };
-            // Rows that rotted are known to be bad: what is asked is that they are never shown.
+            // Bit rot is expected to corrupt rows. The only requirement is that they are never shown.
             if !self.is_rotten(node) {
                 findings.extend(integrity::check(&row));
             }
@@ -83,7 +84,7 @@ impl Run<'_> {
         }
     }
 
-    /// The judgement at the end.
+    /// Runs the end-of-run checks.
     pub(super) fn judge_end(&mut self) {
         self.sweep_all(Occasion::End);
         let sound = self.sound();
@@ -135,12 +136,12 @@ impl Run<'_> {
         }
     }
 
-    /// Acknowledged writes a node does not hold although somebody's disk still has them.
+    /// Counts the acknowledged writes that a node lacks, excluding those lost with a disk.
     pub(super) fn unexcused(&self, node: usize) -> u64 {
         self.unexcused_before(node, u64::MAX)
     }
 
-    /// Of those acknowledged until a time, the ones a node does not hold although somebody's disk still has them.
+    /// Like `unexcused`, but counts only writes acknowledged by `until`.
     pub(super) fn unexcused_before(&self, node: usize, until: u64) -> u64 {
         let Some(holding) = self.oracle.ledger.holdings().get(node) else { return 0 };
         if self.oracle.ledger.missing(node) == 0 {
@@ -204,7 +205,7 @@ impl Run<'_> {
         }
     }
 
-    /// Whether anybody honest paid for what others did.
+    /// Checks that hostile nodes blocked no honest write, and that no honest node was penalised.
     fn isolated(&mut self, missing: u64) {
         self.count_check(12);
         let harm = !self.oracle.hostile.is_empty();
@@ -216,7 +217,7 @@ impl Run<'_> {
         }
     }
 
-    /// Whether honest writes go on arriving while somebody misbehaves and nothing else is wrong.
+    /// Checks that honest writes keep arriving while hostile peers are the only fault.
     pub(super) fn progress(&mut self) {
         let now = self.world.now();
         let disturbs =
@@ -246,7 +247,7 @@ impl Run<'_> {
         self.sound().into_iter().filter(|node| self.is_harmed(*node)).collect()
     }
 
-    /// What nodes lack when everything is healed: what it costs to bring it is judged at the end.
+    /// Records the data that nodes lack at the final heal, as a baseline for the traffic storm check.
     pub(super) fn note_heal(&mut self) {
         let nodes = self.sound();
         let holdings = self.oracle.ledger.holdings();
@@ -287,7 +288,7 @@ impl Run<'_> {
         }
     }
 
-    /// Whether a node stores no more than what it admitted explains.
+    /// Checks that admitted changes account for a node's disk use.
     fn disk_bounded(&mut self, node: usize) {
         let Some(reader) = self.world.node(node).reader() else { return };
         let mut stored = 0;
@@ -313,7 +314,7 @@ impl Run<'_> {
         let Some((from, bytes)) = self.idle_from else { return };
         let seconds = (self.world.now() - from) / 1_000_000;
         let rests = self.converged.is_some_and(|converged| converged <= from);
-        // Two processes of one key take each other's connections for ever, as the network is modelled.
+        // In the network model, two processes with the same key take over each other's connections indefinitely.
         let twins = self.world.nodes().len() > self.plans.len();
         if seconds < 10 || !rests || twins || !self.oracle.hostile.is_empty() {
             return;

@@ -1,11 +1,11 @@
-//! What nodes were without: counted whole for each node and fault, and one by one as far as there is room.
+//! Late and lost writes: complete totals per node and fault, and a bounded list of the worst cases.
 
 use std::cmp::Reverse;
 
 use super::run::Run;
 use crate::record::{MISSED_MAX, Missed, Waited};
 
-/// What was missed, in numbers and one by one.
+/// The worst late or lost writes, and the totals for all of them.
 pub(super) struct Told {
     pub(super) missed: Vec<Missed>,
     pub(super) total: u64,
@@ -13,14 +13,14 @@ pub(super) struct Told {
 }
 
 impl Run<'_> {
-    /// Looks at what a node's store holds now, or holds of one document.
+    /// Updates the oracle from a node's store, for one document or for all, and reports anomalies.
     pub(super) fn look_into(&mut self, node: usize, document: Option<&str>) {
         let wrong = self.oracle.look(&self.world, node, document);
         self.wrongs(node, wrong);
         self.count_waits();
     }
 
-    /// Counts long waits that ended, by node and fault.
+    /// Adds new late deliveries to the totals per node and fault.
     fn count_waits(&mut self) {
         for wait in self.oracle.fresh_waits() {
             let born = wait.at.saturating_sub(wait.took);
@@ -38,7 +38,7 @@ impl Run<'_> {
         self.waited.entry((node, fault)).or_insert(empty)
     }
 
-    /// What nodes never got, and what they waited for longest.
+    /// Summarises the writes that never arrived and those that took longest.
     pub(super) fn missed(&mut self) -> Told {
         let mut missed = self.never_came();
         for one in &missed {

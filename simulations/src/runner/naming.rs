@@ -1,9 +1,9 @@
-//! Many nodes in few words: whole groups by their names, the others one by one.
+//! Short descriptions of node sets: complete groups by group name, other nodes individually.
 
-/// Most names in one list; further nodes are counted.
+/// Maximum names in a list. Further nodes are only counted.
 const NAMES_MAX: usize = 6;
 
-/// `shop-a, head-0 and 5 more`; `fleet` has for each node its name and its group's.
+/// Formats nodes as `shop-a, head-0 and 5 more`. `fleet` holds each node's name and group name.
 pub(super) fn named(nodes: &[usize], fleet: &[(&str, &str)]) -> String {
     let of = |node: usize| fleet.get(node).copied().unwrap_or(("unknown node", ""));
     let is_whole = |group: &str| {

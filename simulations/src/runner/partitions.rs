@@ -1,4 +1,5 @@
-//! Partitions: cuts that open, flap, spread from node to node and heal in stages, and the bands that tell of them.
+//! Partition faults: cutting links, flapping, swizzle-clog and staged healing. Each cut is recorded as a `Band` for the
+//! report.
 
 use super::faults::cut;
 use super::run::{Agenda, Run};
@@ -32,7 +33,8 @@ impl Run<'_> {
         }
     }
 
-    /// Nodes fall silent one after the other in the first half, and come back in another order.
+    /// Schedules a swizzle-clog: nodes are isolated one by one in the first half of the period, and reconnected in a
+    /// different order in the second.
     fn plan_swizzle(&mut self, fault: usize, time: usize, nodes: Vec<usize>, from: Time, to: Time) {
         let pace = (to - from) / 2 / (nodes.len() as u64).max(1);
         let mut back = nodes.clone();
@@ -82,14 +84,14 @@ impl Run<'_> {
         self.mend_now(fault, time);
     }
 
-    /// One node falls silent.
+    /// Isolates one node.
     pub(super) fn silence_node(&mut self, fault: usize, time: usize, node: usize) {
         let handle = self.world.cut(cut(fault, Shape::Isolate, &[vec![node]]));
         self.handles.insert((fault, time, node), handle);
         self.band(fault, vec![vec![node]]);
     }
 
-    /// It is heard again.
+    /// Reconnects an isolated node.
     pub(super) fn hear_node(&mut self, fault: usize, time: usize, node: usize) {
         if let Some(handle) = self.handles.remove(&(fault, time, node)) {
             self.world.mend(handle);
@@ -98,7 +100,7 @@ impl Run<'_> {
         }
     }
 
-    /// Lets one node out of a cut that heals in stages.
+    /// Reconnects one node during a staged heal.
     pub(super) fn let_out(&mut self, fault: usize, time: usize, node: usize) {
         if let Some(handle) = self.handles.get(&(fault, time, usize::MAX)) {
             self.world.release_from_cut(*handle, node);

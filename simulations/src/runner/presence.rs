@@ -1,8 +1,8 @@
-//! What nodes say of each other, held against who could really reach whom.
+//! Failure detection metrics: compares the member states that nodes report with actual reachability.
 //!
-//! Two nodes are *apart* while a cut lies between them or one of them does not run. Each time they part is
-//! one outage; what is judged is how often a node reports that another is away or back, whether the other
-//! was well when it was called away, and how soon a dead one is called away.
+//! Two nodes are *apart* while a partition separates them or one of them is down or paused. Each such period is one
+//! outage. The metrics are reports per outage, false reports of a reachable node as away, and the time to detect a dead
+//! node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,34 +12,34 @@ use starling_crdt::presence::{State, StateChange};
 use super::run::Run;
 use crate::world::queue::{SECOND, Time};
 
-/// An observer and the node it speaks of.
+/// An observer and the node it reports on.
 type Pair = (usize, usize);
 
-/// How long a node must have been within reach to be called well: a dial that began while it was not fails
-/// after ten seconds, and until then nobody can know.
+/// Time for which a node must be reachable before reporting it as away counts as false. A dial that started during the
+/// outage takes ten seconds to fail.
 const WELL_AFTER: Time = 10 * SECOND;
 
-/// What was seen so far.
+/// Reachability and membership reports observed so far.
 #[derive(Default)]
 pub(super) struct Presences {
     /// Pairs that are apart.
     apart: BTreeSet<Pair>,
-    /// Since when pairs that were apart are no longer.
+    /// End time of each pair's latest outage.
     together: BTreeMap<Pair, Time>,
-    /// How often each pair parted.
+    /// Number of outages of each pair.
     outages: BTreeMap<Pair, u64>,
-    /// How often each observer reported the other away or back.
+    /// Number of away and back reports for each pair.
     reports: BTreeMap<Pair, u64>,
-    /// Reports that say away of a node that could be reached.
+    /// Number of times a reachable node was reported as away.
     false_aways: u64,
-    /// Since when each observer has not noticed that the other died.
+    /// Time of each death that the observer has not detected yet.
     unnoticed: BTreeMap<Pair, Time>,
-    /// The longest that an observer took to notice it.
+    /// The longest detection time so far.
     noticed_after: Option<Time>,
 }
 
 impl Presences {
-    /// Notes who is apart now.
+    /// Records whether a pair is currently apart.
     fn set_apart(&mut self, now: Time, pair: Pair, apart: bool) {
         if apart {
             if self.apart.insert(pair) {
@@ -50,7 +50,7 @@ impl Presences {
         }
     }
 
-    /// An observer reports a change.
+    /// Records a state change that an observer reported.
     fn report(&mut self, now: Time, pair: Pair, to: State) {
         *self.reports.entry(pair).or_default() += 1;
         let is_gone = matches!(to, State::Away | State::Left);
@@ -63,22 +63,22 @@ impl Presences {
         self.false_aways += u64::from(to == State::Away && is_well);
     }
 
-    /// A process that ran is gone.
+    /// Starts the detection timer for every observer that could reach a dead node.
     fn died(&mut self, now: Time, node: usize, observers: impl Iterator<Item = usize>) {
-        // What it saw itself, it has forgotten.
+        // The dead node no longer has to detect other deaths.
         self.unnoticed.retain(|(observer, _), _| *observer != node);
         let seeing: Vec<Pair> =
             observers.map(|observer| (observer, node)).filter(|pair| !self.apart.contains(pair)).collect();
         self.unnoticed.extend(seeing.into_iter().map(|pair| (pair, now)));
     }
 
-    /// A process runs again: whoever had not noticed need not any more.
+    /// Cancels the detection timers for a node that has restarted.
     fn started(&mut self, node: usize) {
         self.unnoticed.retain(|(_, other), _| *other != node);
     }
 
-    /// Most reports for each outage, over all pairs; a report that a node is there after a start of the
-    /// observer's is nobody's outage.
+    /// The highest number of reports per outage over all pairs. One report per start of the observer is exempt, because
+    /// it announces the member as alive.
     pub(super) fn reports_per_outage(&self, starts: impl Fn(usize) -> u64) -> u64 {
         let each = self.reports.iter().map(|(pair, reports)| {
             let outages = self.outages.get(pair).copied().unwrap_or(0);
@@ -87,13 +87,12 @@ impl Presences {
         each.max().unwrap_or(0)
     }
 
-    /// Times that a node was called away which could be reached.
+    /// Number of times a reachable node was reported as away.
     pub(super) fn false_aways(&self) -> u64 {
         self.false_aways
     }
 
-    /// The longest that a node took to call a dead one away, or has not done so yet; nothing where
-    /// nobody died.
+    /// The longest time to detect a dead node, including detections still pending. `None` if no node died.
     pub(super) fn away_after(&self, now: Time) -> Option<Time> {
         let open = self.unnoticed.values().map(|since| now - since).max();
         self.noticed_after.max(open)
@@ -101,7 +100,7 @@ impl Presences {
 }
 
 impl Run<'_> {
-    /// Whether anything here is asked for.
+    /// Returns true if the scenario has an expectation on failure detection.
     fn judges_presence(&self) -> bool {
         let expect = &self.scenario.expect;
         expect.reports_per_outage_max.is_some()
@@ -109,7 +108,7 @@ impl Run<'_> {
             || expect.away_within.is_some()
     }
 
-    /// Looks anew at who is apart, after something that may have changed it.
+    /// Recomputes which pairs are apart, after an event that may have changed reachability.
     pub(super) fn look_who_is_apart(&mut self) {
         if !self.judges_presence() {
             return;
@@ -123,7 +122,7 @@ impl Run<'_> {
         }
     }
 
-    /// An observer's word about a member.
+    /// Records an observer's report of a member's state change.
     pub(super) fn member_changed(&mut self, at: Time, observer: usize, change: &StateChange) {
         if change.is_doubt() || !self.judges_presence() || !self.is_honest(observer) {
             return;
@@ -137,7 +136,7 @@ impl Run<'_> {
         self.world.nodes_of(key).next()
     }
 
-    /// A process ended.
+    /// Records that a process ended.
     pub(super) fn ended(&mut self, at: Time, node: usize) {
         if self.judges_presence() {
             let observers: Vec<usize> = self.sound().into_iter().filter(|other| *other != node).collect();
@@ -146,7 +145,7 @@ impl Run<'_> {
         }
     }
 
-    /// A process started.
+    /// Records that a process started.
     pub(super) fn runs_again(&mut self, node: usize) {
         if self.judges_presence() {
             self.presences.started(node);

@@ -1,4 +1,4 @@
-//! Asks nodes for confirmations and member lists, as an operator would, and checks the replies.
+//! Probes: requests confirmations and member lists from nodes, as an operator would, and checks the replies.
 
 use std::collections::BTreeMap;
 

@@ -16,7 +16,7 @@ use crate::properties::merging::{self, Outcome, Race};
 use crate::world::chance::{Chance, Purpose};
 use crate::world::queue::{MILLISECOND, SECOND};
 
-/// Nodes in one race.
+/// Maximum nodes in one race.
 const NODES_MAX: usize = 3;
 
 /// One write of a race.
@@ -30,7 +30,7 @@ pub(super) struct RaceWrite {
 
 #[derive(Default)]
 pub(super) struct Races {
-    /// Writes that may or may not have happened, by ticket. Their races are not judged.
+    /// Writes with an unknown outcome, by ticket. Their races are not checked.
     uncertain: BTreeMap<u64, RaceWrite>,
     /// The acknowledged writes of each race, with their changes.
     acknowledged: BTreeMap<usize, Vec<(RaceWrite, Hash)>>,
@@ -53,7 +53,7 @@ impl Run<'_> {
         let mut draws = chance.stream(Purpose::Workload, u64::from(merging::NUMBER), 0);
         for race in 0..count {
             let (at, mut left) = (from + draws.below(until.saturating_sub(from).max(1)), writers.clone());
-            // Before or after the creations have replicated.
+            // The second writes come either before or after the creations have replicated.
             let then = at + 1 + draws.below(2) * SECOND;
             for rank in 0..NODES_MAX.min(writers.len()) {
                 let node = left.swap_remove(draws.below(left.len() as u64) as usize);
@@ -120,7 +120,7 @@ impl Run<'_> {
     }
 }
 
-/// None where the script does not decide the result.
+/// Reads the result of a race. Returns `None` if the race's writes do not determine an expected result.
 fn outcome(
     race: Race,
     writes: &[(RaceWrite, Hash)],

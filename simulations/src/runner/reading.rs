@@ -1,7 +1,7 @@
-//! What documents show: read at every honest node, and held against what is known of their writes.
+//! Document checks: reads documents at every honest node and compares them with the known writes.
 //!
-//! Heads are read everywhere. JSON is read at a sample of the nodes, and at the first node that
-//! shows something no other node in the sample does, so that no state of a document goes unread.
+//! Heads are read at every node. JSON is read at a sample of nodes and at the first node with each distinct set of
+//! heads, so every state of a document is read at least once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -22,41 +22,41 @@ use crate::properties::{availability, convergence, idempotence, panics};
 use crate::world::founding::document_name;
 use crate::world::process;
 
-/// Nodes of which every document is read as JSON in one sweep; of larger fleets, as many evenly spread.
+/// Maximum nodes at which a sweep reads every document as JSON. Larger fleets are sampled evenly.
 const JSON_NODES_MAX: usize = 24;
 
-/// An acknowledged write and the change that it became.
+/// An acknowledged write and the hash of its change.
 pub(super) struct Written {
     place: Place,
     value: String,
     hash: Hash,
-    /// Its node may have forgotten the request and done it again.
+    /// True if its node may have lost the request ID and applied a retry again.
     may_repeat: bool,
 }
 
-/// One document, with everything known of it.
+/// A document being checked, with its causal order and the writes submitted to it.
 struct Subject {
     number: u32,
     name: DocumentName,
     causality: Causality,
-    /// What each set of heads rests on.
+    /// Cache of the causal past of each set of heads.
     pasts: BTreeMap<Vec<Hash>, Past>,
     perhaps: Vec<(Place, String)>,
-    /// Everything that anybody was asked to write.
+    /// Every value that a client tried to write.
     asked: BTreeSet<(Place, String)>,
 }
 
-/// Why a document could not be read.
+/// The reason why a document could not be read.
 enum Unread {
-    /// No process is there that could read it.
+    /// The node is down.
     NoProcess,
-    /// The node says why.
+    /// The read returned this error.
     Refused(String),
-    /// Reading it panicked.
+    /// The read panicked.
     Panicked(String),
 }
 
-/// Where a planned write puts its value; nowhere if it adds to a counter.
+/// The location that a planned write sets. `None` for a counter increment.
 fn place_of(write: &PlannedWrite) -> Option<Place> {
     match write.what {
         PlannedEdit::Map(member) => Some(Place::Member(member)),
@@ -67,9 +67,9 @@ fn place_of(write: &PlannedWrite) -> Option<Place> {
 }
 
 impl Run<'_> {
-    /// Notes which change an acknowledged write became.
+    /// Records the change that an acknowledged write produced.
     pub(super) fn note_written(&mut self, node: usize, write: &PlannedWrite, heads: &[Hash]) {
-        // A write joins all heads of its document, so that one is left: the write itself.
+        // A write depends on all previous heads, so it is the only head afterwards.
         let (Some(place), [hash]) = (place_of(write), heads) else { return };
         let value = write.value(self.scenario.workload.value.0);
         let may_repeat = self.loses_disk(node);
@@ -102,7 +102,8 @@ impl Run<'_> {
         }
     }
 
-    /// Writes that were asked for and not acknowledged, by document: each may have happened.
+    /// Submitted writes that may or may not be visible, by document: unacknowledged ones and those that depend on a
+    /// fork.
     fn unanswered(&self) -> BTreeMap<u32, Vec<(Place, String)>> {
         let mut all: BTreeMap<u32, Vec<(Place, String)>> = BTreeMap::new();
         for asked in self.clients.asked.values() {
@@ -118,7 +119,7 @@ impl Run<'_> {
         all
     }
 
-    /// What anybody was asked to write until now, by document.
+    /// All values submitted so far, by document.
     fn asked_values(&self) -> BTreeMap<u32, BTreeSet<(Place, String)>> {
         let mut all: BTreeMap<u32, BTreeSet<(Place, String)>> = BTreeMap::new();
         for asked in self.clients.asked.values() {
@@ -168,7 +169,7 @@ impl Run<'_> {
         if convergence::check(&shown).is_empty() {
             return;
         }
-        // A node builds what others changed when it rests or when somebody looks: look at each.
+        // Nodes build remote changes lazily, when idle or on a read. Force the builds and compare again.
         for here in &mut shown {
             if let Some(heads) = self.built_heads_at(here.node, subject) {
                 here.heads = heads;
@@ -179,7 +180,7 @@ impl Run<'_> {
         }
     }
 
-    /// A document that a node could not read.
+    /// Reports a failed read, unless a fault explains it.
     fn unread(&mut self, node: usize, subject: &Subject, unread: Unread, occasion: Occasion) {
         let why = match unread {
             Unread::NoProcess => return,
@@ -190,8 +191,8 @@ impl Run<'_> {
             }
             Unread::Refused(why) => why,
         };
-        // A disk that failed until a moment ago is read again after the next commit; one whose bits rotted may
-        // have lost anything, and one that was lost may not hold it yet.
+        // A disk that just failed is readable again only after the next commit. Bit rot can destroy anything, and a
+        // node with a new disk may not have the document yet.
         let harmed = occasion == Occasion::Heal || self.is_rotten(node) || self.harm.bare.contains(&node);
         self.count_check(13);
         if let Some(found) = availability::check_read(node, subject.name.as_str(), harmed, &why) {
@@ -199,7 +200,7 @@ impl Run<'_> {
         }
     }
 
-    /// Reads a document as somebody on a node's host does, through any partition.
+    /// Reads a document as a local client would. This must succeed during any partition.
     pub(super) fn read_locally(&mut self, node: usize, number: u32) {
         let name = document_name(number);
         let read = self.json_at(node, &name);
@@ -215,7 +216,7 @@ impl Run<'_> {
         }
     }
 
-    /// Builds a document at a node and looks at it, as a reader on its host does.
+    /// Builds a document at a node, as a local reader does, and passes it to `look`.
     fn view_at<T>(
         &self,
         node: usize,
@@ -231,18 +232,18 @@ impl Run<'_> {
         }
     }
 
-    /// The heads that whoever reads a document at a node is shown.
+    /// The heads of the built document, as a reader at the node sees them.
     fn built_heads_at(&self, node: usize, subject: &Subject) -> Option<Vec<Hash>> {
         let heads = self.view_at(node, &subject.name, |document| document.heads()).ok()?;
         Some(heads.into_iter().map(|head| head.0).collect())
     }
 
-    /// What a node holds of a document and which heads it shows.
+    /// Reads a node's stored frontier and heads for a document.
     fn heads_at(&self, node: usize, subject: &Subject) -> Result<convergence::Shown, Unread> {
         let reader = self.world.node(node).reader().ok_or(Unread::NoProcess)?;
         let document = subject.name.as_str().to_owned();
         let of = [document.as_bytes(), &[0]].concat();
-        // From the same commit as the heads: the ledger may hear of the node's last step only later.
+        // Read the frontier from the same commit as the heads. The ledger may lag behind the node's last step.
         let tips = self.oracle.frontiers(reader.store(), &of).map_err(Unread::Refused)?;
         let records = tips.into_iter().map(|(key, seq, hash)| (key.1, seq, hash)).collect();
         let known = reader.document(self.founding.space, &subject.name);
@@ -257,7 +258,7 @@ impl Run<'_> {
         read.map_err(|fault| Unread::Refused(fault.to_string()))
     }
 
-    /// What a node holds, does not show, and gives no reason for.
+    /// Checks that every change that a node stores but does not show is quarantined with a reason.
     fn hidden(&mut self, node: usize, subject: &mut Subject, here: &convergence::Shown) {
         if self.is_rotten(node) {
             return;
@@ -287,7 +288,7 @@ impl Run<'_> {
         }
     }
 
-    /// Whether a node keeps a change out of a document and says why.
+    /// Returns true if a node has quarantined the change with a reason.
     pub(super) fn is_quarantined(&self, node: usize, document: &str, hash: Hash) -> bool {
         let reader = self.world.node(node).reader();
         let name = DocumentName::new(document).ok();
@@ -301,7 +302,7 @@ impl Run<'_> {
         kept.is_some_and(|kept| !kept.reason.is_empty())
     }
 
-    /// Holds the JSON of a document against the acknowledged writes in its view.
+    /// Checks a document's JSON against the acknowledged writes in its view.
     fn shows(&mut self, node: usize, subject: &Subject, here: &convergence::Shown, occasion: Occasion) {
         let Some(json) = here.json.as_deref().and_then(|text| serde_json::from_str(text).ok()) else {
             return;
@@ -336,7 +337,7 @@ impl Run<'_> {
         }
     }
 
-    /// Holds a counter against the increments that were made.
+    /// Checks a document's counter against the submitted increments.
     fn counts_right(&mut self, node: usize, subject: &Subject, json: &serde_json::Value) {
         let destroyed = (0..self.world.nodes().len()).any(|node| self.loses_disk(node));
         let Some((sure, perhaps)) = self.clients.increments.get(&subject.number).copied() else { return };

@@ -1,5 +1,5 @@
-//! What came to nodes by gossip and was not held afterwards: changes that wait for others, and changes that
-//! vanished although the node said that it has them.
+//! Gossip receipts for changes that a node received but did not hold afterwards: orphans, and changes that it accepted
+//! and lost.
 
 use std::collections::BTreeMap;
 
@@ -11,15 +11,15 @@ use crate::properties::{authenticity, durability};
 use crate::record::Received;
 use crate::world::queue::Time;
 
-/// Receipts that are remembered; what came later is told without them.
+/// Maximum receipts kept. Later deliveries are reported without one.
 const RECEIPTS_MAX: usize = 20_000;
 
-/// The first receipt of each delta that its receiver did not hold then, by receiver, run and last change, with the
-/// place of its first.
+/// The first receipt of each delta that its receiver did not hold afterwards. The key is (receiver, chain, last
+/// sequence number), and the value includes the delta's first sequence number.
 pub(super) type Receipts = BTreeMap<(usize, RunKey, u64), (u64, Received)>;
 
 impl Run<'_> {
-    /// A node judged a change that came by gossip.
+    /// Checks a node's verdict on a gossiped delta, and records a receipt if the node does not hold the delta.
     pub(super) fn took(&mut self, at: Time, node: usize, from: usize, message: u32, verdict: Verdict) {
         if !self.is_honest(node) {
             return;
@@ -64,22 +64,22 @@ impl Run<'_> {
         }
     }
 
-    /// Whether a node is known to hold a change.
+    /// Returns true if the ledger shows that a node holds the change.
     fn holds(&self, node: usize, key: &RunKey, seq: u64) -> bool {
         let held = self.oracle.ledger.holdings().get(node).and_then(|holding| holding.tips.get(key));
         held.is_some_and(|(held, _)| *held >= seq)
     }
 
-    /// Whether a node's store says that it holds a change, whatever has been heard of it.
+    /// Returns true if a node's stored frontier includes the change, even if the ledger does not show it yet.
     fn stores(&self, node: usize, key: &RunKey, seq: u64) -> bool {
         let Some(reader) = self.world.node(node).reader() else { return true };
         let of = [key.0.as_bytes(), &[0]].concat();
-        // A store that cannot be read says nothing.
+        // An unreadable store is no evidence of loss.
         let Ok(tips) = self.oracle.frontiers(reader.store(), &of) else { return true };
         tips.iter().any(|(held, last, _)| held == key && *last >= seq)
     }
 
-    /// How a change came to a node that was without it.
+    /// The gossip receipt of a change that a node lacked, if there is one.
     pub(super) fn received(&self, node: usize, key: &RunKey, seq: u64) -> Option<Received> {
         let (from, to) = ((node, key.clone(), seq), (node, key.clone(), u64::MAX));
         let mut later = self.receipts.range(from..=to).map(|(_, receipt)| receipt);

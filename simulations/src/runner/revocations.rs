@@ -1,6 +1,6 @@
 //! Runs a scenario's `[[revoke]]` events and checks property 15.
 //!
-//! What a revocation accepts is taken from what its issuer's store showed, not from the statement.
+//! The changes that a revocation accepts are determined from its issuer's store, independently of the statement.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,7 @@ pub(super) struct Revocation {
     statement: StatementId,
     member: usize,
     accepted: BTreeSet<(String, Hash)>,
-    /// For each node, since when it is known to hold the statement.
+    /// For each node, the time at which it was first seen to hold the statement.
     known: Vec<Option<Time>>,
 }
 
@@ -70,7 +70,7 @@ impl Run<'_> {
         }
     }
 
-    /// Notes which nodes hold which revocation now.
+    /// Records which nodes currently hold each revocation.
     pub(super) fn note_informed(&mut self) {
         for revocation in &mut self.revocations {
             let key = self.oracle.space_index().statement(revocation.statement);
@@ -84,7 +84,8 @@ impl Run<'_> {
         }
     }
 
-    /// A write's direct dependencies were heads, and a late change is never a head where its revocation is known.
+    /// Checks that a write does not build on a change excluded by a revocation that its node knew. Direct dependencies
+    /// suffice: they were the heads, and such a change must never be a head.
     pub(super) fn check_write_base(&mut self, node: usize, asked_at: Time, document: &str, heads: &[Hash]) {
         let written = heads.iter().filter_map(|head| self.oracle.ledger.change(document, head));
         let base: Vec<Hash> = written
@@ -156,7 +157,7 @@ impl Run<'_> {
         })
     }
 
-    /// Another revocation can strike this one. The charter model checks those rules.
+    /// Returns false if another revocation has overridden this one. The charter model checks those rules.
     fn is_in_force(&self, node: usize, revocation: &Revocation) -> bool {
         self.world.charter(node).is_some_and(|charter| charter.stands(revocation.statement))
     }

@@ -1,4 +1,4 @@
-//! One run: what it holds, and how it drives the world from one thing on the agenda to the next.
+//! The state and main loop of one run, which advances the world and executes scheduled actions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -31,21 +31,20 @@ use crate::world::log::EventLog;
 use crate::world::queue::{MILLISECOND, SECOND, Time};
 use crate::world::{Progress, World};
 
-/// Least time between two samples.
+/// Minimum interval between samples.
 const SAMPLE_MIN: Time = 100 * MILLISECOND;
-/// Events at one moment of virtual time, after which it stands still: the largest fleets have a
-/// thousandth of it.
+/// Events at a single instant of virtual time that count as a livelock. The largest fleets reach a thousandth of this.
 const MOMENT_EVENTS_MAX: u64 = 5_000_000;
-/// How long a storm is looked at before it is called one.
+/// Window over which events are counted to detect a message storm.
 const STORM_SPAN: Time = 10 * SECOND;
-/// Events of one run. Past it the run ends undecided: a run that never ends tells nothing.
+/// Maximum events per run. A run that exceeds it ends as undecided.
 const EVENTS_MAX: u64 = 2_000_000_000;
-/// Idle traffic is measured over this last part of a run.
+/// Length of the final period, in which idle traffic is measured.
 pub(super) const IDLE_SPAN: Time = 30 * SECOND;
 
-/// What is to be done at a time.
+/// A scheduled action. `time` is the index of a fault's occurrence.
 pub(super) enum Agenda {
-    /// Ask for a write.
+    /// Submit the planned write with this index.
     Write(usize),
     /// A `[[revoke]]` or `[[equivocate]]` event, by its index.
     Revoke(usize),
@@ -53,7 +52,7 @@ pub(super) enum Agenda {
     /// Put and check expiring entries.
     Entries,
     Race(RaceWrite),
-    /// A fault begins, or is over.
+    /// Start or end a fault.
     Begin {
         fault: usize,
         time: usize,
@@ -62,12 +61,12 @@ pub(super) enum Agenda {
         fault: usize,
         time: usize,
     },
-    /// A backup is made for a fault that restores one.
+    /// Take the backup that a `restore` fault will use.
     Backup {
         fault: usize,
         time: usize,
     },
-    /// A part of a fault: opens or closes a cut, or lets a node out of it.
+    /// Partition steps: cut or restore links, or isolate or reconnect one node.
     Cut {
         fault: usize,
         time: usize,
@@ -91,7 +90,7 @@ pub(super) enum Agenda {
         time: usize,
         node: usize,
     },
-    /// A process starts, or dies of churn.
+    /// Start a process. The churn actions kill and restart one.
     Start(usize),
     ChurnDown {
         fault: usize,
@@ -105,41 +104,41 @@ pub(super) enum Agenda {
         node: usize,
         round: u64,
     },
-    /// A kill that met no disk operation is carried out.
+    /// Carry out a kill that is still waiting for a disk operation.
     KillAnyway {
         fault: usize,
         node: usize,
     },
-    /// A hostile node does something.
+    /// Let a hostile node misbehave once.
     Hostile {
         fault: Option<usize>,
         time: usize,
         node: usize,
         round: u64,
     },
-    /// Figures are noted.
+    /// Sample the metrics.
     Sample,
-    /// Everything is healed.
+    /// Heal all faults.
     Healed,
-    /// The last part begins.
+    /// Start measuring idle traffic.
     Idle,
-    /// The run is over.
+    /// End the run.
     Over,
 }
 
-/// From which event on those of one moment, and of one span, are counted: its time and its number, and for the span how
-/// many writes had been asked for.
+/// Baselines for livelock and storm detection: (time, event count) at the start of the current instant, and (time,
+/// event count, write count) at the start of the current window.
 #[derive(Default)]
 struct Pace {
     moment: (Time, u64),
     span: (Time, u64, u64),
 }
 
-/// A run under way.
+/// A run in progress.
 pub(super) struct Run<'a> {
     pub(super) scenario: &'a Scenario,
     pub(super) extensions: &'a Extensions,
-    /// The fleet as the scenario plans it.
+    /// The nodes as the scenario defines them, without clones.
     pub(super) plans: Vec<NodePlan<'a>>,
     pub(super) founding: &'a Founding,
     pub(super) seed: u64,
@@ -149,25 +148,26 @@ pub(super) struct Run<'a> {
     pub(super) writes: Vec<PlannedWrite>,
     pub(super) faults: Vec<StagedFault>,
     pub(super) bands: Vec<Band>,
-    /// Handles of what is in place for a (fault, time), per node where there are several.
+    /// Handles of active cuts and link impairments, by (fault, occurrence, node). The node is `usize::MAX` for a handle
+    /// that covers the whole occurrence.
     pub(super) handles: BTreeMap<(usize, usize, usize), u64>,
     pub(super) backups: BTreeMap<(usize, usize, usize), Disk>,
-    /// What is wrong with nodes.
+    /// Current node impairments.
     pub(super) harm: Harm,
     pub(super) findings: Findings,
     pub(super) clients: Clients,
     pub(super) races: Races,
-    /// Changes that came and were not held afterwards.
+    /// Gossiped changes that their receivers did not hold afterwards.
     pub(super) receipts: Receipts,
-    /// What each node waited for because of each fault.
+    /// Late and lost writes, by node and suspected fault.
     pub(super) waited: BTreeMap<(usize, Option<u32>), Waited>,
     pub(super) healed: Option<Time>,
     pub(super) heal_noted: Option<judge::HealNoted>,
-    /// What stands between the nodes.
+    /// The active partitions.
     pub(super) standing: Standing,
-    /// What nodes did that are hostile from the start.
+    /// Number of hostile acts by each node that is hostile from the start.
     pub(super) acts: BTreeMap<usize, u64>,
-    /// When last something was wrong beside what hostile nodes did.
+    /// The last time that a fault other than a hostile node was active.
     pub(super) disturbed: Time,
     pub(super) converged: Option<Time>,
     pub(super) idle_from: Option<(Time, u64)>,
@@ -178,13 +178,13 @@ pub(super) struct Run<'a> {
     pub(super) revocations: Vec<Revocation>,
     pub(super) forks: Forks,
     pub(super) entries: Entries,
-    /// Emptied observations, to be filled again.
+    /// Reusable buffer for observations.
     pub(super) seen: Vec<Seen>,
     pub(super) began: Instant,
 }
 
 impl<'a> Run<'a> {
-    /// Sets everything up and puts it on the agenda.
+    /// Creates the world and schedules all actions.
     pub(super) fn new(
         stage: &'a Stage<'a>,
         seed: u64,
@@ -278,13 +278,13 @@ impl<'a> Run<'a> {
         self.put(end, Agenda::Over);
     }
 
-    /// Puts something on the agenda.
+    /// Schedules an action.
     pub(super) fn put(&mut self, at: Time, what: Agenda) {
         self.agenda.push(Some(what));
         self.world.schedule(at, self.agenda.len() as u64 - 1);
     }
 
-    /// Lets the run happen and tells what it was.
+    /// Runs to completion and returns the record.
     pub(super) fn finish(mut self, scenario_toml: &str) -> RunRecord {
         let mut pace = Pace::default();
         loop {
@@ -307,7 +307,7 @@ impl<'a> Run<'a> {
         self.tell(scenario_toml.to_owned())
     }
 
-    /// Whether so much happens in so little virtual time that the run would never be over.
+    /// Returns true if the run must be aborted because of a livelock, a message storm or the event limit.
     fn never_ends(&mut self, pace: &mut Pace) -> bool {
         let (now, events, writes) = (self.world.now(), self.world.events(), self.clients.counts.asked);
         if now != pace.moment.0 {
@@ -345,19 +345,19 @@ impl<'a> Run<'a> {
             Agenda::Over => {}
             fault => {
                 self.act(fault);
-                // Who died is heard of before those who cannot reach it any more are noted.
+                // Record deaths first, while the observers still count as able to reach the dead node.
                 self.watch();
                 self.look_who_is_apart();
             }
         }
     }
 
-    /// Whether a node keeps to the protocol.
+    /// Returns true if a node has never been marked as hostile.
     pub(super) fn is_honest(&self, node: usize) -> bool {
         !self.oracle.hostile.contains(&node)
     }
 
-    /// Honest nodes whose processes run.
+    /// The honest nodes that are running.
     pub(super) fn sound(&self) -> Vec<usize> {
         (0..self.world.nodes().len())
             .filter(|node| self.is_honest(*node) && self.world.node(*node).runs())

@@ -1,4 +1,4 @@
-//! Samples: figures noted at even steps of time, for the report.
+//! Periodic sampling of metrics for the report, and the checks that run with each sample.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use super::run::Run;
 use crate::properties::bounds;
 use crate::record::{Bytes, Divergence, Lag, Resources};
 
-/// The curves of a run.
+/// The time series of a run.
 #[derive(Default)]
 pub(super) struct Samples {
     pub(super) lag: Lag,
@@ -16,7 +16,7 @@ pub(super) struct Samples {
 }
 
 impl Samples {
-    /// A node joins the curves, which it was not there for until now.
+    /// Adds a series for a new node, which is marked as down in all earlier samples.
     pub(super) fn add_node(&mut self) {
         self.lag.missing.push(vec![-1; self.lag.at_us.len()]);
     }
@@ -52,7 +52,7 @@ impl Run<'_> {
         self.samples.resources.push(resources);
     }
 
-    /// Adds what a node uses to what all use, and holds it against its bounds.
+    /// Checks a node's resource use against its limits and adds it to the fleet's totals.
     fn note_use(&mut self, node: usize, all: &mut Resources) {
         let memory = self.world.node(node).memory();
         let most = self.world.most(node);

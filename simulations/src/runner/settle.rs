@@ -1,4 +1,4 @@
-//! Settling: from when everything is healed, and what everyone is to have caught up with.
+//! Convergence tracking: the final heal, and the writes that every node must catch up with.
 
 use super::judge;
 use super::run::Run;
@@ -6,7 +6,7 @@ use crate::oracle::Goal;
 use crate::world::queue::Time;
 
 impl Run<'_> {
-    /// From now on everyone is to catch up with what is acknowledged by now.
+    /// Sets the convergence target to all writes acknowledged by `since`.
     pub(super) fn set_goal(&mut self, since: Time) {
         let nodes = (0..self.world.nodes().len()).filter(|node| self.is_honest(*node));
         let missing = nodes.map(|node| self.unexcused_before(node, since)).sum();
@@ -15,7 +15,7 @@ impl Run<'_> {
         self.oracle.goal = Some(Goal { since, missing, reached });
     }
 
-    /// What was thought lost is there again: everyone is to have it.
+    /// Recomputes the target if a write that was considered lost has reappeared.
     pub(super) fn count_anew(&mut self) {
         if std::mem::take(&mut self.oracle.revived)
             && let Some(goal) = self.oracle.goal
@@ -35,7 +35,7 @@ impl Run<'_> {
         }
     }
 
-    /// Whether all honest nodes run, show the same and miss nothing.
+    /// Returns true if all honest nodes are running and show the same heads.
     pub(super) fn is_converged(&self) -> bool {
         let holdings = self.oracle.ledger.holdings();
         let mut honest = (0..self.world.nodes().len()).filter(|node| self.is_honest(*node));

@@ -1,4 +1,4 @@
-//! The sides of a partition: each is a connected set of honest nodes, and goes on agreeing within itself.
+//! Liveness during a partition: the nodes on each side must keep converging with each other.
 
 use super::run::Run;
 use crate::properties::liveness;
@@ -6,20 +6,19 @@ use crate::scenario::FaultKind;
 use crate::scenario::fault::Shape;
 use crate::world::queue::Time;
 
-/// What stands between the nodes at the moment.
+/// The currently active partitions.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Standing {
-    /// The bands that are open, by their places in the record.
+    /// Indexes of the open bands.
     open: Vec<usize>,
-    /// Since when they are, and nothing else is wrong.
+    /// Start of the period in which these bands have been the only fault.
     since: Time,
-    /// Writes acknowledged until then were looked at.
+    /// Writes acknowledged before this time have been checked.
     looked_until: Time,
 }
 
 impl Run<'_> {
-    /// Whether the nodes of one side hold each other's writes, while a cut into sides stands and nothing else is
-    /// wrong.
+    /// Checks that the nodes on each side hold each other's writes, while a partition is the only fault.
     pub(super) fn sides_agree(&mut self) {
         let now = self.world.now();
         let open: Vec<usize> = (0..self.bands.len()).filter(|band| self.bands[*band].to_us > now).collect();
@@ -43,7 +42,7 @@ impl Run<'_> {
         }
     }
 
-    /// The sides of the one cut that stands, if each of them hears only itself.
+    /// Returns the sides if exactly one partition is active and it separates them completely.
     fn sides_apart(&self) -> Option<Vec<Vec<usize>>> {
         let [band] = self.standing.open.as_slice() else { return None };
         let band = self.bands.get(*band)?;
@@ -55,7 +54,7 @@ impl Run<'_> {
         apart.then(|| sides.collect())
     }
 
-    /// Whether a node holds what its side wrote, of what was acknowledged in this span.
+    /// Checks that a node holds the writes that its side acknowledged during `span`.
     fn side_at(&mut self, node: usize, side: &[usize], span: std::ops::Range<Time>) {
         self.count_check(2);
         if self.oracle.ledger.missing(node) == 0 {

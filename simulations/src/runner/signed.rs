@@ -1,5 +1,4 @@
-//! Signatures, checked anew: whether what a node takes for somebody's work was signed by them, and whether
-//! a fork that it speaks of is one.
+//! Independent signature checks of the deltas and fork proofs that nodes store.
 
 use sha2::{Digest, Sha256};
 use starling_crdt::codec;
@@ -18,8 +17,8 @@ use crate::properties::authenticity::{self, Signed, Taken};
 use crate::scenario::Role;
 
 impl Run<'_> {
-    /// While somebody lies, signatures are looked at with every change, so that what is found is found
-    /// next to its cause; otherwise sweeps do.
+    /// Checks a changed document's signatures while any node is hostile, so that a violation is detected close to its
+    /// cause. Otherwise only sweeps check signatures.
     pub(super) fn look_at_authors(&mut self, node: usize, document: &str) {
         if !self.is_honest(node) || self.world.nodes().iter().all(|node| node.hostile.is_none()) {
             return;
@@ -35,7 +34,7 @@ impl Run<'_> {
         }
     }
 
-    /// Deltas of a run that nobody signed who may.
+    /// Reports the stored deltas of a chain that lack a valid signature from an authorised author.
     pub(super) fn unsigned(&self, node: usize, store: &dyn StoreRead, key: &RunKey) -> Vec<Finding> {
         let index = self.oracle.space_index();
         let actor = Actor(key.1);
@@ -74,7 +73,7 @@ impl Run<'_> {
         record::<Incarnation>(&certificate, "incarnation").ok().map(|incarnation| incarnation.author)
     }
 
-    /// Changes and their signature, as a node takes them.
+    /// Decodes a delta's changes into the input of the authenticity check.
     fn signed<'a>(
         &self,
         node: usize,
@@ -104,7 +103,7 @@ impl Run<'_> {
         })
     }
 
-    /// What is wrong with them, with the node in whose name they were made and the one that sent them.
+    /// Runs the authenticity check, and adds the claimed author and the hostile sender to any finding.
     fn judged(&self, signed: &Signed, author: AuthorKey) -> Option<Finding> {
         let found = authenticity::check(signed)?;
         let sender = self.world.forger(&signed.last_hash, &signed.signature).or(self.only_liar());
@@ -115,13 +114,13 @@ impl Run<'_> {
         })
     }
 
-    /// The one node that did not keep to the protocol, if only one did not.
+    /// Returns the hostile node if there is exactly one.
     fn only_liar(&self) -> Option<usize> {
         let mut liars = self.oracle.hostile.iter();
         liars.next().copied().filter(|_| liars.next().is_none())
     }
 
-    /// What is forged about a fork that a node speaks of; nothing if its author really signed both sides.
+    /// Reports forged deltas behind a fork that a node detected. Empty if the author signed both branches.
     pub(super) fn forged_fork(&self, node: usize, wrong: &Wrong) -> Vec<Finding> {
         let Wrong::Forked { author, actor, document, seq } = wrong else { return Vec::new() };
         let Some(reader) = self.world.node(node).reader() else { return Vec::new() };
@@ -131,7 +130,7 @@ impl Run<'_> {
         if own.is_empty() { self.forged_proofs(node, store, document, (*author, *seq)) } else { own }
     }
 
-    /// Deltas among a node's proofs that one author forked at one place of a document, and did not sign.
+    /// Reports forged deltas in a node's stored fork proofs for one document, author and sequence number.
     fn forged_proofs(
         &self,
         node: usize,

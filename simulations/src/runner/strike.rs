@@ -1,4 +1,4 @@
-//! What a fault does to one node, and what is left to do when it is over.
+//! Applies process, disk, clock and hostile faults to a single node, and reverts them.
 
 use super::faults::churn_delay;
 use super::run::{Agenda, Run};
@@ -9,11 +9,11 @@ use crate::world::link::ppm;
 use crate::world::process::Death;
 use crate::world::queue::SECOND;
 
-/// Disk operations of one small commit, from which a crash draws the one it strikes.
+/// Disk operations in one small commit. A crash happens during a random one of them.
 const COMMIT_OPERATIONS: u64 = 6;
 
 impl Run<'_> {
-    /// A fault begins at a node.
+    /// Starts a fault on a node.
     pub(super) fn strike(&mut self, fault: usize, time: usize, node: usize, kind: &FaultKind) {
         let now = self.world.now();
         match kind {
@@ -71,7 +71,7 @@ impl Run<'_> {
         }
     }
 
-    /// The disk operation at which a process dies, of those that a small commit has.
+    /// Picks the disk operation of a small commit during which a process dies.
     fn drawn_step(&self, fault: usize, time: usize, node: usize) -> u64 {
         let (fault, counter) = (fault as u64 + (1 << 20), (node as u64) << 32 | time as u64);
         self.world.chance().stream(Purpose::Fault, fault, counter).between(1, COMMIT_OPERATIONS)
@@ -88,7 +88,7 @@ impl Run<'_> {
         }
     }
 
-    /// Lets a node's clock run too fast by so many parts per million.
+    /// Sets a node's clock drift, in parts per million.
     fn drift(&mut self, node: usize, ppm: f64) {
         let now = self.world.now();
         self.world.clock_mut(node).drift(now, ppm.round() as i32);
@@ -105,7 +105,7 @@ impl Run<'_> {
         self.put(at, Agenda::KillAnyway { fault, node });
     }
 
-    /// Cuts the power of a process that waited for a disk operation in vain.
+    /// Cuts a node's power if its kill is still waiting for a disk operation.
     pub(super) fn kill_anyway(&mut self, fault: usize, node: usize) {
         if self.world.kill_pending(node) {
             self.world.end(node, Death::Unsynced);
@@ -158,7 +158,7 @@ impl Run<'_> {
         self.put(at, Agenda::ChurnDown { fault, time, node, round: round + 1 });
     }
 
-    /// It is over there.
+    /// Ends a fault on a node.
     pub(super) fn relieve(&mut self, fault: usize, node: usize, kind: &FaultKind) {
         match kind {
             FaultKind::Pause => {
@@ -179,7 +179,7 @@ impl Run<'_> {
             }
             FaultKind::Hostile { .. } => self.world.turn(node, None),
             kind if dies(kind) => {
-                // A kill that found no disk operation yet strikes now.
+                // Carry out a kill that is still waiting for a disk operation.
                 self.kill_anyway(fault, node);
                 self.harm.end(node, self.world.now());
                 self.start(node);
@@ -204,7 +204,7 @@ impl Run<'_> {
     }
 }
 
-/// Whether a kind ends a process that starts again afterwards.
+/// Returns true if a fault kind stops a process and restarts it when the fault ends.
 pub(super) fn dies(kind: &FaultKind) -> bool {
     matches!(
         kind,

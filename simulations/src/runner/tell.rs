@@ -1,4 +1,4 @@
-//! What a run was, as the record that every report is made from.
+//! Builds the run record, from which every report is rendered.
 
 use std::collections::BTreeSet;
 
@@ -16,10 +16,10 @@ use crate::scenario::load::digest;
 use crate::scenario::{FaultKind, word};
 use crate::world::queue::Time;
 
-/// Points of the distribution of delays.
+/// The reported quantiles of delivery latency.
 const QUANTILES: [f64; 14] = [0.01, 0.05, 0.1, 0.25, 0.5, 0.6, 0.7, 0.8, 0.9, 0.95, 0.98, 0.99, 0.999, 1.0];
 
-/// A fault in words, with the sides it has at one time.
+/// Describes one occurrence of a fault, with the given partition sides.
 pub(super) fn span_words(run: &Run<'_>, fault: usize, sides: &[Vec<usize>]) -> String {
     faults::words(&run.faults[fault].kind, sides, |nodes| run.named(nodes))
 }
@@ -40,12 +40,12 @@ pub(crate) fn not_as_expected(judged: &Judged, at_us: Time) -> Violation {
 }
 
 impl Run<'_> {
-    /// The record of this run.
+    /// Builds the record of the finished run.
     pub(super) fn tell(mut self, scenario_toml: String) -> RunRecord {
         self.oracle.delays.sort_unstable();
         self.put_twins_on_sides();
         let now = self.world.now();
-        // Everyone shows the same at the end, and had caught up with what the last fault kept away.
+        // A convergence time requires both equal final states and a reached convergence target.
         let goal = self.oracle.goal;
         let caught_up =
             self.converged.and(goal).and_then(|goal| Some(goal.reached?.saturating_sub(goal.since)));
@@ -92,7 +92,7 @@ impl Run<'_> {
         }
     }
 
-    /// Says of each twin that it stood on the side of the node it is a copy of.
+    /// Adds each clone to its original's side in the recorded partitions.
     fn put_twins_on_sides(&mut self) {
         for twin in self.plans.len()..self.world.nodes().len() {
             let node = self.world.stands_at(twin) as u32;
@@ -142,7 +142,7 @@ impl Run<'_> {
             .collect()
     }
 
-    /// Nodes in words: groups that are there whole, then the others.
+    /// Formats a set of nodes, using group names for complete groups.
     pub(super) fn named(&self, nodes: &[usize]) -> String {
         let fleet = self.world.nodes().iter().enumerate().map(|(index, node)| {
             let group = self.plans.get(index).map(|plan| plan.group.name.as_str());
@@ -151,7 +151,7 @@ impl Run<'_> {
         naming::named(nodes, &fleet.collect::<Vec<_>>())
     }
 
-    /// Whom a fault struck, where neither its words nor the fleet's size say so: ` at node-1, node-2`.
+    /// Formats a fault's targets as ` at node-1, node-2`. Empty for a partition or a fleet-wide fault.
     fn whom(&self, number: usize) -> String {
         let fault = &self.faults[number];
         let struck = fault.occurrences.iter().flat_map(|occurrence| occurrence.nodes.iter().copied());
@@ -163,7 +163,7 @@ impl Run<'_> {
         format!(" at {}", self.named(&struck.into_iter().collect::<Vec<_>>()))
     }
 
-    /// What a fault was, at whom, and what became of it.
+    /// Describes a fault, its targets and any kills that fell back to a power cut.
     fn fault_words(&self, number: usize) -> String {
         let fault = &self.faults[number];
         let sides = fault.occurrences.first().map(|first| first.sides.clone()).unwrap_or_default();

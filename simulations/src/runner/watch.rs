@@ -1,4 +1,4 @@
-//! Watching: every observation of the world goes to the oracle and to the properties it touches.
+//! Dispatches the world's observations to the oracle and the property checks.
 
 use starling_crdt::replica::{LocalRequest, Note};
 use starling_crdt::store::StoreError;
@@ -12,14 +12,14 @@ use crate::world::event::{Observation, Seen};
 use crate::world::founding::document_name;
 use crate::world::queue::{SECOND, Time};
 
-/// How long a node whose store does not open waits before it tries again.
+/// Delay before restarting a node that panicked, spun or could not open its store.
 const START_RETRY: Time = 5 * SECOND;
 
 impl Run<'_> {
-    /// Looks at everything that was observed.
+    /// Processes all pending observations.
     pub(super) fn watch(&mut self) {
         let mut seen = self.world.observations(std::mem::take(&mut self.seen));
-        // What stores hold comes before what clients were told of it.
+        // Update the ledger first, so that replies are checked against current store contents.
         for one in &seen {
             self.look(one);
         }
@@ -50,7 +50,7 @@ impl Run<'_> {
                 self.started(*node);
                 self.runs_again(*node);
             }
-            // Before the refusals that come of it, or they would seem to have no reason.
+            // Record a full disk before the refusals that it causes, or they would count as violations.
             Observation::Noted { node, note: Note::StoreFault { error: StoreError::Full } } => {
                 self.full(*node, seen.at);
             }
@@ -81,7 +81,7 @@ impl Run<'_> {
         }
     }
 
-    /// Whether what a node shows and holds goes on from what it showed and held before its process started anew.
+    /// Checks that a node's heads and frontiers did not move backwards across a restart.
     fn went_on_from(&mut self, node: usize, before: &Holding) {
         let now = self.oracle.ledger.holding(node).clone();
         for (document, heads) in &before.heads {
@@ -96,20 +96,20 @@ impl Run<'_> {
         }
     }
 
-    /// Whether what a node shows of a document goes on from what it showed before.
+    /// Checks that a document's new heads include or descend from its previous heads.
     fn went_on(&mut self, node: usize, document: &str, before: &[Hash], after: &[Hash]) {
         if !self.is_honest(node) || self.is_rotten(node) {
             return;
         }
         let dropped = self.oracle.ledger.dropped(document, before, after);
-        // What left the view for a reason is told by the reason.
+        // A quarantined change may leave the view.
         let dropped = dropped.filter(|head| !self.is_quarantined(node, document, *head));
         if let Some(found) = properties::sessions::monotonic_heads(node, document, dropped.is_some()) {
             self.find(found);
         }
     }
 
-    /// A node that had lost its disk is whole as soon as it holds what the fleet began with.
+    /// Ends the impairment of a node that lost its disk, once it holds the initial documents again.
     fn clothe(&mut self, node: usize, at: Time) {
         if self.harm.bare.contains(&node) && self.oracle.ledger.holds_founding(node) {
             self.harm.bare.remove(&node);
@@ -201,7 +201,7 @@ impl Run<'_> {
         }
     }
 
-    /// A disk took no more although no fault filled it: then its capacity did.
+    /// Marks a disk as having reached its capacity if it is full without an active fault.
     fn full(&mut self, node: usize, at: Time) {
         let bounded = self.plans.get(node).is_some_and(|plan| plan.group.disk.capacity.is_some());
         if bounded && !self.harm.is_struck(node) {
@@ -222,7 +222,7 @@ impl Run<'_> {
             self.find(found);
         }
         if self.harm.unsound.remove(&node) {
-            // As the error says: the operator moves the store away and joins the space again.
+            // Follow the error's advice as an operator would: replace the store and rejoin the space.
             let empty = self.world.empty_disk(node);
             self.world.replace_disk(node, empty);
             self.harm.destroyed.insert(node);
@@ -231,7 +231,7 @@ impl Run<'_> {
         self.put(at, Agenda::Start(node));
     }
 
-    /// Starts a process unless a fault holds it down; it joins if its disk is empty.
+    /// Starts a process unless a fault keeps it down. A node with an empty disk rejoins the space.
     pub(super) fn start(&mut self, node: usize) {
         if !self.is_held_down(node) && self.world.start(node) && self.oracle_sees_no_space(node) {
             let ticket = Box::new(self.founding.ticket.clone());

@@ -1,4 +1,4 @@
-//! What is written, where, when and by whom: drawn from the seed alone, before anything runs.
+//! Workload generation. All writes are planned before the run, from the scenario and the seed alone.
 
 use starling_crdt::document::{Edit, Json};
 use starling_crdt::id::SpaceId;
@@ -12,44 +12,44 @@ use crate::world::founding::document_name;
 use crate::world::link::ppm;
 use crate::world::queue::{MILLISECOND, SECOND, Time};
 
-/// Different members of a document's map that are written.
+/// Number of distinct map keys written in each document.
 const MEMBERS: u64 = 20;
-/// How soon a conflicting write follows the first, at most.
+/// Maximum delay between a write and the one that conflicts with it.
 const CONFLICT_WITHIN: Time = 50 * MILLISECOND;
-/// How soon a repetition of a request follows it, at most.
+/// Maximum delay between a request and its retry.
 const RETRY_WITHIN: Time = 3 * SECOND;
 
-/// One write to be asked for.
+/// A write to be submitted during the run.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PlannedWrite {
-    /// When.
+    /// Submission time.
     pub at: Time,
-    /// Of which node.
+    /// The node that receives it.
     pub node: usize,
-    /// In which document.
+    /// The document's index.
     pub document: u32,
-    /// What.
+    /// The edit.
     pub what: PlannedEdit,
-    /// Its number in the run; a repetition has the number of what it repeats.
+    /// Its number in the run. A retry has the same number as the original.
     pub number: u64,
-    /// Whether it repeats a request.
+    /// True if it retries an earlier request.
     pub repeats: bool,
 }
 
-/// What a planned write does.
+/// The edit that a planned write makes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PlannedEdit {
-    /// Sets a member of the map.
+    /// Sets the map entry with this number.
     Map(u64),
     /// Appends to the list.
     List,
-    /// Writes the text anew.
+    /// Replaces the text.
     Text,
     /// Adds to the counter.
     Counter(i64),
 }
 
-/// All writes of a run, by time.
+/// Plans all writes of a run, in time order.
 pub fn plan(scenario: &Scenario, seed: u64) -> Vec<PlannedWrite> {
     let workload = &scenario.workload;
     let chance = Chance::new(seed);
@@ -66,7 +66,7 @@ pub fn plan(scenario: &Scenario, seed: u64) -> Vec<PlannedWrite> {
     let (mut at, mut number, mut all) = (workload.from.0, 0, Vec::new());
     loop {
         at += draws.exponential(mean).max(1);
-        // Chance may draw somewhat more than the average, which lint holds to the bound.
+        // Lint limits only the expected number of writes, so allow for random variation.
         if at >= until || all.len() >= 2 * WRITES_MAX {
             break;
         }
@@ -97,8 +97,7 @@ pub fn plan(scenario: &Scenario, seed: u64) -> Vec<PlannedWrite> {
     all
 }
 
-/// The nodes that write: honest ones, of those that may. Where only some are asked for, who it is has a stream of
-/// its own.
+/// The selected honest nodes that have write access. A random selection uses its own random stream.
 pub(super) fn writers(scenario: &Scenario, chance: &Chance) -> Vec<usize> {
     let (nodes, selected) = (scenario.nodes(), &scenario.workload.writers);
     let mut writers = selected.candidates(scenario);
@@ -110,10 +109,10 @@ pub(super) fn writers(scenario: &Scenario, chance: &Chance) -> Vec<usize> {
     writers
 }
 
-/// Sums of the weights of documents, so that 2^32 stands for all of them.
+/// Cumulative Zipf weights of the documents, scaled to a total of 2^32.
 fn weights(documents: u32, skew: f64) -> Vec<u64> {
-    // Powers are computed by squaring and square roots, which are exact on every machine, in
-    // quarters of the exponent: a general power is not.
+    // Round the exponent to quarters, so that the power needs only multiplication and square roots. Unlike `powf`,
+    // these give the same result on every machine.
     let quarters = (skew.clamp(0.0, 4.0) * 4.0).round() as i32;
     let weight = |rank: u32| {
         let root = f64::from(rank + 1).sqrt().sqrt();
@@ -146,12 +145,12 @@ fn weighted(weights: &[u64; 4], draws: &mut crate::world::chance::Draws) -> usiz
 }
 
 impl PlannedWrite {
-    /// The request id under which it is sent.
+    /// The write's request ID.
     pub fn request_id(&self) -> String {
         format!("sim-{}", self.number)
     }
 
-    /// A value of about `bytes` bytes that no other write has.
+    /// A value of about `bytes` bytes that is unique to this write.
     pub fn value(&self, bytes: u64) -> String {
         let mut value = format!("w{}-", self.number);
         let missing = (bytes as usize).saturating_sub(value.len());
@@ -159,7 +158,7 @@ impl PlannedWrite {
         value
     }
 
-    /// The request itself, with a value of about `bytes` bytes.
+    /// Builds the request, with a value of about `bytes` bytes.
     pub fn request(&self, space: SpaceId, bytes: u64) -> LocalRequest {
         let value = self.value(bytes);
         let pointer = |text: &str| text.parse().expect("a pointer of plain words");

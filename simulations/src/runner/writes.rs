@@ -1,4 +1,4 @@
-//! Writes: asked of nodes as clients do, and their answers held against what was promised.
+//! Simulated clients: submits the planned writes and checks the replies.
 
 use std::collections::BTreeMap;
 
@@ -12,40 +12,40 @@ use crate::record::Writes;
 use crate::world::founding::document_name;
 use crate::world::queue::{SECOND, Time};
 
-/// With one write of so many the document is read before, as a client does that wants to see what it changes.
+/// One in this many writes is preceded by a read of its document, as in a read-modify-write.
 const READ_EVERY: u64 = 16;
-/// How long after its disk was broken a node is not read: the next commit makes it whole.
+/// Time after a disk fault during which a node is not read. Its store recovers at the next commit.
 const CALM_AFTER: Time = 10 * SECOND;
 
-/// One write asked for.
+/// A submitted write.
 pub(super) struct AskedWrite {
     pub(super) planned: usize,
     pub(super) node: usize,
     pub(super) at: Time,
     pub(super) starts: u64,
     pub(super) answered: bool,
-    /// Nothing was wrong with the node.
+    /// True if the node was unimpaired at submission.
     pub(super) fair: bool,
 }
 
-/// What clients asked for, and what they were told.
+/// The clients' requests and replies.
 #[derive(Default)]
 pub(super) struct Clients {
-    /// Writes asked for, by the number of the request.
+    /// Submitted writes, by request ticket.
     pub(super) asked: BTreeMap<u64, AskedWrite>,
-    /// The heads that each acknowledged write was answered with.
+    /// The heads in each acknowledgement, by write number.
     pub(super) replies: BTreeMap<u64, Vec<[u8; 32]>>,
-    /// Sums of increments of each document: those acknowledged, and those that may have happened.
+    /// Sums of each document's increments, as (acknowledged, possibly applied).
     pub(super) increments: BTreeMap<u32, (i64, i64)>,
-    /// Acknowledged writes whose value can be told, by document.
+    /// Acknowledged writes that have an identifiable value, by document.
     pub(super) written: BTreeMap<u32, Vec<Written>>,
     pub(super) counts: Writes,
-    /// Writes asked for while nothing was wrong with their node, and how many of them were acknowledged.
+    /// Writes to unimpaired nodes, as (submitted, acknowledged).
     pub(super) fair: (u64, u64),
 }
 
 impl Run<'_> {
-    /// Whether nothing was wrong with a node's disk for a while.
+    /// Returns true if the node's last impairment ended more than `CALM_AFTER` ago.
     fn is_calm(&self, node: usize) -> bool {
         self.harm.last(node).is_none_or(|until| until + CALM_AFTER < self.world.now())
     }
@@ -88,7 +88,7 @@ impl Run<'_> {
         let harmed = self.is_harmed(node) || self.harm.last(node).is_some_and(|until| until >= asked_at);
         let write = self.writes[planned].clone();
         self.count_check(13);
-        // What was harmed while it was at it counts for nothing.
+        // Exclude a write whose node was impaired while it was pending.
         let fair = fair && !harmed;
         self.clients.fair.0 += u64::from(fair);
         let refused = match reply {
@@ -124,7 +124,7 @@ impl Run<'_> {
         let first = self.clients.replies.get(&write.number).cloned();
         if let Some(first) = first {
             self.count_check(9);
-            // A disk that was destroyed or set back forgets what it was asked as well.
+            // A destroyed or rolled-back disk also loses its request IDs.
             if !self.loses_disk(node)
                 && let Some(found) =
                     properties::idempotence::check_replies(node, name.as_str(), &first, &heads)

@@ -135,7 +135,8 @@ fn half(value: &Value) -> Option<Value> {
     }
 }
 
-/// Updates node names after `removed` left the group with `prefix`. Returns whether `value` still names anything.
+/// Renumbers node names after removing the ordinals `removed` from the group with `prefix`. Returns false if `value` no
+/// longer names any node.
 fn renumber(value: &mut Value, prefix: &str, removed: &Range<i64>) -> bool {
     match value {
         Value::String(name) => {

@@ -1,4 +1,4 @@
-//! Admins who revoke, and authors who sign two versions of one change.
+//! Issues revocations on behalf of admins, and forks on behalf of equivocating authors.
 
 use starling_crdt::admin::{Planner, Removal};
 use starling_crdt::charter::Charter;

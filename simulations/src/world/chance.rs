@@ -1,67 +1,67 @@
-//! Chance: seeded streams of draws, one for each (seed, purpose, node, counter).
+//! Deterministic random number streams, keyed by (seed, purpose, node, counter).
 //!
-//! Promises: a stream depends on its key alone, never on what was drawn elsewhere, so that one thing that
-//! draws more often moves no draw of another; integers only, so every machine draws alike.
+//! A stream depends only on its key, so extra draws in one component never affect another. All arithmetic is on
+//! integers, so every machine produces the same values.
 
-/// What a draw is for. The number is part of the stream's key and never reused.
+/// The purpose of a random stream. The discriminant is part of the stream's key and is never reused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u64)]
 pub enum Purpose {
-    /// How long a packet takes.
+    /// Packet latency.
     Latency = 1,
-    /// Whether a packet is lost, and how often.
+    /// Packet loss.
     Loss = 2,
-    /// Which neighbours a node takes into its gossip mesh.
+    /// The choice of gossip mesh neighbours.
     Mesh = 3,
-    /// Whom a node offers what it has seen.
+    /// The targets and latency of lazy gossip.
     Lazy = 4,
-    /// When a dead connection is noticed.
+    /// The time to detect a dead connection.
     Detection = 5,
-    /// The generator handed to a replica.
+    /// The seed of a replica's random number generator.
     Replica = 6,
-    /// Incarnation nonces, the part of the operating system.
+    /// Incarnation nonces, which a real node gets from the operating system.
     Nonce = 7,
-    /// Ids of stores.
+    /// Store IDs.
     StoreId = 8,
     /// Identities.
     Identity = 9,
     /// The phase of a node's timers.
     Phase = 10,
-    /// What survives a crash of the disk.
+    /// Disk failures, and the data that survives a crash.
     Disk = 11,
     /// The workload.
     Workload = 12,
-    /// Which nodes a fault hits, and when.
+    /// The targets and timing of faults.
     Fault = 13,
-    /// What a hostile peer does.
+    /// The behaviour of hostile peers.
     Hostile = 14,
-    /// Whether a message is delivered twice.
+    /// Message duplication.
     Duplicate = 15,
-    /// Whether a message is overtaken.
+    /// Message reordering.
     Reorder = 16,
-    /// Whether a frame is damaged.
+    /// Frame corruption.
     Corrupt = 17,
     /// The topology.
     Topology = 18,
     /// Clocks.
     Clock = 19,
-    /// Which bytes of a disk rot.
+    /// The bits that bit rot flips.
     Rot = 20,
 }
 
-/// The source of all streams of a run.
+/// The seeded source of all random streams in a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Chance {
     seed: u64,
 }
 
 impl Chance {
-    /// The source for a run.
+    /// Creates the source for a seed.
     pub fn new(seed: u64) -> Self {
         Self { seed }
     }
 
-    /// The stream of one key.
+    /// Returns the stream for a key.
     pub fn stream(&self, purpose: Purpose, node: u64, counter: u64) -> Draws {
         let keyed = [purpose as u64, node, counter].iter().fold(finish(self.seed), |state, part| {
             finish(state.rotate_left(23) ^ part.wrapping_mul(0x9e37_79b9_7f4a_7c15))
@@ -82,7 +82,7 @@ fn finish(state: u64) -> u64 {
     z ^ (z >> 31)
 }
 
-/// A stream of draws (SplitMix64; Steele, Lea, Flood 2014).
+/// A stream of random numbers (SplitMix64; Steele, Lea, Flood 2014).
 #[derive(Clone, Debug)]
 pub struct Draws(u64);
 
@@ -99,7 +99,7 @@ impl Draws {
         value
     }
 
-    /// The next bytes, in whole draws.
+    /// The next `N` bytes. The unused bytes of the last 64-bit value are discarded.
     pub fn bytes<const N: usize>(&mut self) -> [u8; N] {
         let mut bytes = [0; N];
         for part in bytes.chunks_mut(8) {
@@ -108,24 +108,24 @@ impl Draws {
         bytes
     }
 
-    /// A number below `bound`; zero when that is zero.
+    /// A uniform number below `bound`, or zero if `bound` is zero.
     pub fn below(&mut self, bound: u64) -> u64 {
-        // The bias of a product of 64 bits is far below what any run could notice.
+        // The bias of a 64-bit multiply and shift is far too small to affect a run.
         ((u128::from(self.next()) * u128::from(bound)) >> 64) as u64
     }
 
-    /// A number of `low..=high`.
+    /// A uniform number in `low..=high`.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.below(high.saturating_sub(low) + 1)
     }
 
-    /// True in `ppm` cases of a million.
+    /// Returns true with a probability of `ppm` parts per million.
     pub fn happens(&mut self, ppm: u32) -> bool {
         ppm > 0 && self.below(1_000_000) < u64::from(ppm)
     }
 
-    /// An exponential draw with this mean, cut off at 5.5 times the mean, from a table of quantiles:
-    /// a logarithm would not be the same on every machine.
+    /// An exponentially distributed number with this mean, capped at 5.5 times the mean. It uses a quantile table,
+    /// because logarithms differ between machines.
     pub fn exponential(&mut self, mean: u64) -> u64 {
         let draw = self.next();
         let (step, part) = ((draw >> 60) as usize, (draw >> 44) & 0xffff);
@@ -134,7 +134,7 @@ impl Draws {
         ((u128::from(quantile) * u128::from(mean)) >> 26) as u64
     }
 
-    /// Puts `items` into a random order.
+    /// Shuffles `items`.
     pub fn shuffle<T>(&mut self, items: &mut [T]) {
         for end in (1..items.len()).rev() {
             let other = self.below(end as u64 + 1) as usize;
@@ -142,7 +142,7 @@ impl Draws {
         }
     }
 
-    /// One of `items`.
+    /// Picks a random item, or `None` if there are none.
     pub fn pick<'a, T>(&mut self, items: &'a [T]) -> Option<&'a T> {
         items.get(self.below(items.len() as u64) as usize)
     }

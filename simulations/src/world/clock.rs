@@ -1,28 +1,27 @@
-//! A node's clocks: a monotonic one that may run fast or slow, and a wall clock that may be wrong
-//! and may be set.
+//! A node's simulated clocks: a monotonic clock that can drift, and a wall clock that can also be offset or stepped.
 
 use starling_crdt::time::{Moment, Now, WallTime};
 
 use super::queue::Time;
 
-/// What correct wall clocks show at virtual time zero: 2025-01-01 00:00:00 UTC, in milliseconds.
+/// The correct wall time at virtual time zero: 2025-01-01 00:00:00 UTC, in Unix milliseconds.
 pub const WALL_START_MS: i64 = 1_735_689_600_000;
 
-/// How far a monotonic clock may run wrong, in parts per million: more than any quartz does.
+/// Maximum clock drift in parts per million, well above that of any quartz oscillator.
 pub const DRIFT_PPM_MAX: i32 = 100_000;
 
 /// The clocks of one node.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Clock {
-    /// Virtual time and own monotonic time at which the present rate began.
+    /// The virtual time and monotonic reading at which the current drift began.
     anchor: (Time, u64),
     drift_ppm: i32,
-    /// Milliseconds by which the wall clock is ahead of what the monotonic clock says.
+    /// Offset of the wall clock from the monotonic clock, in milliseconds.
     wall_ahead_ms: i64,
 }
 
 impl Clock {
-    /// What the node sees at virtual time `at`.
+    /// Reads both clocks at virtual time `at`.
     pub fn now(&self, at: Time) -> Now {
         let monotonic = self.monotonic(at);
         let wall = i64::try_from(monotonic / 1_000).unwrap_or(i64::MAX);
@@ -42,7 +41,7 @@ impl Clock {
         self.anchor.0.saturating_add(u64::try_from(passed).unwrap_or(u64::MAX))
     }
 
-    /// Lets the monotonic clock run by `ppm` fast, or slow if negative, from `at` on.
+    /// Sets the drift from `at` onwards. A positive `ppm` makes the clock fast, a negative one slow.
     pub fn drift(&mut self, at: Time, ppm: i32) {
         self.anchor = (at, self.monotonic(at));
         self.drift_ppm = ppm.clamp(-DRIFT_PPM_MAX, DRIFT_PPM_MAX);

@@ -1,33 +1,33 @@
-//! The connections that stand, by number: whatever is under way asks for its own again and again.
+//! The table of open connections, indexed by number because every frame in flight needs a lookup.
 
 use super::event::Parcel;
 use super::link::Way;
 
-/// A connection between two processes. Way 0 leads from the first end to the second.
+/// A connection between two processes. Direction 0 runs from the first end to the second.
 pub(super) struct Connection {
     pub(super) ends: [usize; 2],
     pub(super) processes: [u64; 2],
     pub(super) ways: [Way; 2],
-    /// Frames that wait for a cut to end.
+    /// Frames that a partition is holding back, per direction.
     pub(super) stalled: [Vec<Parcel>; 2],
-    /// Since when one direction carries nothing, as a number that changes with each cut.
+    /// Set while either direction is blocked. The number identifies the outage, so stale timeouts can be ignored.
     pub(super) cut: Option<u64>,
 }
 
 impl Connection {
-    /// The way that leads from a node to the other end, and who is there.
+    /// Returns the index of the direction that starts at `node`, and the node at the other end.
     pub(super) fn way_from(&self, node: usize) -> (usize, usize) {
         let way = usize::from(self.ends[0] != node);
         (way, self.ends[1 - way])
     }
 }
 
-/// Every connection by its number, in the order in which they were made.
+/// All connections, numbered from 1 in order of creation.
 #[derive(Default)]
 pub(super) struct Connections {
-    /// The connection with the number of its place and one; those that are gone leave their place empty.
+    /// Connection `n` is at index `n - 1`. A closed connection leaves `None`.
     made: Vec<Option<Box<Connection>>>,
-    /// Times that one of them began to carry nothing.
+    /// Number of connection outages so far.
     silences: u64,
 }
 
@@ -40,7 +40,7 @@ impl Connections {
         self.made.get(Self::place(number)?)?.as_deref()
     }
 
-    /// The way that leads over one from a node to the other end, and who is there.
+    /// Returns the index of a connection's direction that starts at `node`, and the node at the other end.
     pub(super) fn way_from(&self, node: usize, number: u64) -> Option<(usize, usize)> {
         self.get(number).map(|held| held.way_from(node))
     }
@@ -49,13 +49,13 @@ impl Connections {
         self.made.get_mut(Self::place(number)?)?.as_deref_mut()
     }
 
-    /// Adds one. Gives its number.
+    /// Adds a connection and returns its number.
     pub(super) fn add(&mut self, connection: Connection) -> u64 {
         self.made.push(Some(Box::new(connection)));
         self.made.len() as u64
     }
 
-    /// One carries nothing from now on. Gives its first end and the number of this silence.
+    /// Marks a connection as blocked. Returns its first end and the outage's number.
     pub(super) fn fall_silent(&mut self, number: u64) -> Option<(usize, u64)> {
         self.silences += 1;
         let silence = self.silences;

@@ -1,37 +1,37 @@
-//! Cuts: which node's frames reach which other node, while a partition is there.
+//! Network partitions. A cut determines which nodes' frames can reach which other nodes.
 
 use std::collections::BTreeMap;
 
-/// How the sides of a cut hear each other.
+/// The reachability between the sides of a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Hearing {
-    /// Sides hear nothing of each other. A node of several sides hears all of them.
+    /// Sides cannot reach each other. A node on several sides reaches all of them.
     Apart,
-    /// The first side hears nothing from the second.
+    /// Frames to the first side from any other are blocked.
     OneWay,
-    /// Sides stand in a ring and hear their neighbours only.
+    /// Sides form a ring and reach only their neighbours.
     Ring,
-    /// Who is on a side hears nobody, whichever side.
+    /// Every node on any side is isolated from all other nodes.
     Alone,
 }
 
-/// One cut.
+/// An active network partition.
 #[derive(Clone, Debug)]
 pub struct Cut {
-    /// The number of its fault.
+    /// The index of the fault that caused it.
     pub fault: usize,
-    /// How its sides hear each other.
+    /// The reachability between its sides.
     pub hearing: Hearing,
-    /// The sides as bits for each node; nodes that are absent hear everyone.
+    /// A bitmask of each node's sides. Nodes that are not listed are on no side.
     sides: BTreeMap<usize, u64>,
     ring: u32,
 }
 
-/// Sides one cut may have: one bit each.
+/// Maximum sides of a partition, limited by the width of the bitmask.
 pub const SIDES_MAX: usize = 64;
 
 impl Cut {
-    /// A cut into `sides`, at most [`SIDES_MAX`] of them.
+    /// Creates a partition into `sides`. Sides beyond [`SIDES_MAX`] are ignored.
     pub fn new(fault: usize, hearing: Hearing, sides: &[Vec<usize>]) -> Self {
         let mut bits: BTreeMap<usize, u64> = BTreeMap::new();
         for (side, nodes) in sides.iter().take(SIDES_MAX).enumerate() {
@@ -42,12 +42,12 @@ impl Cut {
         Self { fault, hearing, sides: bits, ring: sides.len().min(SIDES_MAX) as u32 }
     }
 
-    /// Lets a node hear and be heard again.
+    /// Removes a node from its sides.
     pub fn release(&mut self, node: usize) {
         self.sides.remove(&node);
     }
 
-    /// Whether frames from one node do not reach another.
+    /// Returns true if frames from `from` cannot reach `to`.
     pub fn blocks(&self, from: usize, to: usize) -> bool {
         let side = |node: usize| self.sides.get(&node).copied().unwrap_or(0);
         let (from, to) = (side(from), side(to));

@@ -1,7 +1,7 @@
-//! What a node's store lies on, and what may happen to it.
+//! Simulated disks and their faults.
 //!
-//! Two kinds: memory that never fails and keeps every commit, for large fleets; and redb, the very
-//! store of the product, on a simulated disk that crashes, tears, fills up and rots.
+//! There are two kinds. A memory store never fails and keeps every commit, which suits large fleets. The real redb
+//! store runs on a simulated block device with crashes, torn writes, limited space and bit rot.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -13,27 +13,27 @@ use starling_crdt::store::{KeyRange, MemoryStore, Row, Store, StoreError, StoreR
 use starling_store::backend::{Loss, LossyBackend, Operation};
 use starling_store::{OpenError, RedbStore, StoreOptions, Takeover};
 
-/// Which kind of disk a node has.
+/// The kind of disk that a node has.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DiskKind {
-    /// Rows in memory: never fails, keeps what was committed.
+    /// An in-memory store that never fails or loses a commit.
     Memory,
     /// redb on a simulated disk.
     Redb,
 }
 
-/// Pages redb may cache in one simulated node, in bytes: small, so that reads reach the disk.
+/// Size of redb's page cache per node, in bytes. Kept small so that reads reach the disk.
 const CACHE_BYTES: usize = 1024 * 1024;
 
-/// Bytes of the store's log in one simulated node of a small fleet: small, so that a run sees it fill up often, and
-/// a full disk refuses commits soon.
+/// WAL size per node in a small fleet, in bytes. Kept small so that checkpoints are frequent and a full disk soon
+/// causes commits to fail.
 const LOG_BYTES: usize = 32 * 1024;
 
-/// The same in a larger fleet: with less, such a run does little but take logs over into redb, and with the product's
-/// 4 MiB hundreds of disks do not fit into memory.
+/// WAL size per node in a large fleet, in bytes. With less, checkpoints dominate the run time. With the real 4 MiB,
+/// hundreds of disks do not fit in memory.
 const LARGE_FLEET_LOG_BYTES: usize = 1024 * 1024;
 
-/// Nodes from which on a fleet is a large one.
+/// Minimum number of nodes in a large fleet.
 const LARGE_FLEET: usize = 20;
 
 /// A node's disk. It outlives the node's process.
@@ -45,7 +45,7 @@ pub enum Disk {
     Blocks(LossyBackend),
 }
 
-/// The store of one process on a disk.
+/// A process's open store on a simulated disk.
 pub struct SimStore {
     inner: Inner,
     commits: Arc<AtomicU64>,
@@ -57,7 +57,7 @@ enum Inner {
 }
 
 impl Disk {
-    /// An empty disk; memory takes its store id now, redb when it is first opened.
+    /// Creates an empty disk. A memory disk uses `id`; redb gets its store ID when it is first opened.
     pub fn new(kind: DiskKind, id: StoreId) -> Self {
         match kind {
             DiskKind::Memory => Self::Memory(MemoryStore::new(id)),
@@ -65,10 +65,11 @@ impl Disk {
         }
     }
 
-    /// Opens the store of a node in a fleet of so many, creating it with `id` where none is.
+    /// Opens the store, creating it with `id` if the disk is empty. The number of nodes, `fleet`, determines the WAL
+    /// size.
     ///
     /// # Errors
-    /// What the store says.
+    /// The store's error if it cannot be opened.
     pub fn open(&self, id: StoreId, fleet: usize) -> Result<SimStore, OpenError> {
         let inner = match self {
             Self::Memory(store) => Inner::Memory(store.clone()),
@@ -78,7 +79,7 @@ impl Disk {
                 let options = StoreOptions {
                     cache_bytes: CACHE_BYTES,
                     log_bytes,
-                    // One seed, one order of what reaches the disk.
+                    // Checkpoint on the committing thread, so that the order of disk operations is deterministic.
                     takeover: Takeover::InTurn,
                     ..sizes
                 };
@@ -88,7 +89,7 @@ impl Disk {
         Ok(SimStore { inner, commits: Arc::default() })
     }
 
-    /// What is left after the process died, or the machine with it.
+    /// Returns the disk as it is after a process crash or power failure.
     pub fn after_crash(&self, loss: Loss) -> Self {
         match self {
             Self::Memory(store) => Self::Memory(store.clone()),
@@ -96,11 +97,11 @@ impl Disk {
         }
     }
 
-    /// A copy of everything on it, as a backup or a clone has: under `id` where the id is not part of
-    /// what is copied.
+    /// Copies the disk for a backup or clone. A copy of a memory disk gets the store ID `id`; a block image keeps its
+    /// own.
     ///
     /// # Errors
-    /// [`StoreError`] when it cannot be read.
+    /// [`StoreError`] if the disk cannot be read.
     pub fn image(&self, id: StoreId) -> Result<Self, StoreError> {
         match self {
             Self::Memory(store) => {
@@ -112,7 +113,7 @@ impl Disk {
         }
     }
 
-    /// The simulated disk below, where there is one.
+    /// The underlying block device. `None` for a memory disk.
     pub fn blocks(&self) -> Option<&LossyBackend> {
         match self {
             Self::Memory(_) => None,
@@ -120,7 +121,8 @@ impl Disk {
         }
     }
 
-    /// Makes every write, resize and sync fail until it is healed. Returns whether the disk can.
+    /// Makes every write, resize and sync fail until the disk is healed. Returns false for a memory disk, which cannot
+    /// fail.
     pub fn fail_writes(&self) -> bool {
         let Some(disk) = self.blocks() else { return false };
         for operation in [Operation::Write, Operation::Resize, Operation::Sync] {
@@ -129,21 +131,21 @@ impl Disk {
         true
     }
 
-    /// Leaves no more room than is used. Returns whether the disk can.
+    /// Removes all free space. Returns false for a memory disk, which cannot fill.
     pub fn fill(&self) -> bool {
         let Some(disk) = self.blocks() else { return false };
         disk.limit_room(disk.occupied());
         true
     }
 
-    /// Leaves room for so many bytes in all, where there are blocks to count.
+    /// Sets the total capacity in bytes. Has no effect on a memory disk.
     pub fn limit(&self, bytes: u64) {
         if let Some(disk) = self.blocks() {
             disk.limit_room(usize::try_from(bytes).unwrap_or(usize::MAX));
         }
     }
 
-    /// A copy in which so many bits are flipped, where they are stored as blocks.
+    /// Returns a copy with `bits` random bits flipped. `None` for a memory disk.
     pub fn rotten(&self, bits: u32, draws: &mut Draws) -> Option<Self> {
         let mut bytes = self.blocks()?.contents();
         for _ in 0..bits {
@@ -155,7 +157,7 @@ impl Disk {
         Some(Self::Blocks(LossyBackend::holding(&bytes)))
     }
 
-    /// Ends failures and gives room back.
+    /// Clears injected failures and the capacity limit.
     pub fn heal(&self) {
         if let Some(disk) = self.blocks() {
             disk.heal();
@@ -163,10 +165,10 @@ impl Disk {
     }
 }
 
-/// Every row of a store, to be put into another.
+/// Reads every row of a store into a write batch.
 ///
 /// # Errors
-/// [`StoreError`] when it cannot be read.
+/// [`StoreError`] if the store cannot be read.
 pub fn rows_of(store: &dyn StoreRead) -> Result<WriteBatch, StoreError> {
     let mut all = WriteBatch::default();
     for table in Table::ALL {
@@ -178,7 +180,7 @@ pub fn rows_of(store: &dyn StoreRead) -> Result<WriteBatch, StoreError> {
 }
 
 impl SimStore {
-    /// A count of its commits that did something, shared with whoever charges time for them.
+    /// A shared counter of non-empty commits, used to charge virtual time for them.
     pub fn commits(&self) -> Arc<AtomicU64> {
         Arc::clone(&self.commits)
     }

@@ -1,4 +1,4 @@
-//! Expiring entries, as a client on a node's host puts and sees them.
+//! Local client access to expiring entries: putting them and checking their visibility.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use starling_crdt::time::Moment;
 
 use super::World;
 
-/// The names that a process shows, with their deadlines.
+/// The entries that a process shows, by name, with their deadlines.
 #[derive(Default)]
 pub(super) struct ShownEntries(BTreeMap<String, Moment>);
 
@@ -25,7 +25,7 @@ impl ShownEntries {
 }
 
 impl World {
-    /// Returns the request's ticket, or nothing if the node is not running.
+    /// Puts an entry. Returns the request's ticket, or `None` if the node is down.
     pub(crate) fn put_entry(&mut self, node: usize, put: Put) -> Option<u64> {
         self.nodes[node].process.as_ref()?;
         self.tickets += 1;
@@ -34,7 +34,7 @@ impl World {
         Some(ticket.0)
     }
 
-    /// Checks the deadline, as a real node's readers do. Returns nothing if the node is not running.
+    /// Returns whether an entry is visible, checking its deadline as a real reader does. `None` if the node is down.
     pub(crate) fn shows_entry(&self, node: usize, name: &str) -> Option<bool> {
         let now = self.nodes[node].clock.now(self.now).monotonic;
         Some(self.nodes[node].process.as_ref()?.entries.0.get(name).is_some_and(|deadline| *deadline > now))

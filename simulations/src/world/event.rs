@@ -1,4 +1,4 @@
-//! What can happen in the world, and what it tells to those who watch.
+//! The world's internal events, and the observations that it reports to the runner.
 
 use std::sync::Arc;
 
@@ -9,161 +9,161 @@ use starling_crdt::replica::{DocumentChange, Effect, Note, Refusal, Reply, Verdi
 
 use super::queue::Time;
 
-/// Something that will happen.
+/// A scheduled event.
 pub(super) enum Event {
-    /// A timer of a process is due.
+    /// A process's timer fires.
     Wake { node: usize, process: u64 },
-    /// A process takes what waits for it.
+    /// A process handles its queued inputs.
     Step { node: usize, process: u64 },
-    /// What a process did becomes visible outside it.
+    /// A step's effects are released.
     Release { node: usize, process: u64, effects: Vec<Effect> },
     /// A frame arrives.
     Arrive { connection: u64, way: usize, parcel: Parcel },
     /// An unanswered dial retransmits its first packet.
     DialRetransmit { node: usize, process: u64, dial: Box<Dial> },
-    /// A dial reaches somebody, or nobody.
+    /// A dial reaches its destination, or finds none.
     Dialled { node: usize, process: u64, dial: Box<Dial> },
-    /// A dial is given up.
+    /// A dial times out.
     DialFailed { node: usize, process: u64, target: Box<DialTarget> },
-    /// A question was not answered in time.
+    /// A request times out.
     AskTimeout { node: usize, process: u64, peer: AuthorKey, id: u64 },
-    /// Upkeep of a process's gossip mesh.
+    /// A gossipsub heartbeat, which maintains the mesh.
     Heartbeat { node: usize, process: u64 },
-    /// A connection that carried nothing for a while is noticed to be dead.
+    /// A blocked connection times out.
     Silence { connection: u64, cut: u64 },
     /// A process learns that its connection is gone.
     Lost { node: usize, process: u64, peer: AuthorKey, connection: u64 },
-    /// A neighbour's request for a message that it was offered arrives.
+    /// A neighbour's request for an offered message (IWANT) arrives.
     Offered { node: usize, connection: u64, message: u32 },
-    /// The time of whoever drives the world.
+    /// An action that the caller scheduled.
     Agenda(u64),
 }
 
-/// A dial under way. Events are many and dials few, so it lies beside its event.
+/// A dial in progress. Boxed in events to keep them small, since dials are rare.
 pub(super) struct Dial {
     pub(super) target: DialTarget,
-    /// Who must answer.
+    /// The key that the remote node must have, if known.
     pub(super) expected: Option<AuthorKey>,
-    /// Who is there.
+    /// The node at the dialled address, if any.
     pub(super) to: Option<usize>,
-    /// When the first packet was sent.
+    /// Time at which the first packet was sent.
     pub(super) started: Time,
 }
 
-/// What travels over a connection.
+/// A frame sent over a connection.
 #[derive(Clone)]
 pub(super) enum Parcel {
-    /// A gossip message; delivered even if it was seen if `again`.
+    /// A gossip message. With `again`, it is delivered even if the receiver has already seen it.
     Gossip { message: u32, again: bool },
-    /// A question.
+    /// A request.
     Ask { id: u64, body: Arc<[u8]> },
-    /// An answer.
+    /// A response.
     Answer { id: u64, body: Arc<[u8]> },
-    /// A frame that was damaged on its way.
+    /// A frame that was corrupted in transit.
     Damaged,
 }
 
-/// Something that those who watch may want to know.
+/// An event reported to the runner.
 #[derive(Debug)]
 pub enum Observation {
     /// A process started.
     Started {
-        /// Where.
+        /// The node.
         node: usize,
     },
     /// A process could not start.
     NotStarted {
-        /// Where.
+        /// The node.
         node: usize,
-        /// What its store said.
+        /// The error message.
         why: String,
     },
     /// A process ended.
     Ended {
-        /// Where.
+        /// The node.
         node: usize,
     },
-    /// The core panicked: the process is gone.
+    /// The core panicked.
     Panicked {
-        /// Where.
+        /// The node.
         node: usize,
-        /// The panic's words.
+        /// The panic message.
         words: String,
     },
-    /// The core asks to be woken again and again without doing anything.
+    /// The core is in a busy loop: its timer keeps firing without progress.
     Spins {
-        /// Where.
+        /// The node.
         node: usize,
     },
     /// A local request was answered.
     Replied {
-        /// Where.
+        /// The node.
         node: usize,
-        /// Its number.
+        /// The request's ticket.
         ticket: u64,
-        /// The answer.
+        /// The reply.
         reply: Result<Reply, Refusal>,
     },
     /// A document changed.
     Changed {
-        /// Where.
+        /// The node.
         node: usize,
-        /// How.
+        /// The document and its new heads.
         change: DocumentChange,
     },
-    /// A node judged a change that came by gossip, and did not reject it.
+    /// A node accepted or ignored a gossiped delta.
     Taken {
-        /// Where.
+        /// The receiving node.
         node: usize,
-        /// From whom it came.
+        /// The node that sent it.
         from: usize,
-        /// The message it came in.
+        /// The gossip message's number.
         message: u32,
-        /// Accepted: it is in history now or was before. Ignored: it may wait for something.
+        /// Accept means that the delta is in history. Ignore means that it may be waiting for dependencies.
         verdict: Verdict,
     },
-    /// A node charged a peer with an offence.
+    /// A node recorded a protocol violation by a peer.
     Offence {
-        /// Who charges.
+        /// The reporting node.
         node: usize,
-        /// Who is charged.
+        /// The accused peer.
         peer: AuthorKey,
     },
-    /// A node saw a member come or go, or came to doubt it.
+    /// A member's state changed at a node, including to suspect.
     Member {
-        /// Who sees it.
+        /// The observing node.
         node: usize,
-        /// What.
+        /// The state change.
         change: StateChange,
     },
-    /// A node noted something.
+    /// A node emitted a note for its log.
     Noted {
-        /// Where.
+        /// The node.
         node: usize,
-        /// What.
+        /// The note.
         note: Note,
     },
-    /// A fault really did something.
+    /// A fault took effect.
     Fired {
-        /// Its number.
+        /// The fault's index.
         fault: usize,
     },
-    /// A step gave out effects.
+    /// A step completed.
     Stepped {
-        /// Where.
+        /// The node.
         node: usize,
-        /// Inputs it took.
+        /// Number of inputs consumed.
         inputs: usize,
-        /// Effects it gave.
+        /// Number of effects produced.
         effects: usize,
     },
 }
 
-/// When something was seen.
+/// A timestamped observation.
 #[derive(Debug)]
 pub struct Seen {
-    /// When.
+    /// The virtual time.
     pub at: Time,
-    /// What.
+    /// The observation.
     pub what: Observation,
 }

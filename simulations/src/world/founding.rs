@@ -1,8 +1,8 @@
-//! How a fleet comes to share a space before a run begins.
+//! Fleet bootstrap: creates the shared space before a run starts.
 //!
-//! One founder makes the space, invites, witnesses everyone's join and writes the first documents,
-//! all through the real replica. Every node then starts on a copy of those rows, as if it had joined
-//! and caught up some time ago: so that a run spends its time on what the scenario is about.
+//! A founder creates the space, issues invites, admits every node and writes the initial documents, all through the
+//! real replica. Every node starts with a copy of the resulting rows, as if it had joined and synced earlier, so a run
+//! spends no time on setup.
 
 use starling_crdt::charter::{JoinRequest, Label, Role as Right, Ticket};
 use starling_crdt::codec;
@@ -22,13 +22,13 @@ use super::clock::Clock;
 use super::disk::rows_of;
 use crate::scenario::Role;
 
-/// The seed of everything about a fleet that all runs of a scenario share.
+/// Seed for the fleet's keys and other state shared by all runs of a scenario.
 const FLEET_SEED: u64 = 0x5ca1_ab1e;
 
-/// What every document holds at first.
+/// The initial content of every document.
 pub const DOCUMENT_FIRST: &str = r#"{"map":{},"list":[],"text":{"$text":""},"counter":{"$counter":0}}"#;
 
-/// A fleet that shares a space: made once for a scenario, copied by every run.
+/// A fleet's initial state, built once per scenario and copied by every run.
 pub struct Founding {
     /// The space.
     pub space: SpaceId,
@@ -36,11 +36,11 @@ pub struct Founding {
     pub identities: Vec<Identity>,
     /// The rows every node starts with.
     pub rows: WriteBatch,
-    /// A ticket of the space for writers, for whoever joins later.
+    /// A writer's ticket, for nodes that join during the run.
     pub ticket: Ticket,
 }
 
-/// Why a fleet could not be founded: a defect of the simulator or of the core.
+/// Fleet bootstrap failed, which indicates a defect in the simulator or the core.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot create the fleet: {what}")]
 pub struct FoundingError {
@@ -55,12 +55,12 @@ fn label(text: &str) -> Result<Label, FoundingError> {
     Label::new(text).map_err(failed)
 }
 
-/// The identity of the node at this place in the fleet.
+/// The identity of the node with this index.
 pub fn identity(index: usize) -> Identity {
     Identity::from_seed(&Chance::new(FLEET_SEED).bytes(Purpose::Identity, index as u64, 0))
 }
 
-/// The name under which the workload knows a document.
+/// The name of the workload document with this index.
 pub fn document_name(index: u32) -> DocumentName {
     DocumentName::new(format!("doc/{index:04}")).expect("a short name without control characters")
 }
@@ -117,7 +117,7 @@ impl Founder {
         }
     }
 
-    /// Witnesses the join of the node at this place in the fleet.
+    /// Admits the node with this index to the space.
     fn witness(&mut self, index: usize, node: &Identity, ticket: &Ticket) -> Result<(), FoundingError> {
         let name = label(&format!("node-{index}"))?;
         let request = codec::encode(&JoinRequest::new(ticket, node, name));
@@ -146,11 +146,11 @@ impl Founder {
 }
 
 impl Founding {
-    /// Founds a space of nodes with these roles, of which the first that may write is its founder, and writes
-    /// `documents` documents, each with a map, a list, a text and a counter.
+    /// Creates a space with one member per role, and `documents` documents that each hold a map, a list, a text and a
+    /// counter. The first node with write access is the founder.
     ///
     /// # Errors
-    /// [`FoundingError`] when the core refuses any of it.
+    /// [`FoundingError`] if the core refuses any step.
     pub fn new(roles: &[Role], documents: u32) -> Result<Self, FoundingError> {
         let identities: Vec<Identity> = (0..roles.len()).map(identity).collect();
         let place = roles.iter().position(|role| *role != Role::Reader).unwrap_or(0);
@@ -181,7 +181,7 @@ impl Founding {
     }
 }
 
-/// The rows of the founder's store that hold for everybody: what it noted about peers concerns itself alone.
+/// The founder's rows without its peer table, which is local to that node.
 fn shared_rows(store: &MemoryStore) -> Result<WriteBatch, FoundingError> {
     let mut rows = rows_of(store).map_err(failed)?;
     let peers: Vec<Vec<u8>> =

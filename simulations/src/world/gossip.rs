@@ -1,12 +1,16 @@
-//! The gossip layer, as a model of gossipsub and not gossipsub itself.
+//! A model of gossipsub.
 //!
-//! What is modelled: a mesh of degree 6 (5 to 12) among connected nodes, kept by a heartbeat each
-//! second; publishing to every connected neighbour; forwarding to all of them once the core accepted
-//! a message; a memory of what was seen; lazy gossip, by which a node offers what it has seen in the
-//! last three heartbeats to up to six connected neighbours outside its mesh, who ask for what they
-//! lack. What is not: scoring, peer exchange, opportunistic grafting, back-off after a prune, and the
-//! bytes of grafts and prunes. Grafts and prunes take effect on both sides at once, and an offer of
-//! which the receiver lacks nothing costs bytes but no event.
+//! It covers:
+//!
+//! - a mesh of degree 6 (5 to 12) among connected nodes, maintained by a heartbeat every second;
+//! - publishing to every connected neighbour, and forwarding to all of them once the core accepts a message;
+//! - deduplication of messages already seen;
+//! - lazy gossip: a node offers the messages of its last three heartbeats to up to six neighbours outside its mesh,
+//!   which request those they lack.
+//!
+//! It omits scoring, peer exchange, opportunistic grafting, backoff after a prune, and the bytes of grafts and prunes.
+//! Grafts and prunes take effect at both ends immediately. An offer of messages that the receiver already has costs
+//! bytes but no event.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -21,27 +25,27 @@ use super::event::{Event, Observation, Parcel};
 use super::link::Carriage;
 use super::queue::{SECOND, Time};
 
-/// Between two heartbeats of a node.
+/// Interval of gossipsub's heartbeat.
 pub(super) const HEARTBEAT: Time = SECOND;
 const MESH: usize = 6;
 const MESH_LOW: usize = 5;
 const MESH_HIGH: usize = 12;
 const LAZY: usize = 6;
-/// How long a message is offered to neighbours.
+/// Time for which a message is offered to neighbours.
 const OFFERED_FOR: Time = 3 * HEARTBEAT;
 /// Bytes of one message id in an offer or a request.
 const ID_BYTES: u64 = 34;
 /// Bytes that framing adds to a message.
 const FRAME_BYTES: usize = 60;
 
-/// What a process knows of its gossip neighbours.
+/// A process's gossipsub state.
 #[derive(Default)]
 pub(super) struct Neighbourhood {
     pub(super) topics: BTreeSet<Topic>,
-    /// Neighbours that get no lazy offers, by their places.
+    /// Node indexes of the mesh neighbours. They get no lazy offers.
     mesh: BTreeSet<usize>,
     recent: VecDeque<(u32, Time)>,
-    /// The part of a heartbeat by which this process's beats are late, and whether one is scheduled.
+    /// Offset of this process's heartbeats within the interval. `beats` is true while one is scheduled.
     phase: Time,
     beats: bool,
     unjudged: BTreeMap<u64, (u32, usize)>,
@@ -53,7 +57,7 @@ impl Neighbourhood {
         Self { phase, ..Self::default() }
     }
 
-    /// One beat: gives what is still offered.
+    /// Expires old messages at a heartbeat, and returns those still on offer.
     fn beat(&mut self, now: Time) -> Vec<u32> {
         self.beats = false;
         while self.recent.front().is_some_and(|(_, at)| at + OFFERED_FOR < now) {
@@ -64,7 +68,7 @@ impl Neighbourhood {
 }
 
 impl World {
-    /// A node publishes.
+    /// Publishes a message to all neighbours, unless the node has already seen it.
     pub(super) fn publish(&mut self, node: usize, topic: Topic, payload: Vec<u8>) {
         let own =
             self.nodes[node].process.as_ref().filter(|_| self.keys_differ).map(|process| &process.screener);
@@ -84,7 +88,7 @@ impl World {
         }
     }
 
-    /// Publishes without a check whether it was seen, as only a hostile node does.
+    /// Publishes a message, bypassing deduplication. Only hostile nodes do this.
     pub(super) fn publish_again(&mut self, node: usize, topic: Topic, payload: Vec<u8>) {
         let number = self.messages.number(self.now, topic, payload, &self.fleet_screener);
         let Some(process) = self.nodes[node].process.as_ref() else { return };
@@ -99,7 +103,7 @@ impl World {
         }
     }
 
-    /// A message goes out over a connection, if whoever is there follows its topic.
+    /// Sends a message over a connection if the receiver subscribes to its topic.
     pub(super) fn send_gossip(&mut self, node: usize, connection: u64, number: u32) {
         let Some((_, other)) = self.connections.way_from(node, connection) else { return };
         let Some(message) = self.messages.get(number) else { return };
@@ -110,14 +114,14 @@ impl World {
             return;
         }
         if message.is_seen_by(other) {
-            // It will arrive and be dropped as seen: it costs its bytes and nothing else.
+            // The receiver would drop it as a duplicate, so count its bytes without scheduling an event.
             self.traffic.count_gossip(bytes as u64, is_data, false);
             return;
         }
         self.send_parcel(node, connection, Parcel::Gossip { message: number, again: false }, Carriage::Once);
     }
 
-    /// A gossip frame arrives.
+    /// Validates an arriving gossip frame and queues it for the replica.
     pub(super) fn gossip_arrives(&mut self, from: usize, node: usize, number: u32, again: bool) {
         let Some(message) = self.messages.get(number) else { return };
         let bytes = (message.payload.len() + FRAME_BYTES) as u64;
@@ -144,7 +148,7 @@ impl World {
         self.deliver(node, replica::Event::gossip(from_key, MessageToken(token), screened), 1);
     }
 
-    /// The core judged a message.
+    /// Handles the core's verdict on a message, and forwards the message if it was accepted.
     pub(super) fn judged(&mut self, node: usize, token: MessageToken, verdict: Verdict) {
         let now = self.now;
         let Some(process) = self.nodes[node].process.as_mut() else { return };
@@ -165,12 +169,12 @@ impl World {
         }
     }
 
-    /// The delta that a message carries, while the message is kept.
+    /// Returns the delta in a message, unless the message has expired.
     pub fn delta_of(&self, message: u32) -> Option<&VerifiedDelta> {
         self.messages.get(message)?.delta()
     }
 
-    /// A new connection: both take each other into their meshes while those are small.
+    /// Grafts a new connection if either end's mesh is too small.
     pub(super) fn gossip_connected(&mut self, a: usize, b: usize) {
         let small = |world: &Self, node: usize| {
             world.nodes[node].process.as_ref().is_some_and(|process| process.gossip.mesh.len() < MESH_LOW)
@@ -182,7 +186,7 @@ impl World {
         self.beat_soon(b);
     }
 
-    /// A neighbour is gone from a node's mesh.
+    /// Removes a neighbour from a node's mesh.
     pub(super) fn gossip_parted(&mut self, node: usize, other: usize) {
         if let Some(process) = self.nodes[node].process.as_mut() {
             process.gossip.mesh.remove(&other);
@@ -203,8 +207,8 @@ impl World {
         self.gossip_parted(b, a);
     }
 
-    /// Lets a node's heart beat at its next turn. A heart with nothing to keep and nothing to offer
-    /// rests until something happens to its mesh: a beat would change nothing.
+    /// Schedules a node's next heartbeat. Heartbeats stop while there is no mesh change to handle and nothing to offer,
+    /// since they would have no effect.
     pub(super) fn beat_soon(&mut self, node: usize) {
         let (now, paused) = (self.now, self.nodes[node].paused);
         let Some(process) = self.nodes[node].process.as_mut() else { return };
@@ -218,7 +222,7 @@ impl World {
         self.queue.schedule(turn, event);
     }
 
-    /// Keeps the mesh and offers what was seen.
+    /// Maintains the mesh and offers recent messages.
     pub(super) fn heartbeat(&mut self, node: usize, number: u64) {
         let now = self.now;
         let Some(process) = self.nodes[node].process_if(number) else { return };
@@ -242,7 +246,7 @@ impl World {
         links.filter(|(_, other)| !process.gossip.mesh.contains(other) && self.nodes[*other].runs()).collect()
     }
 
-    /// Takes neighbours from `outside` into a mesh that is too small, and lets some go from one too large.
+    /// Grafts neighbours from `outside` if the mesh is too small, or prunes it if it is too large.
     fn keep_mesh(&mut self, node: usize, outside: &mut Vec<(u64, usize)>) {
         let Some(process) = self.nodes[node].process.as_ref() else { return };
         let size = process.gossip.mesh.len();
@@ -277,7 +281,7 @@ impl World {
         }
     }
 
-    /// Offers messages to a neighbour; what it lacks comes after its request.
+    /// Offers messages to a neighbour. Those it lacks are sent after a round trip.
     fn offer(&mut self, node: usize, connection: u64, other: usize, recent: &[u32]) {
         let hears = self.nodes[other].runs() && !self.nodes[other].paused;
         if self.reach.are_parted(node, other) || !hears {

@@ -1,5 +1,5 @@
-//! Harm done to one node from outside: kills inside disk operations, broken and full disks, copies of
-//! disks, wrong clocks.
+//! Fault injection on a single node: kills during disk operations, failing and full disks, disk copies and clock
+//! changes.
 
 use starling_crdt::id::StoreId;
 
@@ -12,17 +12,17 @@ use super::node::{Node, NodeSetup};
 use super::process::Death;
 use super::queue::{MILLISECOND, Time};
 
-/// How long a kill inside a disk operation waits for one before the process is killed anyway.
+/// Time that a kill waits for a disk operation before it is carried out anyway.
 const KILL_WAIT: Time = 5_000 * MILLISECOND;
 
-/// What is wrong with a node's disk, and what was asked for.
+/// The pending and active disk faults of a node.
 #[derive(Clone, Debug, Default)]
 pub struct Trouble {
-    /// Kill the process once the disk has done this many operations.
+    /// A pending kill, triggered by the disk's operation count.
     pub(super) kill_at: Option<Kill>,
-    /// This share of commits meets a failing disk, and the fault that wants it.
+    /// The rate of failing commits in parts per million, and the index of the fault.
     pub(super) failing: Option<(u32, usize)>,
-    /// The fault that fills the disk.
+    /// Index of the fault that has filled the disk.
     pub(super) full: Option<usize>,
 }
 
@@ -35,8 +35,8 @@ pub(super) struct Kill {
 }
 
 impl World {
-    /// Lets the process die at the `step`-th disk operation from now on. A disk in memory has none:
-    /// its process dies at the next step.
+    /// Kills the process during its `step`-th disk operation from now. A memory disk has no operations, so its process
+    /// is killed immediately.
     pub fn kill_in_io(&mut self, node: usize, step: u64, fault: usize, death: Death) {
         let Some(disk) = self.nodes[node].disk.blocks() else {
             self.end(node, Death::Killed);
@@ -48,12 +48,12 @@ impl World {
         self.nodes[node].trouble.kill_at = Some(Kill { operations, fault, death });
     }
 
-    /// Whether a kill is still waiting for a disk operation.
+    /// Returns true if a kill is still waiting for a disk operation.
     pub fn kill_pending(&self, node: usize) -> bool {
         self.nodes[node].trouble.kill_at.is_some()
     }
 
-    /// How long to wait for a kill inside a disk operation.
+    /// The maximum time that a kill should wait for a disk operation.
     pub fn kill_wait(&self) -> Time {
         KILL_WAIT
     }
@@ -68,7 +68,7 @@ impl World {
         reached
     }
 
-    /// Lets a share of commits fail; none if absent.
+    /// Sets the commit failure rate as (parts per million, fault index), or clears it. Returns false for a memory disk.
     pub fn io_errors(&mut self, node: usize, share: Option<(u32, usize)>) -> bool {
         self.nodes[node].trouble.failing = share;
         self.nodes[node].disk.blocks().is_some()
@@ -81,7 +81,7 @@ impl World {
         draws.happens(share) && self.nodes[node].disk.fail_writes()
     }
 
-    /// A disk that failed during a step works again; the fault had its way if the step committed.
+    /// Restores a disk that failed for one step. The fault counts as fired if the step attempted a commit.
     pub(super) fn disk_heals(&mut self, node: usize, committed: bool) {
         self.nodes[node].disk.heal();
         self.limit_again(node);
@@ -90,7 +90,7 @@ impl World {
         }
     }
 
-    /// Leaves no room on the disk, or gives it back.
+    /// Removes the disk's free space, or restores it if `fault` is `None`.
     pub fn fill_disk(&mut self, node: usize, fault: Option<usize>) -> bool {
         self.nodes[node].trouble.full = fault;
         match fault {
@@ -103,7 +103,7 @@ impl World {
         }
     }
 
-    /// A disk that was healed or replaced has no limit of its own: what holds for the node's comes back.
+    /// Reapplies the node's capacity or disk-full fault, because healing or replacing a disk clears its limit.
     pub(super) fn limit_again(&mut self, node: usize) {
         let here = &self.nodes[node];
         if here.trouble.full.is_some() {
@@ -113,19 +113,19 @@ impl World {
         }
     }
 
-    /// A copy of a node's disk, as a backup program makes it.
+    /// Copies a node's disk, as a backup program would.
     pub fn backup(&self, node: usize, counter: u64) -> Option<Disk> {
         self.nodes[node].disk.image(self.store_id(node, counter | 1 << 40)).ok()
     }
 
-    /// Puts another disk in the place of a node's, whose process must not run.
+    /// Replaces a node's disk. Its process must not be running.
     pub fn replace_disk(&mut self, node: usize, disk: Disk) {
         debug_assert!(self.nodes[node].process.is_none());
         self.nodes[node].disk = disk;
         self.limit_again(node);
     }
 
-    /// A new empty disk of the kind a node has.
+    /// Creates an empty disk of the same kind as the node's.
     pub fn empty_disk(&self, node: usize) -> Disk {
         match &self.nodes[node].disk {
             Disk::Memory(_) => {
@@ -135,12 +135,12 @@ impl World {
         }
     }
 
-    /// Changes a node's clocks.
+    /// Mutable access to a node's clocks.
     pub fn clock_mut(&mut self, node: usize) -> &mut Clock {
         &mut self.nodes[node].clock
     }
 
-    /// After a change of clocks: what is due is looked at anew.
+    /// Wakes a process after a clock change, so that its timer is rescheduled.
     pub fn clock_changed(&mut self, node: usize) {
         let now = self.now;
         if let Some(process) = self.nodes[node].process.as_mut() {
@@ -150,12 +150,12 @@ impl World {
         }
     }
 
-    /// The place in the fleet at which a node stands: a twin's is that of the node it is a copy of.
+    /// A node's position in the network. A clone has the position of its original.
     pub fn stands_at(&self, node: usize) -> usize {
         self.reach.place(node)
     }
 
-    /// Adds a node that runs a copy of another's disk under the same key. Gives its place.
+    /// Adds a clone with the same key as `node` and a copy of its disk. Returns the clone's index.
     pub fn clone_node(&mut self, node: usize, name: String) -> Option<usize> {
         let place = self.nodes.len();
         let disk = self.backup(node, place as u64)?;

@@ -1,7 +1,7 @@
-//! What nodes do that do not keep to the protocol.
+//! Byzantine behaviour of hostile nodes.
 //!
-//! A hostile node is a member with a sound key that runs the real core, and beside it sends what the
-//! core never would. It knows everything a member knows, the space's key included.
+//! A hostile node is a member with a valid key. It runs the real core and also sends messages that the core never
+//! would. It knows everything that a member knows, including the space's encryption key.
 
 use sha2::{Digest, Sha256};
 use starling_crdt::codec::Signable;
@@ -22,18 +22,18 @@ use super::founding::{DOCUMENT_FIRST, document_name};
 use super::link::Carriage;
 use crate::scenario::Hostility;
 
-/// Messages of one act.
+/// Messages sent per hostile act.
 const PER_ACT: usize = 8;
-/// Bytes of one piece of garbage, at most.
+/// Maximum size of a garbage message in bytes.
 const GARBAGE_MAX: u64 = 2_000;
-/// Forged deltas that are remembered with who sent them; of later ones it is not told.
+/// Maximum forged deltas whose sender is recorded.
 const FORGED_MAX: usize = 100_000;
-/// Deltas looked at to find one to work on.
+/// Maximum rows read when picking a stored delta or incarnation.
 const DELTAS_READ_MAX: usize = 512;
 
 impl World {
-    /// Whether a hostile node lets a question go unanswered: every one for changes, and of those that
-    /// say what it has only some, so that it is believed to have what it never gives.
+    /// Returns true if a withholding node ignores a request. It ignores every fetch but only some other requests, so it
+    /// advertises changes that it never delivers.
     pub(super) fn withholds(&self, node: usize, asker: usize, id: u64, body: &[u8]) -> bool {
         let mut draws =
             self.chance.stream(Purpose::Hostile, node as u64 + (2 << 32), id << 16 | asker as u64);
@@ -41,7 +41,7 @@ impl World {
             && (matches!(decode_message(body), Ok(Request::Fetch { .. })) || draws.happens(200_000))
     }
 
-    /// An answer as it leaves its node.
+    /// Returns a response body as sent. A hostile node may replace or corrupt it.
     pub(super) fn as_answered(&self, node: usize, id: u64, body: Vec<u8>) -> Vec<u8> {
         let mut draws = self.chance.stream(Purpose::Hostile, node as u64 + (1 << 32), id);
         match self.nodes[node].hostile {
@@ -51,12 +51,12 @@ impl World {
         }
     }
 
-    /// Lets a node leave the protocol, or return to it.
+    /// Sets a node's hostile behaviour, or makes it honest again.
     pub fn turn(&mut self, node: usize, hostile: Option<Hostility>) {
         self.nodes[node].hostile = hostile;
     }
 
-    /// Lets a hostile node do what it does; says how often it did.
+    /// Performs one round of a node's hostile behaviour. Returns the number of hostile messages sent.
     pub fn misbehave(&mut self, node: usize, round: u64) -> u64 {
         let Some(hostile) = self.nodes[node].hostile.filter(|_| self.nodes[node].runs()) else { return 0 };
         let mut draws = self.chance.stream(Purpose::Hostile, node as u64, round);
@@ -72,19 +72,19 @@ impl World {
         }
     }
 
-    /// Whether a hostile node made the change with this hash beside its core.
+    /// Returns true if a hostile node crafted this change outside its replica.
     pub fn made_by_hand(&self, hash: &[u8; 32]) -> bool {
         self.made_by_hand.contains(hash)
     }
 
-    /// The hostile node that first sent a delta which its author did not sign, if it is known. Answers are
-    /// bent bit by bit: what comes of one is not known beforehand.
+    /// The hostile node that first gossiped a forged delta, if known. Forgeries in responses are not tracked, because
+    /// they result from random bit flips.
     pub fn forger(&self, last_hash: &[u8; 32], signature: &[u8; 64]) -> Option<usize> {
         self.forged.get(&(*last_hash, *signature)).copied()
     }
 
     fn note_forged(&mut self, node: usize, frame: &Frame, genuine: Option<([u8; 32], [u8; 64])>) {
-        // A bit bent in a checksum that is made anew leaves what the author signed.
+        // A bit flip in the checksum is undone when the checksum is recomputed, which leaves the delta genuine.
         let Some(key) = signed_as(frame).filter(|key| Some(*key) != genuine) else { return };
         if self.forged.len() < FORGED_MAX {
             self.forged.entry(key).or_insert(node);
@@ -111,7 +111,7 @@ impl World {
         PER_ACT as u64 + 1
     }
 
-    /// A delta somebody made, as this node holds it, with its incarnation.
+    /// Picks a random delta from the node's store, with its incarnation.
     fn held_delta(&self, node: usize, draws: &mut Draws) -> Option<Frame> {
         let store = self.nodes[node].reader()?.store();
         let rows = store.rows(Table::Deltas, KeyRange::ALL, DELTAS_READ_MAX).ok()?;
@@ -175,7 +175,7 @@ impl World {
         PER_ACT as u64
     }
 
-    /// A sound write, which makes the node an incarnation that the others admit.
+    /// Makes one valid write, so that the node has an incarnation that others admit.
     fn write_once(&mut self, node: usize) -> u64 {
         if let Some(edit) = second_edit() {
             let (space, document) = (self.space, document_name(0));
@@ -185,14 +185,14 @@ impl World {
         0
     }
 
-    /// Charter tips to cite: those of the node's own incarnation, or of anybody's.
+    /// Charter tips to cite, from the node's own incarnation or else from any stored one.
     fn own_tips(&self, node: usize) -> Option<Vec<starling_crdt::id::StatementId>> {
         let store = self.nodes[node].reader()?.store();
         let rows = store.rows(Table::Incarnations, KeyRange::ALL, DELTAS_READ_MAX).ok()?;
         let key = self.nodes[node].key;
         let all: Vec<Incarnation> =
             rows.iter().filter_map(|(_, value)| record(value, "incarnation").ok()).collect();
-        // Who may not write has none of its own and takes the tips of another.
+        // A node without write access has no incarnation of its own.
         let own = all.iter().find(|incarnation| incarnation.author == key).or(all.first());
         own.map(|incarnation| incarnation.tips.clone())
     }
@@ -262,7 +262,7 @@ fn bent(mut bytes: Vec<u8>, draws: &mut Draws) -> Vec<u8> {
     bytes
 }
 
-/// Signed by nobody who could.
+/// Corrupts a delta's signature.
 fn forged(frame: Frame, draws: &mut Draws) -> Frame {
     let Frame::Delta { incarnation, mut delta } = frame else { return frame };
     let place = draws.below(64) as usize;
@@ -270,7 +270,7 @@ fn forged(frame: Frame, draws: &mut Draws) -> Frame {
     Frame::Delta { incarnation, delta }
 }
 
-/// Other content under the old signature.
+/// Alters a delta's content and keeps its signature.
 fn altered(frame: Frame, draws: &mut Draws) -> Frame {
     let Frame::Delta { incarnation, mut delta } = frame else { return frame };
     if let Some(change) = delta.changes.last_mut() {
@@ -279,7 +279,7 @@ fn altered(frame: Frame, draws: &mut Draws) -> Frame {
     Frame::Delta { incarnation, delta }
 }
 
-/// A chunk whose checksum fits its content again.
+/// Recomputes a chunk's checksum.
 fn rehashed(mut chunk: Vec<u8>) -> Vec<u8> {
     if chunk.len() > 8 {
         let hash = Sha256::digest(&chunk[8..]);
@@ -301,15 +301,17 @@ fn second_edit() -> Option<Edit> {
     Some(Edit::Set { pointer: "/map/bad".parse().ok()?, value: Json::parse("\"x\"").ok()? })
 }
 
-/// A change that rests on one nobody else has.
+/// Crafts a change whose dependency no other node has.
 fn orphan(_: &World, _: usize, _: &DocumentName, both: &[VerifiedIncarnation; 2]) -> Option<Vec<u8>> {
     let mut private = Document::new();
     made(&mut private, both[0].actor(), &first_edit()?)?;
     made(&mut private, both[1].actor(), &second_edit()?)
 }
 
-/// A sound change but for what it writes to: an object that is not in its past. It rests on the
-/// document's true first change, which has as many operations as the private one it was made on.
+/// Crafts a change that is valid except that it writes to an object outside its causal past.
+///
+/// The change is made on a private first change. Its dependency is then replaced with the document's real first change,
+/// which has the same number of operations.
 fn poison(
     world: &World,
     node: usize,

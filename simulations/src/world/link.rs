@@ -1,30 +1,30 @@
-//! What one frame meets on its way from node to node: latency, loss, doubling, overtaking, narrowness.
+//! The link model: latency, loss, duplication, reordering and bandwidth.
 //!
-//! Everything rides on streams that resend what the network loses, as TCP and QUIC do, so loss under
-//! a request shows as delay. On a link with a fault or heavy loss, gossip is treated more harshly: a lost
-//! frame stays lost, as it does when a node's send queue is full, so that anti-entropy has work to do.
+//! Streams retransmit lost frames, as TCP and QUIC do, so a request experiences loss as delay. On a link with a fault
+//! or heavy loss, lost gossip is not retransmitted, as if the sender's queue were full. This exercises anti-entropy.
 
 use super::chance::Draws;
 use super::queue::{MILLISECOND, SECOND, Time};
 use crate::scenario::LinkShape;
 use crate::scenario::network::{Latency, LinkOverrides};
 
-/// Least time before a lost frame is sent again.
+/// Minimum retransmission timeout.
 const RESEND_MIN: Time = 200 * MILLISECOND;
-/// The most loss on a healthy link, in parts per million.
+/// Maximum loss on a healthy link, in parts per million.
 const HEALTHY_LOSS_PPM_MAX: u32 = 100_000;
-/// How long each frame of a loss burst lasts, so that a burst passes while the sender waits to retransmit.
+/// Duration of each frame in a loss burst, so that a burst passes while the sender waits to retransmit.
 const BURST_FRAME: Time = 20 * MILLISECOND;
-/// Times a frame is sent again before its connection counts as broken: with doubling, 25 s.
+/// Retransmissions of a frame before its connection breaks. With doubling timeouts they take 25 s.
 const RESENDS_MAX: u32 = 7;
-/// When an unanswered dial retransmits, from its start. TCP (RFC 6298) and QUIC (RFC 9002) both wait about a second
-/// and then double the wait.
+/// Retransmission times of an unanswered dial, from its start. TCP (RFC 6298) and QUIC (RFC 9002) both wait about a
+/// second and then double the wait.
 pub(crate) const DIAL_RETRANSMITS: [Time; 3] = [SECOND, 3 * SECOND, 7 * SECOND];
-/// Standard normal quantiles times 1,024 at the middles of 32 equal parts, upper half.
+/// Positive quantiles of the standard normal distribution, times 1,024, at the midpoints of 32 equally likely
+/// intervals.
 const NORMAL: [u64; 16] =
     [40, 120, 201, 284, 367, 453, 541, 634, 731, 834, 945, 1_067, 1_205, 1_368, 1_579, 2_206];
 
-/// A link as the engine draws from it: integers only.
+/// A link's parameters, converted to integers.
 #[derive(Clone, Debug)]
 pub struct Link {
     latency: Latency,
@@ -32,28 +32,28 @@ pub struct Link {
     burst: Option<(u32, u32)>,
     duplicate_ppm: u32,
     reorder_ppm: u32,
-    /// Bits per second; zero is without end.
+    /// Bits per second; zero means unlimited.
     bandwidth: u64,
-    /// What faults add, with their numbers.
+    /// Active impairments, each with the index of its fault.
     pub(super) added: Vec<(usize, Added)>,
 }
 
-/// What a fault adds to a link.
+/// A link impairment caused by a fault. Rates are in parts per million.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Added {
-    /// Loses this share, in parts per million.
+    /// Drops frames at this rate.
     Loss(u32),
-    /// Loses this share in bursts of this mean length.
+    /// Drops frames at this rate, in bursts of this mean length.
     Burst(u32, u32),
-    /// Doubles this share.
+    /// Duplicates frames at this rate.
     Duplicate(u32),
-    /// Lets this share be overtaken.
+    /// Reorders frames at this rate.
     Reorder(u32),
-    /// Has this latency instead.
+    /// Replaces the link's latency.
     Slow(Latency),
-    /// Carries no more bits per second.
+    /// Limits bandwidth to this many bits per second.
     Narrow(u64),
-    /// Damages this share.
+    /// Corrupts frames at this rate.
     Corrupt(u32),
 }
 
@@ -64,39 +64,39 @@ pub struct Way {
     pub sent: u64,
     free_at: Time,
     last_arrival: Time,
-    /// Frames left of the burst under way, for the link itself and for each added burst.
+    /// Frames remaining in the current loss burst, whether the link or a fault caused it.
     burst_left: u32,
 }
 
-/// How a frame fares.
+/// The outcome of sending a frame.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fare {
-    /// When it arrives; `None` if it is lost.
+    /// Arrival time, or `None` if the frame is lost.
     pub arrives: Option<Time>,
-    /// When it arrives a second time, if it does.
+    /// Arrival time of a duplicate, if any.
     pub again: Option<Time>,
-    /// It is damaged on the way.
+    /// True if the frame is corrupted in transit.
     pub damaged: bool,
-    /// Faults that did something to it.
+    /// Indexes of the faults that affected it.
     pub struck: Vec<usize>,
 }
 
-/// Whether a frame that is lost is sent again.
+/// The delivery guarantee of a frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Carriage {
-    /// It is sent until it arrives.
+    /// Reliable and ordered: a lost frame is retransmitted.
     Stream,
-    /// On a link with a fault or heavy loss, it is lost for good.
+    /// Best effort: a lost frame is not retransmitted on a link with a fault or heavy loss.
     Once,
 }
 
-/// A share from 0 to 1 in parts per million.
+/// Converts a fraction from 0 to 1 into parts per million.
 pub fn ppm(share: f64) -> u32 {
     (share.clamp(0.0, 1.0) * 1e6).round() as u32
 }
 
 impl Link {
-    /// A link of this shape.
+    /// Creates a link from a scenario's parameters.
     pub fn new(shape: &LinkShape) -> Self {
         Self {
             latency: shape.latency,
@@ -109,7 +109,7 @@ impl Link {
         }
     }
 
-    /// One draw of its latency.
+    /// Samples the link's latency.
     pub fn latency(&self, draws: &mut Draws) -> Time {
         let slow = self.added.iter().rev().find_map(|(_, added)| match added {
             Added::Slow(latency) => Some(*latency),
@@ -118,13 +118,13 @@ impl Link {
         drawn(slow.unwrap_or(self.latency), draws)
     }
 
-    /// Whether it has no fault and little enough loss for retransmission to keep up.
+    /// Returns true if the link has no fault and little enough loss for retransmission to keep up.
     pub(crate) fn is_healthy(&self) -> bool {
         self.added.is_empty()
             && self.loss_ppm + self.burst.map_or(0, |(share, _)| share) <= HEALTHY_LOSS_PPM_MAX
     }
 
-    /// Whether a single packet outside any connection is lost.
+    /// Decides whether a single packet outside any connection is lost.
     pub(crate) fn drops_packet(&self, draws: &mut Draws) -> bool {
         self.loses(&mut Way::default(), draws, &mut Fare::default())
     }
@@ -248,15 +248,15 @@ impl Link {
     }
 }
 
-/// Of the frames between bursts of this mean length, the share at which one begins, so that the frames in bursts make up
-/// a share of all; in parts per million.
+/// The probability that a burst starts at a frame outside a burst, chosen so that bursts of mean `length` lose `share`
+/// of all frames. Both are in parts per million.
 fn bursts_begin(share: u32, length: u32) -> u32 {
     let (all, share) = (1_000_000, u64::from(share));
     let begin = share * all / (u64::from(length.max(1)) * (all - share) + share);
     (begin as u32).max(u32::from(share > 0))
 }
 
-/// The shape after a scenario's overrides.
+/// Applies a scenario's overrides to link parameters.
 pub fn shaped(shape: LinkShape, overrides: &[LinkOverrides]) -> LinkShape {
     overrides.iter().fold(shape, |shape, over| over.over(shape))
 }

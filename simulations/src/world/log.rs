@@ -1,9 +1,7 @@
-//! The event trace as people and programs read it: one JSON object a line for each event that the
-//! trace hash covers, in order, each with the hash over everything up to and including it.
+//! The event trace in JSON Lines: one line for each event that the trace hash covers, with the running hash.
 //!
-//! So the last line's hash is the run's trace hash, and the first line in which two traces differ is
-//! where their runs parted. Lines are written as things happen and held nowhere; past
-//! [`LINES_MAX`] they are only counted.
+//! The last line's hash is the run's trace hash, and the first line that differs between two traces shows where the
+//! runs diverged. Lines are streamed as events happen. Events beyond [`LINES_MAX`] are only counted.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -16,11 +14,10 @@ use starling_crdt::connect::DialTarget;
 use starling_crdt::id::AuthorKey;
 use starling_crdt::replica::{Effect, Verdict};
 
-/// Most lines of one run's trace: some two hundred megabytes, more than anyone reads. A trace that is
-/// longer says at its end how many events it left out.
+/// Maximum lines in one trace, about 200 MB. A longer trace ends with the number of omitted events.
 pub const LINES_MAX: u64 = 1_000_000;
 
-/// Where the events of one run are written; handles share one sink.
+/// The writer of one run's trace. Clones share the output.
 #[derive(Clone)]
 pub struct EventLog {
     sink: Arc<Mutex<Sink>>,
@@ -36,16 +33,16 @@ struct Sink {
     error: Option<io::Error>,
 }
 
-/// What a trace had in the end.
+/// The line counts of a finished trace.
 #[derive(Debug)]
 pub struct Written {
     /// Events written.
     pub lines: u64,
-    /// Events that found no room.
+    /// Events omitted because of the line limit.
     pub left_out: u64,
 }
 
-/// What one line says beside its time, node and hash.
+/// The fields of a trace line other than its time, node and hash.
 pub(super) struct Line<'a> {
     event: String,
     about: Map<String, Value>,
@@ -53,13 +50,13 @@ pub(super) struct Line<'a> {
     place: Place,
 }
 
-/// What the number of an event's node stands for.
+/// The meaning of an event's `node` index.
 enum Place {
     /// A node.
     Node,
-    /// A fault, by its place in the record.
+    /// A fault's index in the run record.
     Fault,
-    /// Nothing: it happened to the whole fleet.
+    /// Unused: the event affects the whole fleet.
     Fleet,
 }
 
@@ -83,11 +80,11 @@ impl EventLog {
     }
 
     fn sink(&self) -> MutexGuard<'_, Sink> {
-        // A thread that panicked while it wrote left at worst half a line behind.
+        // A panic during a write leaves at worst a partial line.
         self.sink.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Learns the name of the next node, and whose key it has.
+    /// Registers the name and key of the next node.
     pub(super) fn introduce(&self, key: AuthorKey, name: &str) {
         let mut sink = self.sink();
         sink.nodes.push(name.to_owned());
@@ -98,10 +95,10 @@ impl EventLog {
         self.sink().write(at, node, line, hash);
     }
 
-    /// Writes out what is still held back.
+    /// Flushes the output.
     ///
     /// # Errors
-    /// The first thing that went wrong while writing.
+    /// The first I/O error that occurred while writing.
     pub fn finish(self) -> io::Result<Written> {
         let mut sink = self.sink();
         if let Some(error) = sink.error.take() {
@@ -144,7 +141,7 @@ impl Sink {
 }
 
 impl<'a> Line<'a> {
-    /// A line about something that whoever drives the world did; the words say what.
+    /// Builds the line for a process, fault or partition event named by `words`.
     pub(super) fn noted(words: &[u8]) -> Self {
         let event = String::from_utf8_lossy(words).replace(' ', "-");
         let place = match event.as_str() {
@@ -155,7 +152,7 @@ impl<'a> Line<'a> {
         Self { event, about: Map::new(), peer: None, place }
     }
 
-    /// A line about what a step did.
+    /// Builds the line for an effect of a step.
     pub(super) fn of(effect: &'a Effect) -> Self {
         let (event, about, peer) = match effect {
             Effect::Reply { ticket, reply } => {

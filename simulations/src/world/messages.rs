@@ -1,4 +1,4 @@
-//! The messages that travel by gossip: each is held once, however many have it under way.
+//! The gossip message cache. Each message is stored once, however many copies are in flight.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -11,21 +11,20 @@ use starling_crdt::id::{SpaceId, Topic};
 
 use super::queue::{SECOND, Time};
 
-/// How long a message's bytes are kept for whoever may still ask or have it under way.
+/// Retention time of a message, to cover copies in flight and late requests.
 const KEPT_FOR: Time = 60 * SECOND;
 
-/// A message that travels by gossip.
+/// A gossip message.
 pub(super) struct Message {
     pub(super) topic: Topic,
     pub(super) payload: Arc<[u8]>,
     hash: [u8; 16],
     published: Time,
-    /// What screening by a node that knows everything says.
+    /// The cached result of validation with the fleet-wide screener, which knows every gossiped incarnation.
     screened: Option<(Option<SpaceId>, ScreenedMessage)>,
-    /// Whether it carries changes.
+    /// True if it carries changes.
     pub(super) is_data: bool,
-    /// The nodes whose processes have seen it, one bit each: a message under way is asked about again and
-    /// again, and each node is one of hundreds.
+    /// Bitmap of the nodes whose current process has seen it. This is queried very often, in fleets of hundreds.
     seen_by: Vec<u64>,
 }
 
@@ -42,8 +41,8 @@ impl Message {
         self.seen_by[word] |= 1 << (node % 64);
     }
 
-    /// What a node's own screener would say: the same as the fleet's, but for incarnations it has
-    /// not heard of.
+    /// Returns the result that a node's own screener would give. It equals the cached result unless the node does not
+    /// know the delta's incarnation.
     pub(super) fn screened_by(&self, screener: &Screener) -> (Option<SpaceId>, ScreenedMessage) {
         match &self.screened {
             Some((space, Frame(ScreenedFrame::Delta(ScreenedDelta::Verified(delta, None)))))
@@ -56,7 +55,7 @@ impl Message {
         }
     }
 
-    /// The delta that it carries, if it carries one.
+    /// The verified delta that it carries, if any.
     pub(super) fn delta(&self) -> Option<&VerifiedDelta> {
         match self.screened.as_ref()? {
             (_, Frame(ScreenedFrame::Delta(ScreenedDelta::Verified(delta, _)))) => Some(delta),
@@ -74,7 +73,7 @@ pub(super) struct Messages {
 }
 
 impl Messages {
-    /// The number of a message, which is screened by somebody who knows everything if it is new.
+    /// Returns a message's number. A new message is validated with the fleet-wide screener `all` and stored.
     pub(super) fn number(&mut self, now: Time, topic: Topic, payload: Vec<u8>, all: &Screener) -> u32 {
         self.forget(now.saturating_sub(KEPT_FOR));
         let digest = Sha256::digest(&payload);
@@ -88,7 +87,7 @@ impl Messages {
             all.learn_incarnation(incarnation.clone());
         }
         let is_data = matches!(frame, Frame(ScreenedFrame::Delta(_)));
-        // What not even they can judge is screened at each node.
+        // If even the fleet-wide screener cannot verify it, each node validates it separately.
         let judged = !matches!(
             frame,
             Frame(
@@ -108,12 +107,12 @@ impl Messages {
         self.held.get(number.checked_sub(self.first)? as usize)
     }
 
-    /// Whether a node's process has seen a message. What is kept no more counts as seen by everyone.
+    /// Returns true if a node's process has seen a message. An expired message counts as seen.
     pub(super) fn is_seen(&self, number: u32, node: usize) -> bool {
         self.get(number).is_none_or(|message| message.is_seen_by(node))
     }
 
-    /// A node's process has seen a message.
+    /// Marks a message as seen by a node's process.
     pub(super) fn see(&mut self, number: u32, node: usize) {
         let place = number.checked_sub(self.first).map(|place| place as usize);
         if let Some(message) = place.and_then(|place| self.held.get_mut(place)) {
@@ -121,7 +120,7 @@ impl Messages {
         }
     }
 
-    /// A node's process is another one: it has seen nothing yet.
+    /// Marks all messages as unseen by a restarted node.
     pub(super) fn unsee(&mut self, node: usize) {
         for message in &mut self.held {
             if let Some(word) = message.seen_by.get_mut(node / 64) {

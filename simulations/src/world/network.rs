@@ -1,9 +1,8 @@
-//! Connections: dialled, accepted, cut, noticed to be dead.
+//! Connection lifecycle: dialling, accepting, partitions and timeouts.
 //!
-//! As in the product, a dial takes two round trips, is given up after ten seconds, and a connection
-//! that carries nothing is noticed to be dead after the profile's timeout. Two nodes have at most one
-//! connection: a second dial ends on the one that stands, and a second process with one key takes the
-//! place of the first where that is connected.
+//! As in a real node, a dial takes two round trips and times out after ten seconds, and a silent connection closes
+//! after the profile's timeout. Two nodes share at most one connection. A second dial reuses it, and a second process
+//! with the same key replaces the first one's connection.
 
 use starling_crdt::address::Address;
 use starling_crdt::connect::DialTarget;
@@ -20,20 +19,21 @@ use super::link::{Added, Carriage, DIAL_RETRANSMITS, Way};
 use super::node::{address, place};
 use super::queue::{MILLISECOND, SECOND, Time};
 
-/// How long a dial waits for somebody.
+/// Timeout of an unanswered dial.
 const DIAL_TIMEOUT: Time = 10 * SECOND;
-/// When a dead connection is noticed: 30 s after the last answer to a ping, sent every 10 s.
+/// Range of times to detect a dead connection with the wan profile: 30 s after the last reply to a ping, with pings
+/// every 10 s.
 const SILENCE: (Time, Time) = (20 * SECOND, 30 * SECOND);
-/// The same on one network: pings every two seconds, silence of four and a half, looks every half.
+/// The same with the lan profile: pings every 2 s, a 4.5 s timeout, and a check every 0.5 s.
 const SILENCE_LOCAL: (Time, Time) = (2_500 * MILLISECOND, 5 * SECOND);
-/// Time between pings, with the wan profile and on one network.
+/// Ping intervals of the wan and lan profiles.
 const PING_PERIOD: Time = 10 * SECOND;
 const PING_PERIOD_LOCAL: Time = 2 * SECOND;
-/// Bytes that either end sends until a connection stands.
+/// Bytes that each end sends to establish a connection.
 const HANDSHAKE_BYTES: u64 = 1_500;
 
 impl World {
-    /// Whether two nodes cannot reach each other: a cut lies between them, or one does not run.
+    /// Returns true if a partition separates two nodes, or either is down or paused.
     pub fn are_apart(&self, one: usize, other: usize) -> bool {
         let idle = |node: usize| self.nodes[node].process.is_none() || self.nodes[node].paused;
         idle(one) || idle(other) || self.reach.are_parted(one, other)
@@ -44,12 +44,12 @@ impl World {
         self.reach.put_behind_nat(nodes);
     }
 
-    /// Whether a node drops incoming connections.
+    /// Returns true if a node drops incoming connections.
     pub(crate) fn is_behind_nat(&self, node: usize) -> bool {
         self.reach.is_behind_nat(node)
     }
 
-    /// Puts a cut in place. Gives its handle.
+    /// Starts a partition and returns its handle.
     pub fn cut(&mut self, cut: Cut) -> u64 {
         let handle = self.reach.cut(cut);
         self.trace_note(0, b"cut");
@@ -57,30 +57,30 @@ impl World {
         handle
     }
 
-    /// Lets one node out of a cut.
+    /// Removes one node from a partition.
     pub fn release_from_cut(&mut self, handle: u64, node: usize) {
         self.reach.release(handle, node);
         self.reachability_changed();
     }
 
-    /// Ends a cut.
+    /// Heals a partition.
     pub fn mend(&mut self, handle: u64) {
         self.reach.mend(handle);
         self.trace_note(0, b"mend");
         self.reachability_changed();
     }
 
-    /// Adds something to every link of these nodes. Gives its handle.
+    /// Applies an impairment to every link of these nodes, and returns its handle.
     pub fn add_to_links(&mut self, fault: usize, nodes: Vec<usize>, added: Added) -> u64 {
         self.reach.add(fault, nodes, added)
     }
 
-    /// Takes it away again.
+    /// Removes a link impairment.
     pub fn take_from_links(&mut self, handle: u64) {
         self.reach.take(handle);
     }
 
-    /// Pairs of nodes connected now.
+    /// The currently connected pairs of nodes.
     pub fn connections(&self) -> impl Iterator<Item = (usize, usize)> + '_ {
         self.connections.iter().map(|(_, connection)| (connection.ends[0], connection.ends[1]))
     }
@@ -92,7 +92,7 @@ impl World {
             .filter(|(one, other)| self.reach.is_healthy(*one, *other))
     }
 
-    /// A node dials.
+    /// Starts a dial.
     pub(super) fn dial(
         &mut self,
         node: usize,
@@ -139,7 +139,7 @@ impl World {
         self.queue.schedule(self.now.max(dial.started + DIAL_TIMEOUT), failed);
     }
 
-    /// A dial has reached its end.
+    /// Completes a dial: connects, reuses an existing connection or fails.
     pub(super) fn dialled(&mut self, node: usize, process: u64, dial: Box<Dial>) {
         if !self.nodes[node].runs_as(process) {
             return;
@@ -164,7 +164,7 @@ impl World {
         }
     }
 
-    /// The connection of a node with a peer.
+    /// The number of a node's connection to a peer, if it has one.
     pub(super) fn standing(&self, node: usize, peer: AuthorKey) -> Option<u64> {
         self.nodes[node].process.as_ref()?.links.get(&peer).copied()
     }
@@ -180,7 +180,8 @@ impl World {
         let Some(process) = self.nodes[node].process.as_ref().filter(|_| !self.nodes[node].paused) else {
             return false;
         };
-        // A second process under one key takes the place of the first, as a newer connection does.
+        // Refuse a duplicate from the same process. A second process with the same key replaces the first one's
+        // connection.
         let doubled = process.links.get(&from_key).is_some_and(|standing| {
             let same = self.connections.way_from(node, *standing).is_some_and(|(_, other)| other == from);
             same && !self.is_half_open(*standing)
@@ -193,7 +194,7 @@ impl World {
 
     fn connect(&mut self, node: usize, to: usize, target: DialTarget) {
         let (key, peer) = (self.nodes[node].key, self.nodes[to].key);
-        // What was left of an earlier connection goes first.
+        // Close any earlier connection first.
         for (here, there) in [(node, peer), (to, key)] {
             if let Some(old) = self.standing(here, there) {
                 self.drop_connection(old);
@@ -220,14 +221,14 @@ impl World {
         self.deliver(to, Input::PeerUp { peer: key, address: address(node), inbound: true }, 1);
     }
 
-    /// A node closes its connection with a peer.
+    /// Closes a node's connection to a peer.
     pub(super) fn disconnect(&mut self, node: usize, peer: AuthorKey) {
         if let Some(connection) = self.standing(node, peer) {
             self.drop_connection(connection);
         }
     }
 
-    /// Ends a connection, and tells both ends that are there.
+    /// Closes a connection and notifies each end whose process is still running.
     pub(super) fn drop_connection(&mut self, number: u64) {
         let Some(connection) = self.connections.remove(number) else { return };
         let [a, b] = connection.ends;
@@ -255,7 +256,8 @@ impl World {
         self.gossip_parted(node, other);
     }
 
-    /// One end of a connection is gone: the other learns it soon, or when it notices the silence.
+    /// Handles the death of one end of a connection. The other end notices after the link's latency, or after a timeout
+    /// if no reset can reach it.
     pub(super) fn break_from(&mut self, number: u64, node: usize, silent: bool) {
         let Some(connection) = self.connections.get(number) else { return };
         let (way, other) = connection.way_from(node);
@@ -297,7 +299,7 @@ impl World {
         self.forget_link(node, process, peer, connection, other);
     }
 
-    /// After a change of cuts or pauses: dead connections begin to be noticed, live ones go on.
+    /// Starts timeouts on newly blocked connections and resumes unblocked ones, after partitions or pauses change.
     pub(super) fn reachability_changed(&mut self) {
         let (least, most) = self.patience();
         let mut dead = Vec::new();
@@ -321,7 +323,7 @@ impl World {
         }
     }
 
-    /// How long nobody notices that a connection carries nothing.
+    /// The minimum and maximum time to detect a silent connection.
     fn patience(&self) -> (Time, Time) {
         if self.local { SILENCE_LOCAL } else { SILENCE }
     }
@@ -338,7 +340,7 @@ impl World {
         }
     }
 
-    /// A connection that has carried nothing for long is noticed to be dead, if it still is.
+    /// Closes a timed-out connection, unless the outage numbered `cut` has ended.
     pub(super) fn silence(&mut self, number: u64, cut: u64) {
         let Some(connection) = self.connections.get(number) else { return };
         if connection.cut != Some(cut) {

@@ -1,4 +1,4 @@
-//! One node of the world: what stays when its process dies, and its process.
+//! A simulated node: its persistent state, and the volatile state of its process.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -23,30 +23,30 @@ pub(super) fn address(node: usize) -> Address {
     Address::new(format!("sim/{node}")).expect("digits and letters")
 }
 
-/// The place in the fleet that an address names.
+/// The index of the node that listens at an address.
 pub(super) fn place(address: &Address) -> Option<usize> {
     address.as_str().strip_prefix("sim/")?.parse().ok()
 }
 
-/// What a node is at the start of a run.
+/// The initial configuration of a node.
 pub struct NodeSetup {
     /// Its name.
     pub name: String,
-    /// Who it is.
+    /// Its key pair.
     pub identity: Identity,
-    /// Where it stands.
+    /// Its region.
     pub region: Region,
     /// Its clocks.
     pub clock: Clock,
-    /// Its disk, with the rows of the founding on it.
+    /// Its disk, holding the fleet's initial rows.
     pub disk: Disk,
-    /// How long one durable commit takes.
+    /// Duration of one durable commit.
     pub sync: Time,
-    /// How many bytes fit on its disk; without it, no end.
+    /// Disk capacity in bytes, or `None` for unlimited.
     pub capacity: Option<u64>,
-    /// Places in the fleet of those whose addresses its operator gave it.
+    /// Indexes of its seed nodes.
     pub seeds: Vec<usize>,
-    /// What it does when it does not keep to the protocol.
+    /// Its hostile behaviour, if any.
     pub hostile: Option<Hostility>,
 }
 
@@ -54,37 +54,37 @@ pub struct NodeSetup {
 pub struct Node {
     /// Its name.
     pub name: String,
-    /// Who it is.
+    /// Its key pair.
     pub identity: Identity,
     /// Its public key.
     pub key: AuthorKey,
-    /// Where it stands.
+    /// Its region.
     pub region: Region,
     /// Its clocks.
     pub clock: Clock,
     /// Its disk.
     pub disk: Disk,
-    /// What it does when it does not keep to the protocol.
+    /// Its current hostile behaviour, if any.
     pub hostile: Option<Hostility>,
-    /// Times its process started.
+    /// Number of process starts.
     pub starts: u64,
     pub(super) sync: Time,
     pub(super) capacity: Option<u64>,
-    /// Places in the fleet whose addresses it begins with.
+    /// Indexes of its seed nodes.
     pub(super) seeds: Vec<usize>,
     pub(super) process: Option<Process>,
     pub(super) paused: bool,
-    /// Whether its machine is off, so that dials time out instead of being refused.
+    /// True if its machine is off, so that dials time out instead of being refused.
     pub(super) powered_off: bool,
     pub(super) trouble: Trouble,
-    /// Peers it refuses to talk to.
+    /// Blocked peers.
     pub(super) blocked: BTreeSet<AuthorKey>,
 }
 
-/// The most that a process had at once of what comes and goes.
+/// The peak resource use of a process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Most {
-    /// Inputs waiting.
+    /// Queued inputs.
     pub inputs: usize,
     /// Bytes of orphans.
     pub orphans: usize,
@@ -96,35 +96,35 @@ impl Most {
     }
 }
 
-/// The process of a node: everything that dies with it.
+/// A node's process, with all state that is lost when it ends.
 pub(super) struct Process {
-    /// Which start of the node it is.
+    /// The node's start count when this process started.
     pub(super) number: u64,
     pub(super) replica: Replica<SimStore>,
     pub(super) reader: Reader,
     pub(super) screener: Screener,
     pub(super) entries: super::entries::ShownEntries,
     pub(super) commits: Arc<AtomicU64>,
-    /// When it will be woken for what is due.
+    /// Time of its next timer wake-up.
     pub(super) wake_at: Time,
-    /// When it is done with the step under way.
+    /// Time at which the current step finishes.
     pub(super) busy_until: Time,
     pub(super) step_scheduled: bool,
     pub(super) inbox: VecDeque<Event>,
     pub(super) most: Most,
-    /// Signatures to be checked before the next step.
+    /// Signature checks whose cost is charged to the next step.
     pub(super) unchecked: u64,
-    /// Steps in a row that had nothing to do and were due again at once.
+    /// Consecutive steps without inputs or effects that requested an immediate wake-up.
     pub(super) idle_steps: u32,
     /// The connection with each peer.
     pub(super) links: BTreeMap<AuthorKey, u64>,
-    /// Questions without an answer, and the connections they went over.
+    /// Pending requests by (peer, request ID), each with its connection.
     pub(super) asked: BTreeMap<(AuthorKey, u64), u64>,
     pub(super) gossip: Neighbourhood,
 }
 
 impl Node {
-    /// A node whose process does not run yet.
+    /// Creates a node without starting its process.
     pub(super) fn new(setup: NodeSetup) -> Self {
         if let Some(capacity) = setup.capacity {
             setup.disk.limit(capacity);
@@ -149,12 +149,12 @@ impl Node {
         }
     }
 
-    /// Whether its process runs.
+    /// Returns true if it has a process, even a paused one.
     pub fn runs(&self) -> bool {
         self.process.is_some()
     }
 
-    /// Whether its process is the one with this number.
+    /// Returns true if its current process has this number.
     pub(super) fn runs_as(&self, number: u64) -> bool {
         self.process.as_ref().is_some_and(|process| process.number == number)
     }
@@ -164,34 +164,34 @@ impl Node {
         self.process.as_mut().filter(|process| process.number == number)
     }
 
-    /// Whether its process stands still.
+    /// Returns true if its process is paused.
     pub fn is_paused(&self) -> bool {
         self.paused
     }
 
-    /// Reads what it shows, while its process runs.
+    /// The reader of its documents, or `None` if the node is down.
     pub fn reader(&self) -> Option<&Reader> {
         self.process.as_ref().map(|process| &process.reader)
     }
 
-    /// Inputs waiting.
+    /// Number of queued inputs.
     pub fn waiting(&self) -> usize {
         self.process.as_ref().map_or(0, |process| process.inbox.len())
     }
 
-    /// What its process had most of since this was asked last.
+    /// Returns its process's peak resource use since the last call.
     pub(super) fn most(&mut self) -> Most {
         let Some(process) = self.process.as_mut() else { return Most::default() };
         process.most.note(process.inbox.len(), process.replica.memory().orphans);
         std::mem::take(&mut process.most)
     }
 
-    /// Memory its replica holds beside its store.
+    /// Its replica's memory use, excluding the store.
     pub fn memory(&self) -> starling_crdt::replica::Memory {
         self.process.as_ref().map(|process| process.replica.memory()).unwrap_or_default()
     }
 
-    /// Peers connected.
+    /// The connected peers.
     pub fn connected(&self) -> impl Iterator<Item = AuthorKey> + '_ {
         self.process.iter().flat_map(|process| process.links.keys().copied())
     }

@@ -1,4 +1,4 @@
-//! What travels over a connection: gossip, questions and their answers, sent, held up by a cut, and taken.
+//! Frame transport: sends and delivers gossip, requests and responses, and buffers them during a partition.
 
 use std::sync::Arc;
 
@@ -13,15 +13,15 @@ use super::event::{Event, Parcel};
 use super::link::Carriage;
 use super::queue::{SECOND, Time};
 
-/// How long a question waits for its answer.
+/// Timeout of a request to a peer.
 const REQUEST_TIMEOUT: Time = 20 * SECOND;
-/// Frames that wait in one direction for a cut to end. Past it the connection breaks.
+/// Maximum frames buffered in one direction during a partition. Exceeding it breaks the connection.
 const STALLED_MAX: usize = 4_096;
-/// Bytes that framing adds to a question or an answer.
+/// Framing overhead of a request or response, in bytes.
 const FRAME_BYTES: usize = 80;
 
 impl World {
-    /// Sends a parcel over a connection.
+    /// Sends a frame over a connection.
     pub(super) fn send_parcel(&mut self, node: usize, number: u64, parcel: Parcel, carriage: Carriage) {
         let Some((way, other)) = self.connections.way_from(node, number) else { return };
         let Some(link) = self.reach.link(node, other) else { return };
@@ -39,7 +39,7 @@ impl World {
         match fare.arrives {
             None if carriage == Carriage::Stream => self.drop_connection(number),
             None => {
-                // Lost gossip costs its bytes, too.
+                // Lost gossip still counts as traffic.
                 if let Parcel::Gossip { message, .. } = parcel {
                     let is_data = self.messages.get(message).is_some_and(|message| message.is_data);
                     self.traffic.count_gossip(bytes as u64, is_data, false);
@@ -67,7 +67,7 @@ impl World {
             }
     }
 
-    /// A parcel arrives, unless a cut keeps it.
+    /// Delivers a frame, or buffers it if a partition blocks the link.
     pub(super) fn arrive(&mut self, number: u64, way: usize, parcel: Parcel) {
         let Some(connection) = self.connections.get_mut(number) else { return };
         let (from, to) = (connection.ends[way], connection.ends[1 - way]);
@@ -93,12 +93,12 @@ impl World {
             Parcel::Gossip { message, again } => self.gossip_arrives(from, to, message, again),
             Parcel::Ask { id, body } => self.asked(from, to, id, &body),
             Parcel::Answer { id, body } => self.answered(from, to, id, &body),
-            // Noise and TLS end a connection on the first byte that does not fit.
+            // Noise and TLS close a connection on any corrupted byte.
             Parcel::Damaged => self.drop_connection(number),
         }
     }
 
-    /// A node asks a peer.
+    /// Sends a request to a peer.
     pub(super) fn ask(&mut self, node: usize, peer: AuthorKey, id: u64, body: Vec<u8>) {
         let Some(connection) = self.standing(node, peer) else {
             self.deliver(node, Input::Answered { peer, id, answer: Err("not connected".into()) }, 0);
@@ -143,7 +143,7 @@ impl World {
         self.deliver(to, event, signatures as u64);
     }
 
-    /// A node answers a peer.
+    /// Sends a response to a peer.
     pub(super) fn answer(&mut self, node: usize, peer: AuthorKey, id: u64, body: Vec<u8>) {
         if let Some(connection) = self.standing(node, peer) {
             let body: Arc<[u8]> = self.as_answered(node, id, body).into();

@@ -1,4 +1,4 @@
-//! Processes: how they start, stand still and end.
+//! Process lifecycle: start, pause, resume and termination.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -17,19 +17,19 @@ use super::gossip::{HEARTBEAT, Neighbourhood};
 use super::node::{Most, Process, address};
 use super::queue::Time;
 
-/// Built documents one simulated node may keep for its readers, in bytes.
+/// Size of a simulated node's cache of built documents, in bytes.
 const READER_BYTES: usize = 8 * 1024 * 1024;
 
-/// How a process ends.
+/// The way in which a process ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Death {
-    /// It says farewell and closes its store.
+    /// Clean shutdown: it announces its departure and closes its store.
     InOrder,
-    /// It is killed: what it wrote is there.
+    /// Kill: everything it wrote survives.
     Killed,
-    /// The machine loses power: what was not synced is lost, all of it.
+    /// Power failure: all unsynced data is lost.
     Unsynced,
-    /// The machine loses power: of what was not synced some is there, perhaps torn.
+    /// Power failure: some unsynced data survives, possibly torn.
     Torn,
 }
 
@@ -38,7 +38,7 @@ impl World {
         StoreId(self.chance.bytes(Purpose::StoreId, node as u64, counter))
     }
 
-    /// Starts a node's process. Says whether it runs now.
+    /// Starts a node's process. Returns true if it is running afterwards.
     pub fn start(&mut self, node: usize) -> bool {
         if self.nodes[node].process.is_some() {
             return true;
@@ -117,7 +117,7 @@ impl World {
         })
     }
 
-    /// Ends a node's process; says whether there was one.
+    /// Ends a node's process. Returns false if it was not running.
     pub fn end(&mut self, node: usize, death: Death) -> bool {
         if death == Death::InOrder {
             self.say_farewell(node);
@@ -126,7 +126,7 @@ impl World {
         self.nodes[node].paused = false;
         let armed = self.nodes[node].trouble.kill_at.take().is_some();
         let loss = match death {
-            // The power that was to go under this process would go under the next one.
+            // Disarm a pending power cut, or it would hit the next process.
             Death::InOrder => armed.then_some(Loss::Nothing),
             Death::Killed => Some(Loss::Nothing),
             Death::Unsynced => Some(Loss::All),
@@ -136,7 +136,7 @@ impl World {
             }
         };
         if let Some(loss) = loss {
-            // The power goes before the store is dropped, or closing it would write.
+            // Take the crash image before dropping the store, because closing it writes to the disk.
             self.nodes[node].disk = self.nodes[node].disk.after_crash(loss);
             self.limit_again(node);
         }
@@ -161,7 +161,7 @@ impl World {
         }
     }
 
-    /// Lets a process stand still.
+    /// Pauses a process. Returns false if it is down or already paused.
     pub fn pause(&mut self, node: usize) -> bool {
         if self.nodes[node].process.is_none() || self.nodes[node].paused {
             return false;
@@ -172,7 +172,7 @@ impl World {
         true
     }
 
-    /// Lets it go on.
+    /// Resumes a paused process.
     pub fn resume(&mut self, node: usize) {
         if !std::mem::take(&mut self.nodes[node].paused) {
             return;
@@ -188,7 +188,7 @@ impl World {
     }
 }
 
-/// The words of a panic.
+/// Extracts the message from a panic payload.
 pub(crate) fn words(panic: &(dyn std::any::Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
     text.or_else(|| panic.downcast_ref::<String>().cloned())

@@ -1,10 +1,9 @@
-//! What will happen, in (time, sequence) order.
+//! The event queue, ordered by (time, sequence number).
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-/// Virtual time since the start of a run, in microseconds. Nobody inside the run sees it: each node
-/// has a clock of its own.
+/// Virtual time since the start of a run, in microseconds. Nodes never see it; each has its own clocks.
 pub type Time = u64;
 
 /// One second of virtual time.
@@ -13,32 +12,31 @@ pub const SECOND: Time = 1_000_000;
 /// One millisecond of virtual time.
 pub const MILLISECOND: Time = 1_000;
 
-/// A stretch of time whose events are put in order together.
+/// Width of one time bucket.
 const STRETCH: Time = 512;
-/// Stretches after the present one whose events lie in a list each: a second and a bit, in which nearly
-/// everything that is on its way through a network arrives. A multiple of 64.
+/// Number of buckets in the timing wheel; a multiple of 64. They span just over a second, which covers nearly all
+/// frames in flight.
 const STRETCHES: usize = 2_048;
 
-/// When, in which order of scheduling, and the event's place.
+/// Time, sequence number and the event's index in `events`.
 type Key = (Time, u64, u32);
 
-/// The events to come. Small keys are put in order; the events themselves stay where they were put.
+/// A priority queue of events, built on a timing wheel. Only small keys are sorted; the events do not move.
 ///
-/// A heap of all of them would be as large as everything under way in a fleet of hundreds. So only the
-/// present stretch of time has one, small enough for a processor's nearest cache; what comes soon is
-/// gathered by its stretch, and what comes later has a heap of its own.
+/// A single heap would hold everything in flight among hundreds of nodes. Instead, the current bucket has a heap small
+/// enough for the L1 cache, near-future events are grouped by bucket, and later events go into a second heap.
 pub struct Queue<E> {
-    /// Number of the present stretch.
+    /// Number of the current bucket.
     present: u64,
-    /// Events of the present stretch and before.
+    /// Events in the current bucket or earlier.
     near: BinaryHeap<Reverse<Key>>,
-    /// Events of the stretches that follow, by the remainder of the stretch's number.
+    /// The timing wheel: events of the following buckets, indexed by bucket number modulo its length.
     soon: Vec<Vec<Key>>,
-    /// Which of these lists hold any, one bit each.
+    /// Bitmap of the wheel's non-empty slots.
     filled: [u64; STRETCHES / 64],
     far: BinaryHeap<Reverse<Key>>,
     events: Vec<Option<E>>,
-    /// Places that are empty.
+    /// Unused indexes in `events`.
     free: Vec<u32>,
     sequence: u64,
 }
@@ -67,7 +65,7 @@ fn slot_of(stretch: u64) -> usize {
 }
 
 impl<E> Queue<E> {
-    /// Lets `event` happen at `at`, after everything scheduled for that moment before.
+    /// Schedules `event` at `at`, after all events already scheduled for that time.
     pub fn schedule(&mut self, at: Time, event: E) {
         self.sequence += 1;
         let place = self.free.pop().unwrap_or(self.events.len() as u32);
@@ -95,12 +93,12 @@ impl<E> Queue<E> {
         }
         let Reverse((at, _, place)) = self.near.pop()?;
         self.free.push(place);
-        // Every key names a place that was filled with it.
+        // Every key refers to an occupied entry.
         let event = self.events.get_mut(place as usize)?.take()?;
         Some((at, event))
     }
 
-    /// The first stretch after the present one that holds an event.
+    /// The first non-empty bucket after the current one.
     fn next_stretch(&self) -> Option<u64> {
         let far = self.far.peek().map(|Reverse((at, ..))| stretch_of(*at));
         let first = slot_of(self.present + 1);
@@ -112,7 +110,7 @@ impl<E> Queue<E> {
         far.into_iter().chain(soon).min()
     }
 
-    /// The first list from `from` to before `to` that holds anything.
+    /// The first non-empty slot in `from..to`.
     fn first_filled(&self, from: usize, to: usize) -> Option<usize> {
         (from / 64..to.div_ceil(64)).find_map(|word| {
             let before = if word == from / 64 { (1 << (from % 64)) - 1 } else { 0 };
@@ -122,11 +120,11 @@ impl<E> Queue<E> {
         })
     }
 
-    /// Begins a later stretch.
+    /// Advances to a later bucket.
     fn enter(&mut self, stretch: u64) {
         self.present = stretch;
         let slot = slot_of(stretch);
-        // What is gathered here is of this stretch: a later one with this remainder was too far until now.
+        // The slot holds only this bucket's events: later ones that map to the same slot went into `far`.
         self.near.extend(self.soon[slot].drain(..).map(Reverse));
         self.filled[slot / 64] &= !(1 << (slot % 64));
         while self.far.peek().is_some_and(|Reverse((at, ..))| stretch_of(*at) <= stretch) {
@@ -155,7 +153,7 @@ mod tests {
         assert_eq!(order, ["fifth", "last"], "places are used again");
     }
 
-    /// Against a list that is sorted anew each time: near and far, at one moment, and while events are taken.
+    /// Compares the queue with a sorted list, for near, far and simultaneous events, with pops in between.
     #[test]
     fn events_of_any_distance_come_in_order() {
         let mut draws = Chance::new(1).stream(Purpose::Latency, 0, 0);

@@ -1,17 +1,16 @@
-//! Who reaches whom, and how well: the links between nodes, what faults add to them, and the cuts that let
-//! nothing through.
+//! Network reachability: the links between nodes, their impairments and the active partitions.
 
 use super::cut::Cut;
 use super::link::{Added, Link};
 
-/// What lies between the nodes.
+/// The current state of the network between the nodes.
 pub(crate) struct Reach {
-    /// Nodes the world began with.
+    /// Number of nodes, excluding clones.
     fleet: usize,
-    /// Where each twin that came later stands: in the place of the node it is a copy of.
+    /// The network position of each clone, which is that of its original.
     twins: Vec<usize>,
     links: Vec<Link>,
-    /// For each pair of places, from first to second, which link it is.
+    /// The index into `links` for each ordered pair of positions, at `from * fleet + to`.
     link_of: Vec<u16>,
     cuts: Vec<(u64, Cut)>,
     overlays: Vec<Overlay>,
@@ -19,7 +18,7 @@ pub(crate) struct Reach {
     behind_nat: Vec<bool>,
 }
 
-/// What a fault does to links while it is there.
+/// An active impairment of the links of some nodes.
 struct Overlay {
     handle: u64,
     fault: usize,
@@ -28,7 +27,7 @@ struct Overlay {
 }
 
 impl Reach {
-    /// Of a fleet of so many nodes; `link_of` says for each pair which of the links it has.
+    /// Creates a network of `fleet` nodes. `link_of` holds the index into `links` for each ordered pair.
     pub(crate) fn new(fleet: usize, links: Vec<Link>, link_of: Vec<u16>) -> Self {
         let (twins, cuts, overlays) = (Vec::new(), Vec::new(), Vec::new());
         Self { fleet, twins, links, link_of, cuts, overlays, handles: 0, behind_nat: Vec::new() }
@@ -43,22 +42,22 @@ impl Reach {
         self.behind_nat.get(self.place(node)) == Some(&true)
     }
 
-    /// Nodes the world began with.
+    /// Number of nodes, excluding clones.
     pub(crate) fn fleet(&self) -> usize {
         self.fleet
     }
 
-    /// The next node stands beside this one.
+    /// Registers the next node as a clone of `node`.
     pub(crate) fn add_twin_of(&mut self, node: usize) {
         self.twins.push(self.place(node));
     }
 
-    /// Where a node stands: a twin in the place of the node it is a copy of.
+    /// A node's position in the network. A clone has the position of its original.
     pub(crate) fn place(&self, node: usize) -> usize {
         if node < self.fleet { node } else { self.twins[node - self.fleet] }
     }
 
-    /// The link from one node to another, with what faults add.
+    /// The link from one node to another, including active impairments.
     pub(crate) fn link(&self, from: usize, to: usize) -> Option<Link> {
         let (from, to) = (self.place(from), self.place(to));
         let class = self.link_of.get(from * self.fleet + to)?;
@@ -70,53 +69,53 @@ impl Reach {
         Some(link)
     }
 
-    /// Whether the link between two nodes is healthy in both directions.
+    /// Returns true if the link between two nodes is healthy in both directions.
     pub(crate) fn is_healthy(&self, one: usize, other: usize) -> bool {
         [self.link(one, other), self.link(other, one)].iter().flatten().all(Link::is_healthy)
     }
 
-    /// Whether a cut keeps frames of one node from another.
+    /// Returns true if a partition blocks frames from `from` to `to`.
     pub(crate) fn is_cut(&self, from: usize, to: usize) -> bool {
         let (from, to) = (self.place(from), self.place(to));
         self.cuts.iter().any(|(_, cut)| cut.blocks(from, to))
     }
 
-    /// Whether a cut keeps frames of either node from the other.
+    /// Returns true if a partition blocks either direction between two nodes.
     pub(crate) fn are_parted(&self, one: usize, other: usize) -> bool {
         self.is_cut(one, other) || self.is_cut(other, one)
     }
 
-    /// The faults whose cuts keep frames of one node from another.
+    /// The faults that block frames from `from` to `to`.
     pub(crate) fn cutting(&self, from: usize, to: usize) -> Vec<usize> {
         let (from, to) = (self.place(from), self.place(to));
         self.cuts.iter().filter(|(_, cut)| cut.blocks(from, to)).map(|(_, cut)| cut.fault).collect()
     }
 
-    /// The faults whose cuts keep frames of either node from the other.
+    /// The faults that block either direction between two nodes.
     pub(crate) fn parting(&self, one: usize, other: usize) -> Vec<usize> {
         [self.cutting(one, other), self.cutting(other, one)].concat()
     }
 
-    /// Puts a cut in place. Gives its handle.
+    /// Starts a partition and returns its handle.
     pub(crate) fn cut(&mut self, cut: Cut) -> u64 {
         self.handles += 1;
         self.cuts.push((self.handles, cut));
         self.handles
     }
 
-    /// Lets one node out of a cut.
+    /// Removes one node from a partition.
     pub(crate) fn release(&mut self, handle: u64, node: usize) {
         if let Some((_, cut)) = self.cuts.iter_mut().find(|(held, _)| *held == handle) {
             cut.release(node);
         }
     }
 
-    /// Ends a cut.
+    /// Heals a partition.
     pub(crate) fn mend(&mut self, handle: u64) {
         self.cuts.retain(|(held, _)| *held != handle);
     }
 
-    /// Adds something to every link of these nodes. Gives its handle.
+    /// Applies an impairment to every link of these nodes, and returns its handle.
     pub(crate) fn add(&mut self, fault: usize, mut nodes: Vec<usize>, added: Added) -> u64 {
         self.handles += 1;
         nodes.sort_unstable();
@@ -124,7 +123,7 @@ impl Reach {
         self.handles
     }
 
-    /// Takes it away again.
+    /// Removes a link impairment.
     pub(crate) fn take(&mut self, handle: u64) {
         self.overlays.retain(|overlay| overlay.handle != handle);
     }

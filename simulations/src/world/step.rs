@@ -1,5 +1,5 @@
-//! What a process does while it runs, as the product's driver has it: it takes what waits, steps once, and lets
-//! the effects out when the commit is done.
+//! The simulated driver loop. Like the real one, it takes queued inputs, runs one step and releases the effects after
+//! the commit.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -17,16 +17,16 @@ use super::event::{Event, Observation};
 use super::process::{Death, words};
 use super::queue::{MILLISECOND, Time};
 
-/// What a step costs besides its signatures and its commit: measured on one core at 3 GHz.
+/// Base cost of a step, excluding signatures and the commit. Measured on one core at 3 GHz.
 const STEP_COST: Time = 20;
-/// What checking one signature costs (ed25519, strict: 21,000 to 32,000 a second).
+/// Cost of one signature check (strict ed25519: 21,000 to 32,000 per second).
 const SIGNATURE_COST: Time = 40;
-/// How long the driver waits before it tries a store again that could not be read.
+/// Delay before the driver retries an unreadable store.
 const STORE_RETRY: Time = 500 * MILLISECOND;
-/// Wake-ups in a row without inputs, effects and time between them, after which a node spins.
+/// Consecutive immediate wake-ups without inputs or effects that count as a busy loop.
 const IDLE_STEPS_MAX: u32 = 10_000;
 
-/// Lets a replica handle what waits, as the driver does: while its store cannot be read, nothing leaves the inbox.
+/// Runs one step on the queued inputs. As in the real driver, inputs stay queued while the store is unreadable.
 fn handle<S: Store>(
     replica: &mut Replica<S>,
     at: Now,
@@ -43,13 +43,13 @@ fn handle<S: Store>(
     Ok(actions.into_iter().filter_map(Action::into_effect).collect())
 }
 
-/// A load takes no time here, but its result queues behind what has arrived.
+/// Runs pending document loads. They take no virtual time, but their results queue behind earlier inputs.
 fn run_loads<S: Store>(replica: &mut Replica<S>, inbox: &mut VecDeque<replica::Event>) {
     inbox.extend(replica.take_loads().into_iter().map(|load| load.run(replica.store())));
 }
 
 impl World {
-    /// Hands an input to a process; with it come signatures to check.
+    /// Queues an input for a process, and charges `signatures` signature checks to its next step.
     pub(super) fn deliver(&mut self, node: usize, input: impl Into<replica::Event>, signatures: u64) {
         let now = self.now;
         let paused = self.nodes[node].paused;
@@ -64,7 +64,7 @@ impl World {
         }
     }
 
-    /// Hands an input to a process if it is still the one it was meant for.
+    /// Queues an input, unless the process that it was meant for has ended.
     pub(super) fn hand_over(&mut self, node: usize, process: u64, input: Input) {
         if self.nodes[node].runs_as(process) {
             self.deliver(node, input, 0);
@@ -94,7 +94,7 @@ impl World {
         }
     }
 
-    /// One step of the core.
+    /// Runs one step of the core and charges its cost in virtual time.
     fn step(&mut self, node: usize) {
         let at = self.nodes[node].clock.now(self.now);
         let failing = self.disk_fails(node);
@@ -114,7 +114,7 @@ impl World {
         }
         let effects = match done {
             Ok(Ok(effects)) => effects,
-            // Memory could not be read again from a failing disk: the driver tries again later.
+            // The replica could not reload its state from a failing disk. Retry later, as the driver does.
             Ok(Err(error)) => {
                 let effects = vec![Effect::Note(Note::StoreFault { error })];
                 self.after_step(node, count, effects, STORE_RETRY);
@@ -165,7 +165,7 @@ impl World {
         self.queue.schedule(now + cost, Event::Release { node, process: number, effects });
     }
 
-    /// Lets the effects of a step out into the world.
+    /// Carries out the effects of a step.
     pub(super) fn release(&mut self, node: usize, number: u64, effects: Vec<Effect>) {
         let admitted = effects.iter().any(|e| matches!(e, Effect::Count { what: Counted::Admitted, .. }));
         for effect in effects {
@@ -204,7 +204,7 @@ impl World {
                 Effect::Offence { peer, .. } => self.observe(Observation::Offence { node, peer }),
                 Effect::MemberChanged { change, .. } => self.observe(Observation::Member { node, change }),
                 Effect::Count { what: Counted::FetchedBytes, by } => {
-                    // What an exchange brought is useful when any of it was new.
+                    // Fetched bytes count as useful if the step admitted any change.
                     let (useful, redundant) = if admitted { (by, 0) } else { (0, by) };
                     self.traffic.reclassify(useful, redundant);
                 }
@@ -214,7 +214,7 @@ impl World {
         }
     }
 
-    /// Builds a document as the product does beside its replica; it takes no time here.
+    /// Runs a background build of a document. It takes no virtual time.
     fn build(&mut self, node: usize, space: SpaceId, document: DocumentName) {
         let Some(reader) = self.nodes[node].reader() else { return };
         let built =

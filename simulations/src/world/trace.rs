@@ -1,6 +1,6 @@
-//! The trace: a hash over everything that happens, in order.
+//! The trace: a running hash of all events, in order.
 //!
-//! Two runs with one trace hash went the same way; the first difference between two runs changes it.
+//! Two runs with the same trace hash had the same events. Any difference between them changes the hash.
 
 use sha2::{Digest, Sha256};
 
@@ -9,15 +9,15 @@ use super::queue::Time;
 use starling_crdt::id::{AuthorKey, Hex};
 use starling_crdt::replica::{Effect, Verdict};
 
-/// Bytes gathered before they are hashed.
+/// Bytes buffered before they are hashed.
 const BLOCK_BYTES: usize = 8 * 1024;
 
-/// What has happened so far.
+/// The running hash of a run's events.
 pub struct Trace {
     hash: Sha256,
     block: Vec<u8>,
     events: u64,
-    /// Where events are written out, if anybody wants to read them.
+    /// Optional output for the events.
     log: Option<EventLog>,
 }
 
@@ -33,14 +33,14 @@ impl Trace {
         self.log = Some(log);
     }
 
-    /// Tells whoever reads along of one more node.
+    /// Registers a node's name with the event log, if there is one.
     pub(super) fn introduce(&self, key: AuthorKey, name: &str) {
         if let Some(log) = &self.log {
             log.introduce(key, name);
         }
     }
 
-    /// Notes one event.
+    /// Records one event.
     pub fn note(&mut self, at: Time, kind: u8, node: usize, detail: &[u8]) {
         self.absorb(at, kind, node, detail);
         if self.log.is_some() {
@@ -63,14 +63,14 @@ impl Trace {
         self.block.extend_from_slice(&(node as u32).to_be_bytes());
         self.block.extend_from_slice(&(detail.len() as u32).to_be_bytes());
         self.block.extend_from_slice(detail);
-        // Whoever reads along asks for the hash after each event.
+        // With an event log, the hash is needed after every event.
         if self.block.len() >= BLOCK_BYTES || self.log.is_some() {
             self.hash.update(&self.block);
             self.block.clear();
         }
     }
 
-    /// Notes what a step did.
+    /// Records the effects of a step.
     pub fn effects(&mut self, at: Time, node: usize, effects: &[Effect]) {
         for effect in effects {
             if self.effect(at, node, effect) && self.log.is_some() {
@@ -79,7 +79,7 @@ impl Trace {
         }
     }
 
-    /// Notes an effect, unless it is only a figure or a word for the operator.
+    /// Records an effect and returns true, unless it is only a metric or a log note.
     fn effect(&mut self, at: Time, node: usize, effect: &Effect) -> bool {
         let (kind, detail): (u8, &[u8]) = match effect {
             Effect::Reply { ticket, reply } => {
@@ -122,7 +122,7 @@ impl Trace {
         true
     }
 
-    /// Events noted.
+    /// Number of events recorded.
     pub fn events(&self) -> u64 {
         self.events
     }

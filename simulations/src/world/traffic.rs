@@ -1,13 +1,13 @@
-//! How many bytes were sent, and whether anybody needed them.
+//! Traffic accounting: useful, redundant and control bytes.
 
-/// Bytes sent since the start.
+/// Bytes sent since the start of the run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
-    /// Of changes the receiver did not have.
+    /// Bytes of changes that the receiver lacked.
     pub useful: u64,
-    /// Of changes it had.
+    /// Bytes of changes that the receiver already had.
     pub redundant: u64,
-    /// Of everything else.
+    /// All other bytes.
     pub control: u64,
 }
 
@@ -24,14 +24,14 @@ impl Traffic {
         }
     }
 
-    /// Moves what was counted as control to where it belongs.
+    /// Reclassifies bytes that were counted as control traffic.
     pub(super) fn reclassify(&mut self, useful: u64, redundant: u64) {
         self.control = self.control.saturating_sub(useful + redundant);
         self.useful += useful;
         self.redundant += redundant;
     }
 
-    /// All of it.
+    /// Total bytes sent.
     pub fn total(&self) -> u64 {
         self.useful + self.redundant + self.control
     }
