@@ -8,6 +8,7 @@
 pub mod causal;
 pub mod chunk;
 pub mod ledger;
+#[doc(alias = "anomaly")]
 pub mod wrong;
 
 use std::cell::RefCell;

@@ -54,6 +54,7 @@ use crate::world::log::EventLog;
 pub struct RunError(String);
 
 /// The name of the defect injected into this process, if any.
+#[doc(alias = "injected defect")]
 pub fn planted() -> Option<&'static str> {
     starling_crdt::planted::chosen()
 }
@@ -179,6 +180,7 @@ impl<'a> Stage<'a> {
 
 /// Number of runs per seed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[doc(alias = "repetitions")]
 pub enum Turns {
     /// Once.
     #[default]

@@ -8,15 +8,19 @@
 //! Threads, sockets and the HTTP API are not modelled; they are tested on real processes.
 
 mod authority;
+#[doc(alias = "rng")]
 pub mod chance;
 pub mod clock;
 mod connections;
+#[doc(alias = "partition")]
 pub mod cut;
 pub mod disk;
 mod entries;
 pub mod event;
+#[doc(alias = "bootstrap")]
 pub mod founding;
 pub mod gossip;
+#[doc(alias = "fault injection")]
 pub mod harm;
 pub mod hostile;
 pub mod link;
@@ -174,6 +178,7 @@ impl World {
     }
 
     /// Returns a node's peak resource use since the last call.
+    #[doc(alias = "peak")]
     pub fn most(&mut self, node: usize) -> Most {
         self.nodes[node].most()
     }
@@ -189,6 +194,7 @@ impl World {
     }
 
     /// Number of frames in flight, including those whose receiver is gone.
+    #[doc(alias = "in flight")]
     pub fn frames_under_way(&self) -> u64 {
         self.under_way
     }
@@ -230,6 +236,7 @@ impl World {
     }
 
     /// Number of observations dropped because the buffer was full. Any such drop makes the run undecided.
+    #[doc(alias = "dropped observations")]
     pub fn unseen(&self) -> u64 {
         self.unseen
     }
@@ -263,6 +270,7 @@ impl World {
     }
 
     /// Advances virtual time to the next event and handles it.
+    #[doc(alias = "advance")]
     pub fn go_on(&mut self) -> Progress {
         let Some((at, event)) = self.queue.pop() else { return Progress::Nothing };
         self.now = self.now.max(at);

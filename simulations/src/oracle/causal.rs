@@ -16,6 +16,7 @@ pub struct Causality {
 }
 
 /// A version vector: the highest sequence number of each actor.
+#[doc(alias = "version vector")]
 pub type Past = BTreeMap<Actor, u64>;
 
 impl Causality {
@@ -60,6 +61,7 @@ impl Causality {
     }
 
     /// Returns true if `second` depends on `first`, directly or transitively.
+    #[doc(alias = "depends on")]
     pub fn rests_on(&self, first: &Hash, second: &Hash) -> bool {
         let (Some((actor, seq, _)), Some((_, _, past))) = (self.pasts.get(first), self.pasts.get(second))
         else {

@@ -14,6 +14,7 @@ pub type Actor = [u8; 16];
 /// A document name.
 pub type Document = String;
 /// Identifies a chain: the sequence of one actor's changes to one document.
+#[doc(alias = "chain")]
 pub type RunKey = (Document, Actor);
 
 /// Maximum changes visited when checking that new heads descend from old ones.
@@ -193,6 +194,7 @@ impl Ledger {
     }
 
     /// Records a new change. Reports a fork if its sequence number already has a different hash.
+    #[doc(alias = "created")]
     pub fn born(&mut self, key: &RunKey, change: &Change, author: usize, at: Time) -> Option<Wrong> {
         let seq = change.seq;
         let run = self.runs.entry(key.clone()).or_default();

@@ -4,6 +4,7 @@ use super::ledger::{Actor, Document};
 
 /// An anomaly in one actor's chain of changes at a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(alias = "anomaly")]
 pub enum Wrong {
     /// Two different changes have the same actor and sequence number.
     Forked {

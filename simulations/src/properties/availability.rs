@@ -8,6 +8,7 @@ pub const ANSWER_WITHIN: u64 = 5_000_000;
 
 /// The outcome of a local write request.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(alias = "outcome")]
 pub struct Fared {
     /// The node that received it.
     pub node: usize,

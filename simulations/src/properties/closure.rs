@@ -7,6 +7,7 @@ use crate::oracle::chunk::Change;
 use crate::oracle::wrong::Wrong;
 
 /// Reports a newly arrived change for which the node lacks a dependency.
+#[doc(alias = "missing dependency")]
 pub fn bare(node: usize, wrong: &Wrong) -> Option<Finding> {
     let Wrong::Bare { document, seq } = wrong else { return None };
     let words = format!("stored an actor's change {seq} without its dependencies");

@@ -35,6 +35,7 @@ pub fn check(row: &Row) -> Option<Finding> {
 }
 
 /// Reports a node whose frontier includes a change of its own that is not in its store.
+#[doc(alias = "missing change")]
 pub fn hollow(node: usize, wrong: &Wrong) -> Option<Finding> {
     let Wrong::Hollow { document, seq } = wrong else { return None };
     let words = format!("claims its own change {seq}, but does not store it");

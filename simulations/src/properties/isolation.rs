@@ -27,6 +27,7 @@ pub fn check_progress(progress: &Progress) -> Option<Finding> {
 
 /// The impact on honest nodes at the end of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(alias = "impact")]
 pub struct Despite {
     /// True if any node was hostile.
     pub harm: bool,

@@ -20,6 +20,7 @@ pub fn check(node: usize, misbehaved: &Misbehaved) -> Finding {
 }
 
 /// Reports a livelock: events keep occurring while virtual time does not advance.
+#[doc(alias = "livelock")]
 pub fn stands_still(at: u64) -> Finding {
     Finding::fleet(16, format!("livelock at {at} µs: virtual time does not advance"))
 }

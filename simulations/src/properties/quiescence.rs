@@ -14,6 +14,7 @@ const BEACON_COPIES: u64 = 12;
 
 /// Traffic limit per node in the first idle minutes, in bytes per second. Heartbeats have not backed off yet, and each
 /// node forwards every member's heartbeat to its neighbours.
+#[doc(alias = "heartbeat")]
 pub fn lively_bytes_max(nodes: u64) -> u64 {
     nodes.min(BEACON_MEMBERS) * BEACON_COPIES.min(nodes.saturating_sub(1)) * BEACON_BYTES / BEACON_SECONDS
 }
@@ -87,6 +88,7 @@ pub fn check_heal(heal: &Heal) -> Option<Finding> {
 
 /// Fleet activity in a time window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(alias = "activity")]
 pub struct Talk {
     /// Number of simulator events.
     pub events: u64,

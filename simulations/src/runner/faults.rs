@@ -155,6 +155,7 @@ pub fn cut(fault: usize, shape: Shape, sides: &[Vec<usize>]) -> Cut {
 }
 
 /// Returns the link impairment of a fault kind, if it has one.
+#[doc(alias = "impairment")]
 pub fn added(kind: &FaultKind) -> Option<Added> {
     Some(match kind {
         FaultKind::Loss { rate } => Added::Loss(ppm(*rate)),
@@ -279,6 +280,7 @@ fn drawn_kind(name: &str, draws: &mut Draws) -> Option<FaultKind> {
 }
 
 /// Describes a fault for reports.
+#[doc(alias = "describe")]
 pub fn words(kind: &FaultKind, sides: &[Vec<usize>], named: impl Fn(&[usize]) -> String) -> String {
     match kind {
         FaultKind::Partition(partition) => {

@@ -51,6 +51,7 @@ pub enum Purpose {
 
 /// The seeded source of all random streams in a run.
 #[derive(Clone, Copy, Debug)]
+#[doc(alias = "rng")]
 pub struct Chance {
     seed: u64,
 }
@@ -84,6 +85,7 @@ fn finish(state: u64) -> u64 {
 
 /// A stream of random numbers (SplitMix64; Steele, Lea, Flood 2014).
 #[derive(Clone, Debug)]
+#[doc(alias = "random stream")]
 pub struct Draws(u64);
 
 /// Quantiles of the exponential distribution with mean 1,024, at 0/16 to 15/16 and 255/256.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 /// The reachability between the sides of a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[doc(alias = "reachability")]
 pub enum Hearing {
     /// Sides cannot reach each other. A node on several sides reaches all of them.
     Apart,
@@ -17,6 +18,7 @@ pub enum Hearing {
 
 /// An active network partition.
 #[derive(Clone, Debug)]
+#[doc(alias = "partition")]
 pub struct Cut {
     /// The index of the fault that caused it.
     pub fault: usize,

@@ -146,6 +146,7 @@ impl Disk {
     }
 
     /// Returns a copy with `bits` random bits flipped. `None` for a memory disk.
+    #[doc(alias = "corrupt")]
     pub fn rotten(&self, bits: u32, draws: &mut Draws) -> Option<Self> {
         let mut bytes = self.blocks()?.contents();
         for _ in 0..bits {

@@ -29,6 +29,7 @@ const FLEET_SEED: u64 = 0x5ca1_ab1e;
 pub const DOCUMENT_FIRST: &str = r#"{"map":{},"list":[],"text":{"$text":""},"counter":{"$counter":0}}"#;
 
 /// A fleet's initial state, built once per scenario and copied by every run.
+#[doc(alias = "bootstrap")]
 pub struct Founding {
     /// The space.
     pub space: SpaceId,

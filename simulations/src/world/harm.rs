@@ -17,6 +17,7 @@ const KILL_WAIT: Time = 5_000 * MILLISECOND;
 
 /// The pending and active disk faults of a node.
 #[derive(Clone, Debug, Default)]
+#[doc(alias = "disk faults")]
 pub struct Trouble {
     /// A pending kill, triggered by the disk's operation count.
     pub(super) kill_at: Option<Kill>,
@@ -151,6 +152,7 @@ impl World {
     }
 
     /// A node's position in the network. A clone has the position of its original.
+    #[doc(alias = "position")]
     pub fn stands_at(&self, node: usize) -> usize {
         self.reach.place(node)
     }

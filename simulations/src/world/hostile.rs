@@ -52,6 +52,7 @@ impl World {
     }
 
     /// Sets a node's hostile behaviour, or makes it honest again.
+    #[doc(alias = "set hostile")]
     pub fn turn(&mut self, node: usize, hostile: Option<Hostility>) {
         self.nodes[node].hostile = hostile;
     }
@@ -73,6 +74,7 @@ impl World {
     }
 
     /// Returns true if a hostile node crafted this change outside its replica.
+    #[doc(alias = "crafted")]
     pub fn made_by_hand(&self, hash: &[u8; 32]) -> bool {
         self.made_by_hand.contains(hash)
     }

@@ -40,6 +40,7 @@ pub struct Link {
 
 /// A link impairment caused by a fault. Rates are in parts per million.
 #[derive(Clone, Copy, Debug, PartialEq)]
+#[doc(alias = "impairment")]
 pub enum Added {
     /// Drops frames at this rate.
     Loss(u32),
@@ -59,6 +60,7 @@ pub enum Added {
 
 /// The state of one direction of a connection.
 #[derive(Clone, Debug, Default)]
+#[doc(alias = "direction")]
 pub struct Way {
     /// Frames sent.
     pub sent: u64,
@@ -70,6 +72,7 @@ pub struct Way {
 
 /// The outcome of sending a frame.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[doc(alias = "outcome")]
 pub struct Fare {
     /// Arrival time, or `None` if the frame is lost.
     pub arrives: Option<Time>,
@@ -83,6 +86,7 @@ pub struct Fare {
 
 /// The delivery guarantee of a frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[doc(alias = "delivery guarantee")]
 pub enum Carriage {
     /// Reliable and ordered: a lost frame is retransmitted.
     Stream,

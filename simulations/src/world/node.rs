@@ -83,6 +83,7 @@ pub struct Node {
 
 /// The peak resource use of a process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[doc(alias = "peak")]
 pub struct Most {
     /// Queued inputs.
     pub inputs: usize,

@@ -22,6 +22,7 @@ const READER_BYTES: usize = 8 * 1024 * 1024;
 
 /// The way in which a process ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[doc(alias = "termination")]
 pub enum Death {
     /// Clean shutdown: it announces its departure and closes its store.
     InOrder,
