@@ -1,5 +1,5 @@
-//! Searches the charter model's families: all of them, or the one named, at the usual bound or,
-//! with `--larger`, one record beyond it.
+//! Runs the charter model's exhaustive search on all families, or on the named ones. `--larger` raises the bound by one
+//! record.
 
 use starling_simulations::charter_model::casts::{self, Bound};
 use starling_simulations::charter_model::rules::{DEFECTS, Rules};
@@ -32,7 +32,7 @@ fn main() -> ExitCode {
     code
 }
 
-/// Every planted defect with the first family and property that notice it.
+/// Prints each injected defect with the first family and property that detect it.
 fn show_defects() -> ExitCode {
     let mut code = ExitCode::SUCCESS;
     for defect in DEFECTS {

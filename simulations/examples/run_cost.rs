@@ -1,4 +1,4 @@
-//! Runs a scenario file with some seeds and prints what it cost: the figures of `docs/simulation.md`.
+//! Runs a scenario file with the given seeds and prints the cost of each run, as reported in `docs/simulation.md`.
 
 use starling_simulations::runner;
 

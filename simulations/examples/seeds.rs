@@ -1,10 +1,11 @@
-//! Runs the pairs of `simulations/seeds.toml` that are to find a defect, with that defect planted, or
-//! all of them with none, and prints one row of the table of `planted.sh`: at least two pairs must end
-//! violated, in a panic or not at all where a defect is planted, every pair must hold where none is.
+//! Runs (scenario, seed) pairs from `simulations/seeds.toml` and prints one row of the table of `planted.sh`.
 //!
-//!   seeds FILE [DEFECT [DIRECTORY]]   stores the runs that found something in DIRECTORY, for `explain`
+//! With an injected defect, only the pairs listed for that defect run, and at least two must end in a violation, a
+//! panic or a timeout. Without a defect, all pairs run and must hold.
 //!
-//! Only a build made with `STARLING_PLANTED=1` can plant anything.
+//! Usage: `seeds FILE [DEFECT [DIRECTORY]]`. Runs that do not hold are saved in `DIRECTORY`, for `explain`.
+//!
+//! Defects can only be injected into a build made with `STARLING_PLANTED=1`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -20,12 +21,11 @@ use starling_simulations::report::stored;
 use starling_simulations::runner;
 use starling_simulations::scenario::{Loaded, load};
 
-/// Pairs the file may hold: all of them are run for every release.
+/// Maximum number of pairs in the file. All of them run for every release.
 const PAIRS_MAX: usize = 200;
-/// How long one pair may take before its run counts as one that never ends: many times what the longest of
-/// them takes where nothing is planted.
+/// Timeout for one pair: many times the longest run without a defect.
 const PAIR_MAX: Duration = Duration::from_secs(120);
-/// Pairs that must find a defect.
+/// Minimum number of pairs that must detect a defect.
 const FINDERS_MIN: usize = 2;
 
 #[derive(Deserialize)]
@@ -40,17 +40,17 @@ struct Pair {
     finds: Vec<String>,
 }
 
-/// How a run ended.
+/// The outcome of a run.
 enum Outcome {
-    /// With a verdict of its own.
+    /// The run finished with a verdict.
     Judged(Box<RunRecord>),
-    /// In a panic outside every node's step: where a document is read, for example.
+    /// The run panicked outside any node's step, for example while reading a document.
     Panicked,
-    /// Not within [`PAIR_MAX`].
+    /// The run exceeded [`PAIR_MAX`].
     Endless,
 }
 
-/// What one pair showed.
+/// The result of one pair.
 struct Shown {
     pair: String,
     outcome: Outcome,
@@ -61,7 +61,7 @@ impl Shown {
         matches!(&self.outcome, Outcome::Judged(record) if record.verdict == Verdict::Held)
     }
 
-    /// Whether it shows that something is wrong: by a property, or by a run that cannot even be judged.
+    /// Returns true if the run ended in a violation, a panic or a timeout.
     fn found(&self) -> bool {
         match &self.outcome {
             Outcome::Judged(record) => record.verdict == Verdict::Violated,
@@ -69,7 +69,7 @@ impl Shown {
         }
     }
 
-    /// What did not hold, each once.
+    /// Descriptions of the distinct failures.
     fn broken(&self) -> BTreeSet<String> {
         match &self.outcome {
             Outcome::Judged(record) => {
@@ -106,7 +106,7 @@ fn main() -> ExitCode {
     let pairs: Pairs = toml::from_str(&text).expect("a table of pairs");
     let count: usize = pairs.pair.iter().map(|pair| pair.seeds.len()).sum();
     assert!(count <= PAIRS_MAX, "{count} pairs where {PAIRS_MAX} are the most");
-    // Not a defect: with a snapshot every few changes, every pair must still hold.
+    // `snapshot-often` is not a defect: it takes a snapshot every few changes, and every pair must still hold.
     let planted = runner::planted().filter(|name| *name != "snapshot-often");
     let mut all = Vec::new();
     for pair in &pairs.pair {
@@ -135,7 +135,7 @@ fn main() -> ExitCode {
     ExitCode::from(u8::from(!as_wanted))
 }
 
-/// One run. If a defect keeps it from ending, its thread is left behind.
+/// Runs one pair. The thread of a run that times out is leaked.
 fn run(loaded: Loaded, seed: u64) -> Outcome {
     let (done, is_done) = mpsc::channel();
     thread::spawn(move || drop(done.send(runner::Stage::load(&loaded).and_then(|stage| stage.run(seed)))));
@@ -146,7 +146,7 @@ fn run(loaded: Loaded, seed: u64) -> Outcome {
     }
 }
 
-/// One row of the table: what found the defect.
+/// Prints the row for a defect. Returns true if enough pairs detected it.
 fn planted_row(name: &str, all: &[Shown]) -> bool {
     let found: Vec<&Shown> = all.iter().filter(|one| one.found()).collect();
     let mut by: BTreeMap<String, usize> = BTreeMap::new();
@@ -158,7 +158,7 @@ fn planted_row(name: &str, all: &[Shown]) -> bool {
     found.len() >= FINDERS_MIN
 }
 
-/// The row of the honest build.
+/// Prints the row for the build without defects. Returns true if every pair held.
 fn honest_row(all: &[Shown]) -> bool {
     let held = all.iter().filter(|one| one.held()).count();
     println!("| nothing | | {held} of {} pairs hold | |", all.len());

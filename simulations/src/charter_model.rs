@@ -1,13 +1,16 @@
-//! The charter model: the rules of authority, checked before their bytes freeze.
+//! The charter model: a reference implementation of the authority rules, with a bounded model checker.
 //!
-//! A plain reference of who may do what (`charter`, `strata`), what counts (`forks`, `clean`), what
-//! a document shows (`document`) and how lost edits return (`reissue`); the behaviour of honest and
-//! hostile authors (`behaviour`); the properties that must hold (`properties`); and a search over
-//! every history a family of behaviours can produce (`search`, `families`). The rules in prose are
-//! in `docs/charter-rules.md`, what the search taught in `docs/decisions/`.
+//! - The rules: rights (`charter`, `strata`), the clean set of changes (`forks`, `clean`), document contents
+//!   (`document`) and re-issue of lost edits (`reissue`).
+//! - The possible actions of honest and hostile authors (`behaviour`).
+//! - The properties that must hold (`properties`).
+//! - An exhaustive search of the histories that a family of behaviours can produce (`search`, `families`).
 //!
-//! Left out: signatures, hashes, bytes, networks and automerge's own operations. Records carry
-//! small numbers instead of hashes, so nothing here measures cost.
+//! `docs/charter-rules.md` specifies the rules and defines the terms. `docs/decisions/` has the counterexamples that
+//! the search found.
+//!
+//! Signatures, hashes, encodings, networks and Automerge operations are not modelled. Records carry small numbers
+//! instead of hashes, so the model does not measure cost.
 
 pub mod behaviour;
 pub mod casts;

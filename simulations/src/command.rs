@@ -1,8 +1,8 @@
-//! The commands of `sim`, as a library: `starling sim` and `starling-sim` are the same.
+//! The `sim` commands, shared by `starling sim` and `starling-sim`.
 //!
-//! What they promise: exit 0 if everything held, 8 if something did not, 1 if that could not be told,
-//! 2 for a wrong call or a scenario that does not load, 3 for a scenario that is not there. Output
-//! goes to `out`; progress and where files were written to `err`.
+//! Exit codes: 0 if everything held, 8 for a violation, 1 for an undecided run or a failure, 2 for a usage error or an
+//! invalid scenario, and 3 for a missing scenario. Results go to `out`; progress and the paths of written files go to
+//! `err`.
 
 mod keep;
 mod lint;
@@ -107,30 +107,30 @@ pub enum OutputFormat {
     Json,
 }
 
-/// Where output goes and what it may look like.
+/// Output streams and formatting options.
 pub struct Console<'a> {
-    /// Data.
+    /// The stream for results.
     pub out: &'a mut dyn Write,
-    /// Progress and complaints.
+    /// The stream for progress and errors.
     pub err: &'a mut (dyn Write + Send),
-    /// How data looks.
+    /// The format of results.
     pub format: OutputFormat,
-    /// Whether `out` is coloured.
+    /// The colour mode of `out`.
     pub colour: crate::report::terminal::Colour,
-    /// Whether `err` is a terminal, on which progress is shown.
+    /// True if `err` is a terminal and should show progress.
     pub progress: bool,
-    /// What the user calls this program, for the commands it prints: `starling sim`.
+    /// The program's name in suggested commands, such as `starling sim`.
     pub program: &'static str,
 }
 
 impl Console<'_> {
-    /// Says why there is nothing to show, and gives the exit code back.
+    /// Prints an error and returns `code`.
     fn fail(&mut self, code: u8, why: impl Display) -> io::Result<u8> {
         writeln!(self.err, "{why}")?;
         Ok(code)
     }
 
-    /// Says what is wrong with a scenario, and gives the exit code back.
+    /// Prints a scenario's errors and returns `code`.
     fn complain(&mut self, code: u8, complaints: &[Complaint]) -> io::Result<u8> {
         complaints.iter().try_for_each(|complaint| writeln!(self.err, "{complaint}"))?;
         Ok(code)
@@ -139,16 +139,16 @@ impl Console<'_> {
 
 /// Everything held.
 const HELD: u8 = 0;
-/// This process failed, or a run could not tell.
+/// The command failed, or a run was undecided.
 const FAILED: u8 = 1;
-/// A wrong call, or a scenario that does not load.
+/// A usage error or an invalid scenario.
 const USAGE: u8 = 2;
 /// There is no such scenario.
 const NOT_FOUND: u8 = 3;
 /// A check failed.
 const CHECK_FAILED: u8 = 8;
 
-/// Does what `command` says and returns the exit code.
+/// Runs `command` and returns its exit code.
 ///
 /// # Errors
 /// If output cannot be written.

@@ -35,7 +35,7 @@ const SPACE: &str = "fleet";
 /// The pause between attempts to reach a starting node.
 const POLL: Duration = Duration::from_millis(20);
 
-/// Why a run could not be carried out. A misbehaving node is a violation instead.
+/// An error that prevents a run. A misbehaving node is reported as a violation instead.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ProcessError {
     #[error("cannot run {}: {error}\nnext: give the path of `starling` with --binary", binary.display())]

@@ -1,9 +1,9 @@
-//! What a run produced: the one source of every report.
+//! The run record: the result of one run, from which every report is generated.
 //!
-//! The shape is stable (`docs/schemas/runs.json`): fields are added, never renamed or given another meaning, and
-//! [`RECORD_VERSION`] rises when that cannot be helped. Times are microseconds of virtual time since
-//! the start unless a field says otherwise; absent means absent. Nodes are named by their place in
-//! [`RunRecord::nodes`], faults by their place in [`RunRecord::faults`].
+//! The format is stable (`docs/schemas/runs.json`). Fields may be added, but renaming or redefining one requires a new
+//! [`RECORD_VERSION`]. Times are microseconds of virtual time since the start, unless a field states otherwise. An
+//! omitted optional field has no value. Nodes are identified by their index in [`RunRecord::nodes`], and faults by
+//! their index in [`RunRecord::faults`].
 
 mod curves;
 mod missed;
@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 pub use curves::{Bytes, Divergence, Lag, Propagation, Quantile, Resources, SAMPLES_MAX};
 pub use missed::{MISSED_MAX, Missed, Received, Waited};
 
-/// The version of the record's shape.
+/// The version of the record format.
 pub const RECORD_VERSION: u32 = 1;
 
 /// One run of one scenario with one seed.
@@ -27,7 +27,7 @@ pub struct RunRecord {
     pub scenario: String,
     /// The scenario's summary.
     pub summary: String,
-    /// The scenario as it ran, complete, as TOML: what a replay reads.
+    /// The complete scenario as TOML, which a replay reads.
     pub scenario_toml: String,
     /// SHA-256 of `scenario_toml`, in hex.
     pub scenario_digest: String,
@@ -35,42 +35,42 @@ pub struct RunRecord {
     pub seed: u64,
     /// The version of the binary that ran it.
     pub binary: String,
-    /// The defect planted in this build, if any.
+    /// The injected defect, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub planted: Option<String>,
     /// Hash over every event in order, in hex. Empty for a run on real processes.
     pub trace_hash: String,
     /// The command that runs this again.
     pub replay: String,
-    /// The judgement.
+    /// The verdict.
     pub verdict: Verdict,
-    /// Why the verdict is undecided; empty otherwise.
+    /// The reasons for an undecided verdict; empty otherwise.
     #[serde(default)]
     pub undecided: Vec<String>,
-    /// What was violated, in order of time.
+    /// The violations, in time order.
     #[serde(default)]
     pub violations: Vec<Violation>,
-    /// What the scenario expected and what was measured.
+    /// The scenario's expectations and their measured values.
     #[serde(default)]
     pub expectations: Vec<Judged>,
-    /// How often each property was checked.
+    /// The number of checks of each property.
     #[serde(default)]
     pub properties: Vec<PropertyCount>,
     /// The fleet.
     pub nodes: Vec<NodeRecord>,
-    /// Every fault, requested or drawn, and what it really did.
+    /// Every fault, scripted or random, and its effect.
     #[serde(default)]
     pub faults: Vec<FaultRecord>,
-    /// Times in which links between sides carried nothing.
+    /// The intervals during which partitions were active.
     #[serde(default)]
     pub bands: Vec<Band>,
-    /// Writes asked for and what became of them.
+    /// Counts of attempted writes, by outcome.
     pub writes: Writes,
-    /// How long things took.
+    /// Durations and the event count.
     pub timings: Timings,
-    /// How many writes each node missed, over time.
+    /// The number of writes that each node lacked, over time.
     pub lag: Lag,
-    /// How far the fleet was apart, over time.
+    /// The fleet's divergence, over time.
     #[serde(default)]
     pub divergence: Vec<Divergence>,
     /// Time from a write to its arrival at another node.
@@ -81,81 +81,81 @@ pub struct RunRecord {
     /// Memory and queues, over time.
     #[serde(default)]
     pub resources: Vec<Resources>,
-    /// Who missed what, since when, because of which fault: the longest waits first, and all that
-    /// were still missing at the end, bounded by [`MISSED_MAX`].
+    /// Late and lost writes, by node: those still missing at the end and the longest delays, up to [`MISSED_MAX`]
+    /// entries.
     #[serde(default)]
     pub missed: Vec<Missed>,
-    /// How many there were in all; more than [`RunRecord::missed`] keeps, perhaps.
+    /// The total number of late and lost writes, which may exceed the length of [`RunRecord::missed`].
     #[serde(default)]
     pub missed_total: u64,
-    /// The same in numbers, for each node and fault, whole whatever [`RunRecord::missed`] keeps.
+    /// Totals of late and lost writes per node and fault. Complete even if [`RunRecord::missed`] is truncated.
     #[serde(default)]
     pub waits: Vec<Waited>,
 }
 
-/// The judgement of a run.
+/// The verdict of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Verdict {
     /// Everything that was checked held.
     Held,
-    /// The run could not tell: a fault never fired, or a check never ran.
+    /// The run is inconclusive: a fault never fired, or a check never ran.
     #[default]
     Undecided,
-    /// Something that must hold did not.
+    /// An invariant or expectation failed.
     Violated,
 }
 
-/// One thing that did not hold.
+/// A failed invariant or expectation.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Violation {
-    /// The invariant's number in the design; absent for a missed expectation.
+    /// The invariant's number; absent for a failed expectation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub property: Option<u32>,
     /// Its name, such as `no-acknowledged-write-lost`.
     pub name: String,
-    /// When it was noticed.
+    /// The time of detection.
     pub at_us: u64,
-    /// Where, if at one node.
+    /// The affected node, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<u32>,
-    /// In which document, if in one.
+    /// The affected document, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub document: Option<String>,
-    /// What happened, in a sentence.
+    /// A one-sentence description.
     pub words: String,
-    /// The fault without which the run does not have this violation, if one was found.
+    /// The likely cause, if one was found: a fault whose removal makes the violation disappear.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fault: Option<u32>,
-    /// The nodes whose doing it is, where that can be told: the one that went wrong first, hostile ones after it.
+    /// The responsible nodes, if known: first the node that failed, then hostile nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub culprits: Vec<u32>,
 }
 
-/// One expectation and its measure.
+/// An expectation and its measured value.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Judged {
     /// Its key in the file, such as `converges_within`.
     pub name: String,
-    /// The bound, as the file says it.
+    /// The limit, as written in the file.
     pub bound: String,
-    /// What was measured, in the same unit; absent if nothing could be.
+    /// The measured value in the same unit; absent if it could not be measured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub measured: Option<String>,
-    /// Whether it held.
+    /// True if the expectation held.
     pub held: bool,
 }
 
-/// How often a property was checked.
+/// Check counts for one property.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PropertyCount {
     /// The invariant's number.
     pub number: u32,
     /// Its name.
     pub name: String,
-    /// How often it was checked.
+    /// The number of checks.
     pub checks: u64,
-    /// How often it did not hold.
+    /// The number of failed checks.
     pub violations: u64,
 }
 
@@ -168,132 +168,132 @@ pub struct NodeRecord {
     pub group: String,
     /// Its role.
     pub role: String,
-    /// Its behaviour; `honest` if it keeps to the protocol.
+    /// Its behaviour; `honest` if it follows the protocol.
     pub behaviour: String,
-    /// How often its process started.
+    /// The number of times its process started.
     pub starts: u64,
-    /// When its disk had reached its capacity; absent if it never did.
+    /// The time at which its disk became full; absent if it never did.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_full_us: Option<u64>,
-    /// Offences it charged to others.
+    /// Protocol violations that it attributed to other nodes.
     pub offences_seen: u64,
-    /// Offences others charged to it.
+    /// Protocol violations that other nodes attributed to it.
     pub offences_done: u64,
 }
 
-/// One fault and what it did.
+/// One fault and its effect.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct FaultRecord {
     /// Its kind, such as `partition`.
     pub kind: String,
-    /// What it is, in words: `halves: east | west`.
+    /// A description, such as `halves: east | west`.
     pub words: String,
-    /// Whether the seed drew it rather than the file.
+    /// True for a random fault, false for one listed in the file.
     #[serde(default)]
     pub drawn: bool,
-    /// How often it began.
+    /// The number of times it began.
     pub occurrences: u64,
-    /// How often it really did something: frames dropped, processes killed, bits flipped.
+    /// The number of effects, such as frames dropped, processes killed or bits flipped.
     pub fired: u64,
-    /// What is counted, such as `frames dropped`.
+    /// The unit of `fired`, such as `frames dropped`.
     pub counted: String,
-    /// When it was there, and where.
+    /// The intervals during which it was active, with the affected nodes.
     #[serde(default)]
     pub spans: Vec<FaultSpan>,
 }
 
-/// One time a fault was there.
+/// One occurrence of a fault.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FaultSpan {
-    /// Since when.
+    /// The start time.
     pub from_us: u64,
-    /// Until when.
+    /// The end time.
     pub to_us: u64,
-    /// Whom it struck.
+    /// The affected nodes.
     pub nodes: Vec<u32>,
 }
 
-/// A time in which links between sides carried nothing.
+/// An interval during which a partition was active.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Band {
-    /// The fault that made it.
+    /// The fault that caused it.
     pub fault: u32,
-    /// Since when.
+    /// The start time.
     pub from_us: u64,
-    /// Until when.
+    /// The end time.
     pub to_us: u64,
-    /// The sides; a node in none of them hears all, one in several bridges them.
+    /// The sides. A node on no side reaches all nodes, and a node on several sides bridges them.
     pub sides: Vec<Vec<u32>>,
-    /// What it is, in words.
+    /// A description.
     pub words: String,
 }
 
-/// Writes asked for.
+/// Counts of attempted writes, by outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Writes {
-    /// All.
+    /// All attempted writes.
     pub asked: u64,
     /// Acknowledged as durable.
     pub acknowledged: u64,
     /// Refused with a reason, such as a full disk.
     pub refused: u64,
-    /// Without an answer because the process died.
+    /// Unanswered because the process died.
     pub unanswered: u64,
-    /// Acknowledged, and lost with a disk that was destroyed or set back before another honest node had them.
+    /// Acknowledged, then lost because a disk was destroyed or rolled back before another honest node had them.
     #[serde(default)]
     pub lost_with_disks: u64,
 }
 
-/// How long things took.
+/// The durations and event count of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Timings {
-    /// Virtual time in all.
+    /// Total virtual time.
     pub virtual_us: u64,
-    /// When the last fault was healed.
+    /// The time at which the last fault was healed.
     pub healed_us: u64,
-    /// From the last heal until all honest nodes showed the same; absent if they never did.
+    /// Time from the last heal until all honest nodes converged; absent if they never did.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub convergence_us: Option<u64>,
     /// Events handled.
     pub events: u64,
-    /// Real time it took: the one figure that differs from run to run.
+    /// Elapsed real time. It is the only value that differs between runs with the same seed.
     pub real_us: u64,
 }
 
 impl RunRecord {
-    /// The exit code of a run with this verdict: 0 held, 8 violated, 1 could not tell.
+    /// The exit code for the run's verdict: 0 held, 8 violated, 1 undecided.
     pub fn exit_code(&self) -> u8 {
         self.verdict.exit_code()
     }
 
-    /// Forgets what only a page or an explanation shows, which is nearly all of it: of thousands of runs it would fill
-    /// the memory.
+    /// Drops the time series and late writes, which only the HTML report and `explain` use. They make up most of a
+    /// record, and thousands of runs would exhaust memory.
     pub fn forget_curves(&mut self) {
         self.bytes = self.bytes.pop().into_iter().collect();
         (self.lag, self.divergence, self.resources) = (Lag::default(), Vec::new(), Vec::new());
         (self.missed, self.waits) = (Vec::new(), Vec::new());
     }
 
-    /// Whether it ran on real processes, in real time.
+    /// Returns true if the run used real processes, in real time.
     pub(crate) fn is_real(&self) -> bool {
         self.trace_hash.is_empty() && self.timings.real_us > 0
     }
 
-    /// The name of a node, or a plain mark for one that is not in the record.
+    /// The name of a node, or a placeholder if the index is out of range.
     pub fn node_name(&self, node: u32) -> &str {
         self.nodes.get(node as usize).map_or("unknown node", |node| node.name.as_str())
     }
 }
 
 impl PropertyCount {
-    /// Whether the run says anything about this property.
+    /// Returns true if the run exercised this property.
     pub(crate) fn was_checked(&self) -> bool {
         self.checks > 0 || self.violations > 0
     }
 }
 
 impl Verdict {
-    /// The exit code: 0 held, 8 violated, 1 could not tell.
+    /// The exit code: 0 held, 8 violated, 1 undecided.
     pub fn exit_code(self) -> u8 {
         match self {
             Self::Held => 0,
@@ -302,7 +302,7 @@ impl Verdict {
         }
     }
 
-    /// The word for it.
+    /// The verdict's name, in lower case.
     pub fn word(self) -> &'static str {
         match self {
             Self::Held => "held",

@@ -1,7 +1,7 @@
-//! What people and machines are shown of a run: everything is made from a [`RunRecord`] alone.
+//! Reports of a run, generated from its [`RunRecord`] alone.
 //!
-//! `words` says things in sentences and `figures` in numbers, `terminal` prints the summary, `junit`, `stored`
-//! and `trace` are for machines, `page` is one self-contained HTML file.
+//! `words` builds sentences and `figures` formats numbers. `terminal` prints the summary, and `page` renders a
+//! self-contained HTML file. `junit`, `stored` and `trace` are machine-readable.
 
 pub mod explain;
 pub mod figures;
@@ -14,34 +14,33 @@ pub mod words;
 
 use crate::record::{RunRecord, Verdict};
 
-/// The verdict over several runs: violated if one is, else undecided if one is, else held. No runs
-/// at all are undecided: nothing was shown.
+/// The combined verdict: violated if any run is, else undecided if any run is, else held. An empty list is undecided.
 pub fn verdict(records: &[RunRecord]) -> Verdict {
     records.iter().map(|record| record.verdict).max().unwrap_or_default()
 }
 
-/// The run that tells most: the worst verdict, then the slowest to converge.
+/// The run with the worst verdict. Ties go to the slowest to converge.
 pub fn worst(records: &[RunRecord]) -> Option<&RunRecord> {
     records.iter().max_by_key(|record| telling(record))
 }
 
-/// How much a run tells, for comparison.
+/// The severity of a run, as a sort key: its verdict, then its convergence time.
 pub fn telling(record: &RunRecord) -> (Verdict, u64) {
     (record.verdict, record.timings.convergence_us.unwrap_or(u64::MAX))
 }
 
 #[cfg(test)]
 pub(crate) mod sample {
-    //! A record with something of everything, for the tests of the reports.
+    //! A sample record that exercises every part of the reports.
 
     use crate::record::{RunRecord, Verdict};
 
-    /// A run that violated something.
+    /// A run with violations.
     pub(crate) fn violated() -> RunRecord {
         serde_json::from_str(include_str!("../tests/sample-record.json")).expect("the sample is a record")
     }
 
-    /// The same run, had it held.
+    /// The same run without its violations.
     pub(crate) fn held() -> RunRecord {
         let mut record = violated();
         record.verdict = Verdict::Held;

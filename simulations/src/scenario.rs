@@ -1,8 +1,8 @@
-//! What an operator writes down: a fleet, a workload, what goes wrong, and what must hold.
+//! Scenarios: a fleet, a workload, faults and expectations.
 //!
-//! A [`Scenario`] is a plain value, read from TOML and checked before anything runs. It says what
-//! shall happen, never how: which random nodes a selector takes is drawn by the world, from the seed.
-//! What it leaves out: authority (grants and revocations) and faults of several spaces.
+//! A [`Scenario`] is a plain value, read from TOML and validated before anything runs. It is declarative: the world
+//! makes the random choices, such as a selector's nodes, from the seed. It has no fields for grants, revocations or
+//! faults across several spaces.
 
 pub(crate) mod extensions;
 mod format;
@@ -39,7 +39,7 @@ pub use workload::Workload;
 /// The version of the file format this build reads and writes.
 pub const SCENARIO_VERSION: u32 = 1;
 
-/// Most nodes a fleet may have: what fits in memory with every replica whole.
+/// Maximum fleet size, limited by the memory that full replicas need.
 pub const NODES_MAX: u32 = 2_000;
 
 /// A checked scenario, limited to the keys of release 0.1.0. [`Loaded`] also carries later keys, such as `nat`.
@@ -48,60 +48,60 @@ pub const NODES_MAX: u32 = 2_000;
 pub struct Scenario {
     /// The version of the format, [`SCENARIO_VERSION`].
     pub version: u32,
-    /// A short name, by which reports and seeds speak of it.
+    /// A short name, used in reports and seed lists.
     pub name: String,
-    /// What happens, in a sentence.
+    /// A one-sentence description.
     pub summary: String,
-    /// What running it teaches, in a sentence.
+    /// The lesson of the scenario, in one sentence.
     pub learn: String,
-    /// How long the workload runs and faults begin. At its end every fault is healed.
+    /// The period in which the workload runs and faults begin. At its end every fault is healed.
     pub duration: Span,
-    /// How long the healed fleet may take to settle before the last sweep.
+    /// Time for the healed fleet to converge before the final checks.
     #[serde(default = "default_drain")]
     pub drain: Span,
-    /// The seed of the pinned run, which `sim run` takes when it is given none.
+    /// The default seed of `sim run`.
     #[serde(default = "default_seed")]
     pub seed: u64,
     /// The fleet, in the order in which nodes are numbered.
     #[serde(rename = "group")]
     pub groups: Vec<Group>,
-    /// What links are like.
+    /// Link properties.
     #[serde(default)]
     pub network: NetworkPlan,
-    /// Who may know whom at the start.
+    /// The addresses that each node knows at the start.
     #[serde(default)]
     pub topology: Topology,
-    /// What is written.
+    /// The writes to perform.
     #[serde(default)]
     pub workload: Workload,
-    /// What goes wrong, and when.
+    /// The scheduled faults.
     #[serde(default, rename = "fault", skip_serializing_if = "Vec::is_empty")]
     pub faults: Vec<Fault>,
-    /// Faults drawn anew from each seed, beside those above.
+    /// Additional faults, chosen at random from each seed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub random: Option<RandomFaults>,
-    /// What must hold beyond the invariants, which always must.
+    /// Limits to check in addition to the invariants.
     pub expect: Expect,
 }
 
-/// A budget of faults that each seed draws for itself: swarm testing.
+/// Limits for the random faults chosen from each seed (swarm testing).
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RandomFaults {
-    /// How many faults one run draws at most; it draws at least one.
+    /// Maximum number of random faults per run. The minimum is one.
     pub faults: u32,
-    /// The longest a drawn fault lasts.
+    /// Maximum duration of a random fault.
     #[serde(default = "default_longest")]
     pub longest: Span,
     /// Names of the kinds to draw from; each run uses a random half of them. Empty: every kind.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub kinds: Vec<String>,
-    /// The largest share of the fleet one drawn fault may touch, in percent.
+    /// Maximum percentage of the fleet that one random fault may affect.
     #[serde(default = "default_share")]
     pub percent: f64,
 }
 
-/// The word that a file has for a value.
+/// The name of an enum value as written in a scenario file.
 pub(crate) fn word(value: impl Serialize) -> String {
     let value = serde_json::to_value(value).ok();
     value.as_ref().and_then(serde_json::Value::as_str).unwrap_or_default().to_owned()
@@ -124,7 +124,7 @@ fn default_share() -> f64 {
 }
 
 impl Scenario {
-    /// Every node in order, with its name (`group-0`), its group and what the group says.
+    /// Every node in order, with its name (`group-0`) and its group.
     pub fn nodes(&self) -> Vec<NodePlan<'_>> {
         let mut nodes = Vec::new();
         for (group_index, group) in self.groups.iter().enumerate() {
@@ -140,7 +140,7 @@ impl Scenario {
         nodes
     }
 
-    /// When the run ends: the workload's time and the time to settle.
+    /// The end of the run: `duration` plus `drain`.
     pub fn end(&self) -> Span {
         Span(self.duration.0.saturating_add(self.drain.0))
     }

@@ -1,4 +1,4 @@
-//! `starling-sim`: the simulator without the node, for machines that only rehearse.
+//! `starling-sim`: the simulator as a standalone binary, without the node.
 
 use std::io::{self, IsTerminal};
 use std::process::ExitCode;
@@ -8,7 +8,7 @@ use mimalloc::MiMalloc;
 use starling_simulations::command::{Command, Console, OutputFormat};
 use starling_simulations::report::terminal::Colour;
 
-// About a quarter of a run is allocation: 50 nodes took 93 s with this one and 129 s without.
+// Allocation takes about a quarter of a run: 50 nodes take 93 s with mimalloc and 129 s without.
 #[global_allocator]
 static GLOBAL: MiMalloc = MiMalloc;
 
@@ -42,7 +42,7 @@ fn main() -> ExitCode {
     };
     match arguments.command.execute(&mut console) {
         Ok(code) => code.into(),
-        // Nobody listens any more.
+        // The reader closed the pipe.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("cannot write output: {error}");

@@ -1,9 +1,8 @@
-//! Who may sign what next: honest nodes from what they hold, hostile ones anything that parses.
+//! The records that honest and hostile authors can sign next.
 //!
-//! An honest author is taken to hold some closed set of records that contains its own; nothing is
-//! assumed about how it came by them. It writes on what it shows, cites the statements it holds
-//! when its incarnation starts, and as an admin accepts what counts for it. A hostile author names
-//! any past it likes, within the structure a receiver checks.
+//! An honest author may hold any closed set of records that includes its own, however it received them. It writes on
+//! its whole view, cites the statements that it holds when its incarnation starts, and as an admin accepts its clean
+//! set. A hostile author may name any past that passes a receiver's structural checks.
 
 use super::charter::Charter;
 use super::clean;
@@ -24,13 +23,13 @@ pub fn holdings(history: &History, floor: Known) -> Vec<Known> {
     found.into_iter().collect()
 }
 
-/// The holdings one record larger.
+/// Every closed set with one more record than `known`.
 pub fn next_holdings(history: &History, known: &Known) -> impl Iterator<Item = Known> {
     let new = |record: &Record| !known.contains(*record) && history.is_ready(known, *record);
     history.records().filter(new).map(|record| known.with(record))
 }
 
-/// What an honest author must hold: what everyone holds and all its own records rest on.
+/// The minimum that an honest author holds: `common`, its own records and their dependencies.
 #[must_use]
 pub fn floor(history: &History, common: Known, author: Key) -> Known {
     let statements = history.statements.iter().enumerate().filter(|(_, own)| own.issuer == author);
@@ -51,7 +50,8 @@ pub(super) fn frontier_of(kind: &Kind) -> Set {
     }
 }
 
-/// The change an honest author makes on a document it shows, if it may write there.
+/// The change that an honest author makes on its view of a document. `None` if it may not write there, or would delete
+/// a document that has no changes.
 #[must_use]
 pub fn honest_change(
     history: &History,
@@ -99,8 +99,8 @@ pub fn honest_change(
     })
 }
 
-/// Every change a hostile author can sign that receivers find sound: any statements it cites under
-/// which it may write, any past, continuing, branching or starting a run.
+/// Every well-formed change that a hostile author can sign. It may name any past, and continue, fork or start an
+/// actor's run. It may cite any statements under which it has write access, or with `unauthorised` any at all.
 #[must_use]
 pub fn hostile_changes(
     history: &History,
@@ -170,7 +170,7 @@ fn pasts(history: &History, document: Document) -> Vec<Set> {
     found.into_iter().collect()
 }
 
-/// The author's runs that a past contains unbranched, to be continued.
+/// The author's runs that have a single tip in `past`, as (actor, cited statements, next sequence number).
 fn own_runs(history: &History, author: Key, past: Set) -> Vec<(usize, Set, usize)> {
     let own = past.intersection(history.of_author(author));
     let last = |&id: &usize| {
@@ -184,7 +184,7 @@ fn own_runs(history: &History, author: Key, past: Set) -> Vec<(usize, Set, usize
         .collect()
 }
 
-/// Second first changes of an existing run.
+/// Changes that fork an existing run at sequence number 1.
 fn first_branches(
     history: &History,
     author: Key,
@@ -207,8 +207,8 @@ fn first_branches(
     made
 }
 
-/// A statement by an honest admin who holds `known`; revocations and clearings accept what counts
-/// for it. Nothing when it may not issue that.
+/// The statement that an honest admin issues when it holds `known`. Revocations and clearings accept its clean set.
+/// `None` if the statement would not be authorised.
 #[must_use]
 pub fn honest_statement(history: &History, known: &Known, issuer: Key, kind: Kind) -> Option<Statement> {
     let charter = Charter::new(history, Rules::INTENDED);
@@ -233,7 +233,7 @@ pub fn honest_statement(history: &History, known: &Known, issuer: Key, kind: Kin
     )
 }
 
-/// A statement, unless its issuer had no right to it in its own past.
+/// Returns the statement if its own past authorises it.
 #[must_use]
 pub fn authorised(history: &History, statement: Statement) -> Option<Statement> {
     let mut extended = history.clone();

@@ -1,18 +1,18 @@
-//! The families that are searched, each around one thing that can go wrong.
+//! The families of histories to search. Each covers one class of failure.
 //!
-//! Key 0 is the founder; 1 and 2 are honest unless a family says otherwise; 3 is hostile; larger
-//! keys are successors, joiners and puppets.
+//! Key 0 is the founder. Keys 1 and 2 are honest unless a family overrides that, and key 3 is hostile. Higher keys are
+//! successors, joiners and a hostile admin's sock puppets.
 
 use super::families::{Edit, Family, Move};
 use super::records::{Key, Kind, Prefix, Role};
 use super::set::Set;
 
-/// How far to search.
+/// The size of the search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bound {
-    /// What the test run can afford.
+    /// The bound that the test suite uses.
     Usual,
-    /// One record more everywhere.
+    /// One more record in every limit.
     Larger,
 }
 
@@ -71,7 +71,7 @@ fn bounded(mut family: Family, depth: usize, statements: usize, changes: usize) 
     family
 }
 
-/// Three admins who remove each other in every way, knowing or not, accepting or not.
+/// Three admins remove each other in every way, with or without citing and accepting each other's statements.
 #[must_use]
 pub fn removals() -> Family {
     let mut family = Family::new("removals", &[(1, Role::Admin), (2, Role::Admin), (3, Role::Admin)])
@@ -95,7 +95,7 @@ pub fn removals() -> Family {
     bounded(family, 3, 3, 0)
 }
 
-/// A founder, an admin it made and an admin that one made, removing each other.
+/// A founder, its admins and an admin's admin remove each other.
 #[must_use]
 pub fn ranks() -> Family {
     let mut family = Family::new("ranks", &[(1, Role::Admin), (2, Role::Admin)])
@@ -110,7 +110,7 @@ pub fn ranks() -> Family {
     bounded(family, 3, 3, 0)
 }
 
-/// An admin who is removed has made puppets, which write.
+/// A removed admin has granted rights to sock puppets, which write.
 #[must_use]
 pub fn puppets() -> Family {
     let mut family =
@@ -128,7 +128,7 @@ pub fn puppets() -> Family {
     bounded(family, 4, 3, 3)
 }
 
-/// Keys rotate while they are removed, stolen or rotated elsewhere.
+/// Keys rotate concurrently with their removal, theft or another rotation.
 #[must_use]
 pub fn successions() -> Family {
     let mut family = Family::new("successions", &[(1, Role::Admin), (3, Role::Writer)])
@@ -152,7 +152,7 @@ pub fn successions() -> Family {
     bounded(family, 4, 3, 2)
 }
 
-/// Tickets, their joins, witnesses and ends.
+/// Tickets with their joins, witnesses and closes.
 #[must_use]
 pub fn tickets() -> Family {
     let invite = Kind::Invite { role: Role::Writer, prefix: Prefix::All, uses: 1 };
@@ -175,7 +175,7 @@ pub fn tickets() -> Family {
     bounded(family, 4, 4, 1)
 }
 
-/// A ticket that makes admins: those it lets in, its witness and its maker strike at each other.
+/// A ticket grants the admin role. Its joiner, witness and issuer remove each other.
 #[must_use]
 pub fn admin_tickets() -> Family {
     let invite = Kind::Invite { role: Role::Admin, prefix: Prefix::All, uses: 1 };
@@ -197,7 +197,7 @@ pub fn admin_tickets() -> Family {
     bounded(family, 3, 3, 0)
 }
 
-/// A removed writer back-dates, an honest one knows of it or not.
+/// A removed writer back-dates changes. An honest writer may or may not know of the removal.
 #[must_use]
 pub fn revocation() -> Family {
     let mut family = Family::new("revocation", &[(1, Role::Admin), (2, Role::Writer), (3, Role::Writer)])
@@ -213,7 +213,7 @@ pub fn revocation() -> Family {
     bounded(family, 4, 2, 4)
 }
 
-/// Those who built on a removed author's work are removed in turn, with their work accepted.
+/// An author builds on a removed author's changes and is then removed too, with its changes accepted.
 #[must_use]
 pub fn endorsement() -> Family {
     let mut family = Family::new("endorsement", &[(1, Role::Writer), (2, Role::Writer), (3, Role::Writer)]);
@@ -242,7 +242,7 @@ pub fn forks() -> Family {
     bounded(family, 4, 2, 4)
 }
 
-/// Two honest writers lose edits to forks and carry them over, whatever each of them holds.
+/// Two honest writers lose edits to forks and re-issue them, from any set of records that each may hold.
 #[must_use]
 pub fn recovery() -> Family {
     let mut family = Family::new("recovery", &[(1, Role::Writer), (2, Role::Writer), (3, Role::Writer)])
@@ -258,7 +258,7 @@ pub fn recovery() -> Family {
     bounded(family, 3, 1, 3)
 }
 
-/// An equivocator proves itself at ever lower places of a run that others built on.
+/// An equivocator forks at ever lower sequence numbers of a run that others have built on.
 #[must_use]
 pub fn lowering() -> Family {
     let mut family = Family::new("lowering", &[(1, Role::Writer), (2, Role::Writer), (3, Role::Writer)])
@@ -271,7 +271,7 @@ pub fn lowering() -> Family {
     bounded(family, 3, 0, 3)
 }
 
-/// Two admins remove or clear an equivocator, each knowing what it knows.
+/// Two admins with different records remove or clear an equivocator.
 #[must_use]
 pub fn disputed() -> Family {
     let mut family = Family::new("disputed", &[(1, Role::Admin), (2, Role::Writer), (3, Role::Writer)])
@@ -289,7 +289,7 @@ pub fn disputed() -> Family {
     bounded(family, 4, 2, 3)
 }
 
-/// A writer rotates its key around the fork that takes its edits away.
+/// A writer rotates its key before or after a fork that excludes its edits.
 #[must_use]
 pub fn rotation() -> Family {
     let mut family = Family::new("rotation", &[(1, Role::Writer), (2, Role::Writer), (3, Role::Writer)])
@@ -318,7 +318,7 @@ pub fn overwriting() -> Family {
     bounded(family, 4, 0, 4)
 }
 
-/// Three writers create, delete, revive and create again, from whatever each of them shows.
+/// Three writers create, delete, revive and recreate a document, each from any view.
 #[must_use]
 pub fn existence() -> Family {
     let mut family = Family::new("existence", &[(1, Role::Writer), (2, Role::Writer), (3, Role::Writer)])
@@ -332,7 +332,7 @@ pub fn existence() -> Family {
     bounded(family, 5, 0, 5)
 }
 
-/// A writer is removed and let in again while others build on what it wrote meanwhile.
+/// A writer is removed and readmitted while others build on the changes it made in between.
 #[must_use]
 pub fn readmission() -> Family {
     let mut family =

@@ -1,9 +1,9 @@
-//! Who may do what: a pure function of a closed set of statements.
+//! Rights, as a pure function of a closed set of statements.
 //!
-//! A *title* is one way by which a key holds a right: a founder's, a grant's or a join's, handed on
-//! by successions. A statement is *authorised* once and for all by the live titles of its issuer in
-//! its own past. Whether it *stands* in a larger set depends on the removals there, decided stratum
-//! by stratum from the founders outward (`strata.rs`). Nothing here knows documents or clocks.
+//! A *title* is one source of a key's rights: being a founder, a grant or a join. Successions pass titles on. A
+//! statement is *authorised*, permanently, by the live titles of its issuer in its own past. It *stands* (is in effect)
+//! in a larger set depending on that set's removals, which `strata.rs` decides level by level from the founders
+//! outward. Documents and clocks play no part.
 
 use super::records::{ChangeId, History, Key, Kind, Prefix, Role, StatementId};
 use super::rules::{Defect, Rules};
@@ -13,13 +13,13 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// How far from the founders someone acts: a founder at 0, whom a founder admits at 1.
+/// Distance from the founders. A founder acts at level 0, and an admin that a founder admitted at level 1.
 pub type Level = usize;
 
-/// The level of those who are no admins: behind every admin.
+/// The level of non-admins, after every admin level.
 pub const MEMBER_LEVEL: Level = usize::MAX;
 
-/// A key in the line of a title, and the statement that brought it there.
+/// A key in a title's chain, and the statement that added it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Holder {
     /// The key.
@@ -28,25 +28,25 @@ pub struct Holder {
     pub link: Option<StatementId>,
 }
 
-/// One way by which a key holds a right.
+/// One source of a key's rights.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Title {
-    /// The line of keys; the last one holds the right.
+    /// The chain of keys. The last one holds the right.
     pub line: Vec<Holder>,
-    /// The right's role.
+    /// The role granted.
     pub role: Role,
-    /// The right's documents.
+    /// The documents covered.
     pub prefix: Prefix,
 }
 
 impl Title {
-    /// The key that holds the right now.
+    /// The key that currently holds the right.
     #[must_use]
     pub fn holder(&self) -> Key {
         self.line[self.line.len() - 1].key
     }
 
-    /// The keys of the line.
+    /// The keys in the chain.
     #[must_use]
     pub fn keys(&self) -> Set {
         self.line.iter().map(|holder| holder.key).collect()
@@ -62,27 +62,27 @@ impl Title {
     }
 }
 
-/// What a statement rests on: for each part, titles of which one must hold.
+/// The titles that authorise a statement. One title from each list must hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Support {
-    /// Titles of the issuer, for a join those of the invite's issuer.
+    /// The issuer's titles, or for a join the titles of the invite's issuer.
     pub own: Vec<Title>,
     /// Titles of a join's witness.
     pub witness: Option<Vec<Title>>,
 }
 
-/// What a set of statements amounts to.
+/// The result of evaluating a set of statements.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Verdict {
     /// Revocations, closes and successions whose removal takes effect.
     pub removals: Set,
-    /// Grants, invites, joins, clearings and successions that give what they say.
+    /// Grants, invites, joins, clearings and successions that take effect.
     pub links: Set,
     /// The level at which each standing statement was made.
     pub level: BTreeMap<StatementId, Level>,
-    /// Titles that nothing has ended.
+    /// The live titles.
     pub titles: Vec<Title>,
-    /// Whether prefixes limit rights, as they should.
+    /// Set by the injected defect that disables prefix checks.
     pub(super) prefixes_ignored: bool,
 }
 
@@ -93,14 +93,14 @@ impl Verdict {
         self.titles.iter().filter(move |title| title.holder() == key && title.gives(role) && covers(title))
     }
 
-    /// Whether a key may do that.
+    /// Returns true if `key` has at least `role` over all of `prefix`.
     #[must_use]
     pub fn may(&self, key: Key, role: Role, prefix: Prefix) -> bool {
         self.titles_of(key, role, prefix).next().is_some()
     }
 }
 
-/// The statements of one history under given rules, with every verdict computed once.
+/// A memoising evaluator for the statements of one history under given rules.
 pub struct Charter<'h> {
     /// The history.
     pub history: &'h History,
@@ -112,7 +112,7 @@ pub struct Charter<'h> {
 }
 
 impl<'h> Charter<'h> {
-    /// A charter about which nothing has been asked yet.
+    /// Creates an evaluator with empty caches.
     #[must_use]
     pub fn new(history: &'h History, rules: Rules) -> Self {
         Self {
@@ -124,7 +124,7 @@ impl<'h> Charter<'h> {
         }
     }
 
-    /// What a closed set of statements amounts to.
+    /// Evaluates a closed set of statements.
     pub fn evaluate(&self, statements: Set) -> Rc<Verdict> {
         if let Some(known) = self.verdicts.borrow().get(&statements) {
             return Rc::clone(known);
@@ -137,7 +137,7 @@ impl<'h> Charter<'h> {
         verdict
     }
 
-    /// The titles a statement rests on, fixed by its own past; none when it was never authorised.
+    /// The titles that authorise a statement in its own past. Empty if it is unauthorised.
     pub fn support(&self, id: StatementId) -> Rc<Support> {
         if let Some(known) = self.supports.borrow().get(&id) {
             return Rc::clone(known);
@@ -147,8 +147,7 @@ impl<'h> Charter<'h> {
         support
     }
 
-    /// The author's titles that gave it the right to make a change, fixed by what its incarnation
-    /// cites.
+    /// The author's titles that authorise a change. They depend only on the statements that its incarnation cites.
     pub fn rights(&self, id: ChangeId) -> Rc<[Title]> {
         if let Some(known) = self.rights.borrow().get(&id) {
             return Rc::clone(known);
@@ -196,7 +195,7 @@ impl<'h> Charter<'h> {
         Support { own, witness: Some(witness) }
     }
 
-    /// What an invite gives.
+    /// The role and prefix that an invite grants.
     #[must_use]
     pub fn invite(&self, invite: StatementId) -> (Role, Prefix) {
         match self.history.statements[invite].kind {
@@ -205,7 +204,7 @@ impl<'h> Charter<'h> {
         }
     }
 
-    /// Whether a key already plays a part: a successor must be a new one.
+    /// Returns true if `key` is a founder or appears in `statements`. A successor must be a new key.
     fn is_named(&self, key: Key, statements: Set) -> bool {
         let names = |id: StatementId| match self.history.statements[id].kind {
             Kind::Grant { to, .. } | Kind::Succession { to, .. } => to == key,
@@ -214,7 +213,7 @@ impl<'h> Charter<'h> {
         self.history.founders.contains(key) || statements.iter().any(names)
     }
 
-    /// Invites by which more keys came in than they allow, with those keys.
+    /// Invites that admitted more keys than they allow, with those keys.
     #[must_use]
     pub fn overruns(&self, verdict: &Verdict) -> BTreeMap<StatementId, Set> {
         let mut joiners: BTreeMap<StatementId, Set> = BTreeMap::new();
@@ -235,7 +234,7 @@ impl<'h> Charter<'h> {
         joiners
     }
 
-    /// Whether a removal made at `at` closes the ticket of `invite`.
+    /// Returns true if a removal issued at level `at` closes `invite`.
     pub(super) fn closes(
         &self,
         removal: StatementId,
@@ -251,9 +250,12 @@ impl<'h> Charter<'h> {
         closed == invite && near_enough
     }
 
-    /// Whether a removal made at `at` can end a title: it names a key of the line, was not known
-    /// to whoever put that key there, covers the title's documents, and, against an admin, is not
-    /// farther from the founders than the title's holder acts.
+    /// Returns true if a removal issued at level `at` can end a title. All of these must hold:
+    ///
+    /// - It names a key in the chain, and is not in the past of the statement that added that key (unless that is a
+    ///   join).
+    /// - It covers the title's prefix.
+    /// - To revoke an admin title, `at` is no farther from the founders than the holder's level, `acting`.
     pub(super) fn can_end(&self, removal: StatementId, at: Level, title: &Title, acting: Level) -> bool {
         let (target, scope, near_enough) = match self.history.statements[removal].kind {
             Kind::Revoke { of, scope, .. } => {
@@ -290,7 +292,7 @@ impl<'h> Charter<'h> {
         }
     }
 
-    /// What a removal says about statements: the ones it accepts.
+    /// The statements that a removal accepts.
     pub(super) fn accepts(&self, removal: StatementId) -> Set {
         match self.history.statements[removal].kind {
             Kind::Revoke { accepts, .. } | Kind::Close { accepts, .. } | Kind::Succession { accepts, .. } => {
@@ -300,7 +302,7 @@ impl<'h> Charter<'h> {
         }
     }
 
-    /// What a removal or clearing says about changes: the ones it accepts.
+    /// The changes that a removal or clearing accepts.
     #[must_use]
     pub fn frontier(&self, removal: StatementId) -> Set {
         match self.history.statements[removal].kind {
@@ -327,7 +329,7 @@ impl<'h> Charter<'h> {
         titles
     }
 
-    /// The titles a statement brings into being.
+    /// The titles that a statement creates.
     fn titles_from(&self, link: StatementId) -> Vec<Title> {
         let statement = &self.history.statements[link];
         let new = |key, role, prefix| Title { line: vec![Holder { key, link: Some(link) }], role, prefix };

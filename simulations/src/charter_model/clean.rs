@@ -1,9 +1,9 @@
-//! Which changes count: a pure function of the records a node holds.
+//! The clean set: the changes that documents are built from, as a pure function of a node's records.
 //!
-//! *Right* is fixed by what the incarnation cites and never changes. *G* is what has the right, lies
-//! before every cut or is pinned, was not given up, and depends on G only. A change of G *stands*
-//! if one of its author's titles carries it past every standing removal. *Clean* is the causal
-//! closure of the standing changes within G.
+//! A change's *right* depends only on the statements that its incarnation cites, and never changes. *G* is the set of
+//! changes that have the right, are before every cut or pinned, are not given up, and have all their dependencies in G.
+//! A change in G is *standing* if one of its author's titles carries it past every standing removal. The *clean* set is
+//! the causal closure of the standing changes within G.
 
 use super::charter::{Charter, Support, Title, Verdict};
 use super::forks;
@@ -11,18 +11,18 @@ use super::records::{ChangeId, Kind, Known, StatementId};
 use super::rules::Defect;
 use super::set::Set;
 
-/// What a set of records amounts to for documents.
+/// The classification of the changes in a set of records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Judgement {
-    /// Changes that have the right and that no fork reaches.
+    /// G: authorised changes that no fork excludes.
     pub admissible: Set,
-    /// Changes of G that need nobody's endorsement.
+    /// Changes in G that need no endorsement by a later change.
     pub standing: Set,
-    /// Changes that count.
+    /// The changes that documents are built from.
     pub clean: Set,
 }
 
-/// Judges every change a node holds.
+/// Classifies every change in `known`.
 #[must_use]
 pub fn judge(charter: &Charter<'_>, known: &Known) -> Judgement {
     let verdict = charter.evaluate(known.statements);
@@ -42,7 +42,7 @@ pub fn closure(charter: &Charter<'_>, changes: Set) -> Set {
     changes.iter().fold(changes, |all, id| all.union(charter.history.changes[id].past))
 }
 
-/// G.
+/// Computes G, the set of admissible changes.
 #[must_use]
 pub fn admissible(charter: &Charter<'_>, known: &Known, verdict: &Verdict) -> Set {
     let cuts = forks::raw_cuts(charter, known);
@@ -56,7 +56,7 @@ pub fn admissible(charter: &Charter<'_>, known: &Known, verdict: &Verdict) -> Se
     })
 }
 
-/// The changes that pass a test and depend only on such changes.
+/// The changes that satisfy `passes`, and whose dependencies all do.
 fn grow(charter: &Charter<'_>, known: &Known, passes: impl Fn(ChangeId) -> bool) -> Set {
     let step = |grown: Set, id: ChangeId| {
         let complete = charter.history.changes[id].past.is_subset(grown);
@@ -65,8 +65,7 @@ fn grow(charter: &Charter<'_>, known: &Known, passes: impl Fn(ChangeId) -> bool)
     known.changes.iter().fold(Set::EMPTY, step)
 }
 
-/// Changes their author, or a key it handed its rights to, has replaced by one it had the right to
-/// make.
+/// Changes replaced by an authorised re-issue from their author or a successor key.
 fn given_up(charter: &Charter<'_>, known: &Known) -> Set {
     if charter.rules.has(Defect::ReissueKeepsOriginal) {
         return Set::EMPTY;
@@ -81,7 +80,7 @@ fn given_up(charter: &Charter<'_>, known: &Known) -> Set {
     })
 }
 
-/// Whether a change was made under a right; later records never alter it.
+/// Returns true if a change was authorised when it was made. Later records never alter the result.
 #[must_use]
 pub fn has_right(charter: &Charter<'_>, verdict: &Verdict, id: ChangeId) -> bool {
     let titles = charter.rights(id);
@@ -91,7 +90,7 @@ pub fn has_right(charter: &Charter<'_>, verdict: &Verdict, id: ChangeId) -> bool
     !titles.is_empty()
 }
 
-/// Whether a change needs nobody's endorsement.
+/// Returns true if a change needs no endorsement by a later change.
 #[must_use]
 pub fn stands(charter: &Charter<'_>, verdict: &Verdict, id: ChangeId) -> bool {
     let judging = Judging { charter, verdict, change: id };
@@ -112,8 +111,8 @@ struct Judging<'c, 'h> {
 }
 
 impl Judging<'_, '_> {
-    /// Whether a title carries the change past every standing removal, where `excused` says which
-    /// removals the act that used the title knew or was accepted by.
+    /// Returns true if a title carries the change past every standing removal. `excused` selects the removals to skip:
+    /// those that the record using the title cites or is accepted by.
     fn carries(&self, title: &Title, excused: &dyn Fn(StatementId) -> bool) -> bool {
         let reached = self.verdict.removals.iter().all(|removal| {
             let at = self.verdict.level.get(&removal).copied().unwrap_or_default();
@@ -125,7 +124,7 @@ impl Judging<'_, '_> {
         reached && title.links().all(|link| self.is_carried(link))
     }
 
-    /// Whether a link stands, or whoever voided it accepts the change all the same.
+    /// Returns true if a link stands, or if the removals that void it still accept the change.
     fn is_carried(&self, link: StatementId) -> bool {
         let rules = self.charter.rules;
         if self.verdict.links.contains(link) || rules.has(Defect::VoidGrantsKeepWriting) {

@@ -1,8 +1,7 @@
-//! Codes: what stands for a hash in the model.
+//! Codes: the model's substitute for content hashes.
 //!
-//! A record's code is mixed from its content and the codes of what it names, so the same records
-//! made in another order have the same codes. Claimed times and the names of edits are left out:
-//! nothing may depend on them.
+//! A record's code mixes its content with the codes of the records that it names, so codes do not depend on creation
+//! order. Claimed times and edit IDs are excluded, because no rule may depend on them.
 
 use super::records::{ChangeId, History, Kind, Known, Prefix, StatementId};
 use super::set::Set;
@@ -34,7 +33,7 @@ impl Codes {
         Self { by_permutation: permutations.iter().map(code).collect() }
     }
 
-    /// The code of a set of records: the least over the permutations.
+    /// The code of a set of records: the minimum over the permutations.
     #[must_use]
     pub fn of_set(&self, known: &Known) -> u128 {
         self.by_permutation.iter().map(|coder| coder.sum(known)).min().unwrap_or_default()
@@ -144,7 +143,7 @@ fn of_prefix(prefix: Prefix) -> u128 {
     }
 }
 
-/// A mixing function over 128 bits: enough that two states sharing a code is no concern.
+/// A 128-bit mixing function, wide enough that collisions are negligible.
 struct Mix(u128);
 
 impl Mix {

@@ -1,19 +1,19 @@
-//! What a document shows: a pure function of its clean changes.
+//! Document contents, as a pure function of the clean changes.
 //!
-//! Enough of automerge to see loss and doubling: a counter whose increments carry the names of the
-//! user's edits, one register, and existence by the heads.
+//! Models just enough of Automerge to detect lost and duplicated edits: a counter whose increments carry edit IDs, one
+//! register, and existence as determined by the heads.
 
 use super::charter::Charter;
 use super::records::Document;
 use super::rules::Defect;
 use super::set::Set;
 
-/// What a reader sees.
+/// A document as a reader sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Shown {
-    /// Whether the document is listed.
+    /// True if the document is listed.
     pub exists: bool,
-    /// The edits counted, each as often as it counts.
+    /// The edit ID of every applied increment. An edit that is applied twice appears twice.
     pub increments: Vec<usize>,
     /// The register's values, several when they conflict.
     pub values: Vec<usize>,
@@ -21,7 +21,7 @@ pub struct Shown {
     pub heads: Set,
 }
 
-/// What the clean changes make of one document.
+/// Builds one document from the clean changes.
 #[must_use]
 pub fn show(charter: &Charter<'_>, clean: Set, document: Document) -> Shown {
     let history = charter.history;

@@ -1,11 +1,11 @@
-//! Families of histories: a start everybody knows, who may sign what after it, and how much.
+//! Families of histories: a shared initial history, the moves allowed after it, and bounds on their number.
 
 use super::behaviour::{authorised, floor, holdings, honest_change, honest_statement, hostile_changes};
 use super::records::{Change, Document, Effect, History, Key, Kind, Known, Prefix, Record, Role, Statement};
 use super::set::Set;
 use std::collections::BTreeSet;
 
-/// What an edit does.
+/// The kind of an edit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Edit {
     /// Adds one to the counter.
@@ -26,53 +26,52 @@ impl Edit {
     }
 }
 
-/// Something a participant may do at any time.
+/// An action that a participant may take at any time.
 #[derive(Clone, Debug)]
 pub enum Move {
-    /// An honest author edits what it shows.
+    /// An honest author edits its view of a document.
     Write(Key, Document, Edit),
-    /// A hostile author signs any sound change.
+    /// A hostile author signs any well-formed change.
     Forge(Key, Document, Edit),
     /// An honest admin or member issues a statement.
     Issue(Key, Kind),
-    /// A hostile one does, from any past, accepting everything it cites or nothing.
+    /// A hostile admin or member issues a statement from any past, accepting everything it cites or nothing.
     Plot(Key, Kind),
     /// A key joins by any invite with this witness.
     Join(Key, Key),
 }
 
-/// A start, who does what after it, and how many records are added.
+/// An initial history, the moves allowed after it, and the bounds of the search.
 #[derive(Clone, Debug)]
 pub struct Family {
-    /// Its name in messages.
+    /// The name used in messages.
     pub name: &'static str,
-    /// What has happened before.
+    /// The initial history.
     pub start: History,
-    /// What everybody knows.
+    /// The records that every node holds.
     pub common: Known,
-    /// Records added.
+    /// Maximum number of records to add.
     pub depth: usize,
-    /// Most statements added.
+    /// Maximum number of statements to add.
     pub statements_max: usize,
-    /// Most changes added.
+    /// Maximum number of changes to add.
     pub changes_max: usize,
-    /// What may happen.
+    /// The allowed moves.
     pub moves: Vec<Move>,
     /// Interchangeable keys: permutations under which the start and the moves are the same.
     pub permutations: Vec<Vec<Key>>,
-    /// Keys that behave.
+    /// The honest keys.
     pub honest: Set,
-    /// Whether hostile authors also sign what they have no right to.
+    /// True if hostile authors also sign unauthorised records.
     pub unauthorised: bool,
-    /// Whether lost edits are to be re-issued.
+    /// True if the search re-issues lost edits.
     pub recovers: bool,
-    /// The two nodes that re-issue, each by the keys it has had in turn.
+    /// The two nodes that re-issue, each as the sequence of keys it has used.
     pub recovering: [Vec<Key>; 2],
 }
 
 impl Family {
-    /// A family with nothing allowed yet: a founder, key 0, and the grants it made one after the
-    /// other.
+    /// Creates a family with no moves. Its initial history is a chain of `grants` by the founder, key 0.
     #[must_use]
     pub fn new(name: &'static str, grants: &[(Key, Role)]) -> Self {
         let mut start = History { founders: Set::one(0), ..History::default() };
@@ -102,11 +101,11 @@ impl Family {
         }
     }
 
-    /// A change everybody knows, on everything before it.
+    /// Appends a change to the initial history. It depends on all earlier changes, and every node holds it.
     ///
     /// # Panics
     ///
-    /// When the start gave the author no right to it.
+    /// If the initial history does not authorise the author.
     #[must_use]
     pub fn with_change(mut self, author: Key, edit: Edit) -> Self {
         let effect = edit.effect(self.start.changes.len());
@@ -116,11 +115,11 @@ impl Family {
         self
     }
 
-    /// A statement everybody knows.
+    /// Appends a statement to the initial history. Every node holds it.
     ///
     /// # Panics
     ///
-    /// When the start gave the issuer no right to it.
+    /// If the initial history does not authorise the issuer.
     #[must_use]
     pub fn with_statement(mut self, issuer: Key, kind: Kind) -> Self {
         let made = honest_statement(&self.start, &self.start.all(), issuer, kind);
@@ -129,7 +128,7 @@ impl Family {
         self
     }
 
-    /// Every history with one record more, and that record.
+    /// Every extension of `history` by one record, paired with that record.
     #[must_use]
     pub fn extend(&self, history: &History) -> Vec<(History, Record)> {
         let statements_left = history.statements.len() < self.start.statements.len() + self.statements_max;
@@ -223,7 +222,8 @@ impl Family {
         made
     }
 
-    /// An honest witness counts the joins it knows and lets no removed key in.
+    /// Returns true if an honest witness would admit the join: the known joins are below the limit, and the key is not
+    /// revoked.
     fn would_witness(&self, history: &History, known: &Known, join: &Statement) -> bool {
         let Kind::Join { invite, witness } = join.kind else {
             return false;
@@ -254,7 +254,7 @@ impl Family {
         holdings(&statements, floor).into_iter().map(|known| known.statements).collect()
     }
 
-    /// A kind for every invite it may speak of, if it speaks of one.
+    /// Expands a join or close into one for each invite. Other kinds are returned unchanged.
     fn concretely(&self, history: &History, kind: &Kind) -> Vec<Kind> {
         let invites = (0..history.statements.len())
             .filter(|&id| matches!(history.statements[id].kind, Kind::Invite { .. }));
@@ -266,7 +266,7 @@ impl Family {
     }
 }
 
-/// The statement, and for a revocation the same by an admin who accepts nothing the key stated.
+/// Returns the statement and, for a revocation, a variant that accepts none of the revoked key's statements.
 fn with_distrust(history: &History, statement: Statement) -> Vec<Statement> {
     let Kind::Revoke { of, scope, accepts, frontier } = statement.kind else {
         return vec![statement];
@@ -277,7 +277,7 @@ fn with_distrust(history: &History, statement: Statement) -> Vec<Statement> {
     vec![Statement { kind: Kind::Revoke { of, scope, accepts, frontier }, ..statement.clone() }, statement]
 }
 
-/// What a hostile issuer may accept: all it cites and all everybody knows, or nothing.
+/// The variants that a hostile issuer may sign: accepting its whole past and all common changes, or nothing.
 fn plots(kind: &Kind, past: Set, common: Set) -> Vec<Kind> {
     match *kind {
         Kind::Revoke { of, scope, .. } => vec![

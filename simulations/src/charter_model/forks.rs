@@ -1,8 +1,8 @@
-//! Equivocation: where an actor's run is cut, and what an admin's word holds in place.
+//! Equivocation: the cuts that fork proofs cause, and the changes that admins pin.
 //!
-//! The *raw cut* of an actor in a document lies just before its earliest proven fork and only moves
-//! down. A change inside the frontier of a standing revocation or clearing is *pinned*: the admin
-//! named it by hash, so no fork takes it away, unless another standing frontier names its sibling.
+//! The *raw cut* of an actor in a document lies just before its earliest proven fork and only moves down. A change
+//! within the frontier of a standing revocation or clearing is *pinned*: the admin named it by hash, so no fork
+//! excludes it unless another standing frontier names its sibling.
 
 use super::charter::{Charter, Verdict};
 use super::records::{ChangeId, Document, Key, Kind, Known, Prefix, StatementId};
@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 /// Per (actor, document), the first sequence number that is cut.
 pub type Cuts = BTreeMap<(usize, Document), usize>;
 
-/// The raw cuts a node knows.
+/// The raw cuts that follow from the proofs in `known`.
 #[must_use]
 pub fn raw_cuts(charter: &Charter<'_>, known: &Known) -> Cuts {
     let history = charter.history;
@@ -30,14 +30,14 @@ pub fn raw_cuts(charter: &Charter<'_>, known: &Known) -> Cuts {
     cuts
 }
 
-/// Whether a change lies at or past its actor's raw cut.
+/// Returns true if a change is at or past its actor's raw cut.
 #[must_use]
 pub fn is_cut(charter: &Charter<'_>, cuts: &Cuts, id: ChangeId) -> bool {
     let change = &charter.history.changes[id];
     cuts.get(&(change.actor, change.document)).is_some_and(|&cut| change.sequence >= cut)
 }
 
-/// The changes that standing revocations and clearings hold in place.
+/// The changes that standing revocations and clearings pin.
 #[must_use]
 pub fn pinned(charter: &Charter<'_>, verdict: &Verdict) -> Set {
     if charter.rules.has(Defect::ForksCutAccepted) {
@@ -58,7 +58,7 @@ pub fn pinned(charter: &Charter<'_>, verdict: &Verdict) -> Set {
     named.iter().filter(|&id| named.iter().all(|other| !history.are_siblings(id, other))).collect()
 }
 
-/// Whether a statement's frontier may hold this change in place: the admin speaks for its document.
+/// Returns true if a statement's scope covers the change's document, so that its frontier may pin the change.
 fn pins(charter: &Charter<'_>, statement: StatementId, change: ChangeId) -> bool {
     let document = Prefix::Only(charter.history.changes[change].document);
     match charter.history.statements[statement].kind {

@@ -1,8 +1,8 @@
-//! The same judgement kept up to date record by record, as a node does it.
+//! Incremental evaluation of the clean set, one record at a time, as in a real node.
 //!
-//! A new change is looked at once; its endorsement walks back over what it depends on. A statement,
-//! a proof or a re-issue leads to a new judgement only when it changes what reaches older changes:
-//! a standing removal, a link, a clearing, a cut, something given up.
+//! A new change is checked once, and if it is standing it endorses its dependencies. A statement, proof or re-issue
+//! triggers a full re-evaluation only if it can affect older changes, by altering the standing removals, links,
+//! clearings, cuts or given-up changes.
 
 use super::charter::Charter;
 use super::clean::{self, Judgement};
@@ -10,25 +10,25 @@ use super::forks;
 use super::records::{ChangeId, Kind, Known, Prefix, Record, Role, StatementId};
 use super::rules::Defect;
 
-/// One node's judgement of what it holds.
+/// One node's records and their incrementally maintained classification.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Incremental {
-    /// What it holds.
+    /// The records held.
     pub known: Known,
-    /// What that amounts to.
+    /// The classification of the changes held.
     pub judgement: Judgement,
-    /// How often it had to judge everything again.
+    /// Number of full re-evaluations.
     pub rebuilds: usize,
 }
 
 impl Incremental {
-    /// The judgement of a node that holds `known`, from scratch.
+    /// Evaluates `known` from scratch.
     #[must_use]
     pub fn at(charter: &Charter<'_>, known: Known) -> Self {
         Self { known, judgement: clean::judge(charter, &known), rebuilds: 0 }
     }
 
-    /// Takes in one record that is ready.
+    /// Adds one record whose dependencies are held.
     pub fn take(&mut self, charter: &Charter<'_>, record: Record) {
         let before = self.known;
         self.known = self.known.with(record);
@@ -53,7 +53,7 @@ impl Incremental {
         self.judgement = clean::judge(charter, &self.known);
     }
 
-    /// Whether a change's arrival can alter the judgement of another.
+    /// Returns true if a change's arrival can alter the classification of another change.
     fn disturbs(&self, charter: &Charter<'_>, before: &Known, id: ChangeId) -> bool {
         let history = charter.history;
         let gives_up = !history.changes[id].gives_up.is_empty();
@@ -90,7 +90,7 @@ impl Incremental {
     }
 }
 
-/// Whether a statement changes how older changes are judged.
+/// Returns true if a statement can alter the classification of older changes.
 fn reaches_back(charter: &Charter<'_>, before: &Known, id: StatementId) -> bool {
     if charter.rules.has(Defect::NeverShrink) {
         return false;

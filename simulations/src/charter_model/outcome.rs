@@ -1,4 +1,4 @@
-//! Properties of the charter alone: how removals and joins end.
+//! Properties of the charter alone: the outcomes of removals and joins.
 
 use super::charter::MEMBER_LEVEL;
 use super::properties::Judged;
@@ -6,8 +6,8 @@ use super::records::{Key, Kind, Known, Prefix, Record, Role, StatementId};
 use super::set::Set;
 use super::work::admissions;
 
-/// A removal that was authorised fails only to a standing one, and a standing one that another
-/// standing one strikes is on a cycle with it.
+/// An authorised removal is voided only by a standing removal. If one standing removal strikes another, both are on the
+/// same cycle.
 pub(super) fn removals_end_as_stated(judged: &Judged<'_, '_>) -> Result<(), String> {
     let standing = judged.verdict.removals;
     for id in judged.known.statements.iter().filter(|&id| is_revocation(judged, id)) {
@@ -44,7 +44,7 @@ fn rests_on_several(judged: &Judged<'_, '_>, id: StatementId) -> bool {
     judged.charter.support(id).own.len() != 1
 }
 
-/// The issuer of a statement and the keys it succeeded.
+/// The issuer of a statement and its predecessor keys.
 fn forebears(judged: &Judged<'_, '_>, id: StatementId) -> Set {
     let statements = &judged.history.statements;
     let mut keys = Set::one(statements[id].issuer);
@@ -56,8 +56,8 @@ fn forebears(judged: &Judged<'_, '_>, id: StatementId) -> Set {
     keys
 }
 
-/// Whether a removal names the issuer of `act` or one it has its right from, and neither knew nor accepts
-/// nor was known by it, nor comes from farther away.
+/// Returns true if `removal` strikes `act`: it names a key in a title that authorises `act`, is not cited by `act`,
+/// does not accept it, and comes from the same or a more senior level.
 fn strikes(judged: &Judged<'_, '_>, removal: StatementId, act: StatementId) -> bool {
     let statements = &judged.history.statements;
     let (target, scope) = match statements[removal].kind {
@@ -78,7 +78,7 @@ fn strikes(judged: &Judged<'_, '_>, removal: StatementId, act: StatementId) -> b
         && level(removal) <= level(act)
 }
 
-/// Whether standing removals lead from one to another, each striking the next.
+/// Returns true if a chain of standing removals, each striking the next, leads from `from` to `to`.
 fn reaches(judged: &Judged<'_, '_>, from: StatementId, to: StatementId) -> bool {
     let mut reached = Set::one(from);
     loop {
@@ -92,8 +92,8 @@ fn reaches(judged: &Judged<'_, '_>, from: StatementId, to: StatementId) -> bool 
     }
 }
 
-/// A founder stays admin unless a founder removes it; whom a founder made admin stays so unless a
-/// founder or one of that same distance removes it.
+/// A founder stays an admin unless a founder removes it. An admin appointed by a founder stays one unless it is removed
+/// from level 0 or 1.
 pub(super) fn nearer_outlast_farther(judged: &Judged<'_, '_>) -> Result<(), String> {
     let statements = &judged.history.statements;
     let removed_within = |key: Key, level: usize| {
@@ -123,8 +123,8 @@ pub(super) fn nearer_outlast_farther(judged: &Judged<'_, '_>) -> Result<(), Stri
     Ok(())
 }
 
-/// After a removal by a founder, or of a plain member, only a grant made in its knowledge lets the
-/// key in again; what the key witnessed, handed on or made tickets for counts only as accepted.
+/// After a removal by a founder, or of a non-admin, only a grant that cites the removal readmits the key. The key's
+/// grants, successions, tickets and witnessed joins stay in effect only if the removal accepts them.
 pub(super) fn removed_keys_stay_out(judged: &Judged<'_, '_>) -> Result<(), String> {
     let statements = &judged.history.statements;
     for removal in judged.verdict.removals.iter() {
@@ -154,8 +154,8 @@ pub(super) fn removed_keys_stay_out(judged: &Judged<'_, '_>) -> Result<(), Strin
     Ok(())
 }
 
-/// After a key was handed on, what it states without knowing so stands only if accepted, or as part
-/// of a cycle of removals.
+/// After a succession, a statement by the old key that does not cite the succession stands only if it is accepted or
+/// part of a cycle of removals.
 pub(super) fn retired_keys_state_nothing(judged: &Judged<'_, '_>) -> Result<(), String> {
     let statements = &judged.history.statements;
     let standing = judged.verdict.links.union(judged.verdict.removals);
@@ -178,7 +178,7 @@ pub(super) fn retired_keys_state_nothing(judged: &Judged<'_, '_>) -> Result<(), 
     Ok(())
 }
 
-/// Whether a link was signed or witnessed by a key or by a ticket it made.
+/// Returns true if `key` issued the link, or for a join witnessed it or issued its invite.
 fn relies_on(judged: &Judged<'_, '_>, link: StatementId, key: Key) -> bool {
     let statements = &judged.history.statements;
     match statements[link].kind {
@@ -187,7 +187,7 @@ fn relies_on(judged: &Judged<'_, '_>, link: StatementId, key: Key) -> bool {
     }
 }
 
-/// Whether the key was let in again after the removal, before it did this.
+/// Returns true if `key` was readmitted after `removal` and before `link`.
 fn is_new_start(judged: &Judged<'_, '_>, removal: StatementId, link: StatementId, key: Key) -> bool {
     let statements = &judged.history.statements;
     let past = statements[link].past;
@@ -195,7 +195,7 @@ fn is_new_start(judged: &Judged<'_, '_>, removal: StatementId, link: StatementId
     past.contains(removal) && admissions(judged.history, past, key).iter().any(again)
 }
 
-/// A join never takes another join's place.
+/// A new join never voids another join.
 pub(super) fn joins_displace_no_joins(
     judged: &Judged<'_, '_>,
     smaller: &Known,
@@ -213,7 +213,7 @@ pub(super) fn joins_displace_no_joins(
     Ok(())
 }
 
-/// More keys let in by a ticket than it allows are reported.
+/// A ticket that admits more keys than it allows is reported.
 pub(super) fn overruns_are_visible(judged: &Judged<'_, '_>) -> Result<(), String> {
     let statements = &judged.history.statements;
     let named: Set = judged
@@ -246,7 +246,7 @@ pub(super) fn overruns_are_visible(judged: &Judged<'_, '_>) -> Result<(), String
     Ok(())
 }
 
-/// Whether a join was authorised, by a witness whose right comes from none of these keys.
+/// Returns true if a join is authorised and its witness has a title that involves none of the `named` keys.
 fn was_witnessed_by_none_of(judged: &Judged<'_, '_>, join: StatementId, named: Set) -> bool {
     let support = judged.charter.support(join);
     let witnesses = support.witness.as_deref().unwrap_or_default();

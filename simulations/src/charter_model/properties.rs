@@ -1,5 +1,5 @@
-//! What must hold of every set of records, stated without the functions that compute it wherever
-//! the statement allows.
+//! The properties that every set of records must satisfy. Where possible they are stated independently of the functions
+//! under test.
 
 use super::charter::{Charter, Verdict};
 use super::clean;
@@ -10,20 +10,20 @@ use super::rules::Rules;
 use super::set::Set;
 use super::{document, forks, outcome, recovery, work};
 
-/// The name of a property and what is wrong.
+/// The name of a violated property and a description of the violation.
 pub type Failure = (&'static str, String);
 
-/// A set of records under judgement.
+/// A set of records to check.
 pub struct Case<'c, 'h> {
     /// The charter of the history.
     pub charter: &'c Charter<'h>,
     /// The records held.
     pub known: Known,
-    /// The keys that behave.
+    /// The honest keys.
     pub honest: Set,
 }
 
-/// A set of records with its verdicts.
+/// A set of records with its evaluation results.
 pub(super) struct Judged<'c, 'h> {
     pub(super) charter: &'c Charter<'h>,
     pub(super) history: &'h History,
@@ -33,7 +33,7 @@ pub(super) struct Judged<'c, 'h> {
     pub(super) judgement: clean::Judgement,
 }
 
-/// Checks everything that must hold of one set of records; returns the arrival steps checked.
+/// Checks every property of one set of records. Returns the number of arrival steps checked.
 ///
 /// # Errors
 ///
@@ -63,7 +63,7 @@ pub fn check_set(case: &Case<'_, '_>) -> Result<usize, Failure> {
     check_steps(&judged)
 }
 
-/// Checks what must hold of a whole history; returns the splits between two nodes tried.
+/// Checks the properties of a whole history. Returns the number of splits between two nodes that were tried.
 ///
 /// # Errors
 ///
@@ -88,7 +88,7 @@ fn check_steps(judged: &Judged<'_, '_>) -> Result<usize, Failure> {
     Ok(steps)
 }
 
-/// Every record that can have come last, and the set before it.
+/// Every record that could have arrived last, paired with the set before its arrival.
 fn last_arrivals(history: &History, known: &Known) -> Vec<(Known, Record)> {
     let statements = known
         .statements
@@ -120,7 +120,7 @@ fn step_equals_scratch(judged: &Judged<'_, '_>, smaller: Known, last: Record) ->
     Err(format!("after {last:?} arrived: {:?}, from scratch: {:?}", node.judgement, judged.judgement))
 }
 
-/// One node takes every record as early as it can in one order, another in the opposite one.
+/// Two nodes that receive the records in opposite orders, as far as dependencies allow, get the same result.
 fn order_does_not_matter(judged: &Judged<'_, '_>) -> Result<(), String> {
     let forward: Vec<Record> =
         judged.history.records().filter(|record| judged.known.contains(*record)).collect();
@@ -144,7 +144,7 @@ fn arrive(judged: &Judged<'_, '_>, preference: &[Record]) -> Incremental {
     node
 }
 
-/// Invariants 4 and 6: nothing without its dependencies, never two changes in one place of a run.
+/// Invariants 4 and 6: the clean set is causally closed and never contains both branches of a fork.
 fn clean_is_closed_and_unforked(judged: &Judged<'_, '_>) -> Result<(), String> {
     let clean = judged.judgement.clean;
     for id in clean.iter() {
@@ -158,7 +158,7 @@ fn clean_is_closed_and_unforked(judged: &Judged<'_, '_>) -> Result<(), String> {
     Ok(())
 }
 
-/// No record changes its effect with the time it claims.
+/// The result does not depend on the times that records claim.
 fn no_clock(history: &History, rules: Rules) -> Result<(), String> {
     let mut retimed = history.clone();
     retimed.statements.iter_mut().for_each(|statement| statement.time = 1000 - statement.time);
@@ -179,7 +179,7 @@ fn cuts_only_fall(judged: &Judged<'_, '_>, smaller: &Known) -> Result<(), String
     }
 }
 
-/// No increment counts twice, whatever was re-issued and came back.
+/// No increment is applied twice, even if it was re-issued and the original returned.
 fn edits_count_once(judged: &Judged<'_, '_>) -> Result<(), String> {
     let changes = &judged.history.changes;
     let mut counted = Set::EMPTY;
@@ -193,7 +193,7 @@ fn edits_count_once(judged: &Judged<'_, '_>) -> Result<(), String> {
     Ok(())
 }
 
-/// A document is gone exactly if it was deleted and every edit is below some delete.
+/// A document is deleted exactly if every edit is in the past of some delete.
 fn documents_exist_by_their_edits(judged: &Judged<'_, '_>) -> Result<(), String> {
     let changes = &judged.history.changes;
     let documents: Set = judged.known.changes.iter().map(|id| changes[id].document).collect();

@@ -1,8 +1,8 @@
-//! What is signed: statements, changes and fork proofs, numbered in the order they were made.
+//! Signed records: statements, changes and fork proofs, numbered in creation order.
 //!
-//! A record names only records with smaller numbers, as a hash can only name what exists. Every
-//! reference is stored as its closure. [`Known`] is what one node holds; it is *closed* when
-//! everything a held record needs is held too, which is when a real node counts it as known.
+//! A record names only earlier records, just as a hash can only name existing data. Every reference is stored as its
+//! causal closure. [`Known`] is the set of records that one node holds. It is *closed* if it contains the dependencies
+//! of all its records, which a real node requires before it treats a record as known.
 
 use super::set::Set;
 
@@ -17,7 +17,7 @@ pub type ProofId = usize;
 /// Number of a document.
 pub type Document = usize;
 
-/// What a member may do, ascending.
+/// A member's role, in ascending order of rights.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
     /// May read.
@@ -28,53 +28,53 @@ pub enum Role {
     Admin,
 }
 
-/// The documents a right or a removal speaks of.
+/// The documents that a right or a removal covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Prefix {
     /// Every document.
     All,
-    /// One document, standing for a name prefix.
+    /// One document, which represents a name prefix.
     Only(Document),
 }
 
 impl Prefix {
-    /// Whether everything under `other` is under this prefix.
+    /// Returns true if everything under `other` is under this prefix.
     #[must_use]
     pub fn covers(self, other: Self) -> bool {
         self == Self::All || self == other
     }
 }
 
-/// What a statement says.
+/// The content of a statement.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// Gives a right.
+    /// Grants a right.
     Grant {
-        /// To whom.
+        /// The grantee.
         to: Key,
-        /// Which role.
+        /// The role granted.
         role: Role,
-        /// Over which documents.
+        /// The documents covered.
         prefix: Prefix,
     },
-    /// Takes every right under `scope` that was not given in knowledge of this statement.
+    /// Revokes every right under `scope`, except those granted by a statement that cites this one.
     Revoke {
-        /// From whom.
+        /// The revoked key.
         of: Key,
-        /// Over which documents.
+        /// The documents covered.
         scope: Prefix,
         /// The statements the issuer accepts, closed.
         accepts: Set,
         /// The changes the issuer accepts, closed.
         frontier: Set,
     },
-    /// Lets whoever holds the ticket's secret join.
+    /// Lets any holder of the ticket's secret join.
     Invite {
-        /// With which role.
+        /// The role that joiners get.
         role: Role,
-        /// Over which documents.
+        /// The documents covered.
         prefix: Prefix,
-        /// How many keys may join, a soft bound.
+        /// Maximum number of keys that may join. It is a soft limit.
         uses: usize,
     },
     /// Admits a key by a ticket.
@@ -86,27 +86,27 @@ pub enum Kind {
     },
     /// Ends a ticket.
     Close {
-        /// Which invite.
+        /// The invite to close.
         invite: StatementId,
-        /// The statements, joins among them, the issuer accepts, closed.
+        /// The statements the issuer accepts, including joins, closed.
         accepts: Set,
     },
-    /// The issuer's rights go to a new key; the issuer's own end.
+    /// Key rotation: passes the issuer's rights to a new key and ends its own.
     Succession {
         /// The new key.
         to: Key,
-        /// The issuer's own statements that stay, closed.
+        /// The issuer's own statements that stay in effect, closed.
         accepts: Set,
-        /// The issuer's own changes that stay, closed.
+        /// The issuer's own changes that stay in effect, closed.
         frontier: Set,
     },
-    /// An equivocating author may be built on again.
+    /// Resolves a fork, so that others may build on the equivocator's changes again.
     Clear {
-        /// Whom.
+        /// The equivocator.
         of: Key,
         /// The proofs this answers.
         proofs: Set,
-        /// The changes that no fork takes away any more, closed.
+        /// The changes pinned against later forks, closed.
         frontier: Set,
     },
 }
@@ -118,29 +118,29 @@ pub struct Statement {
     pub issuer: Key,
     /// Every statement in the causal past.
     pub past: Set,
-    /// What it says.
+    /// The content.
     pub kind: Kind,
-    /// What the issuer claims the time to be; nothing may depend on it.
+    /// The time claimed by the issuer. No rule may depend on it.
     pub time: usize,
 }
 
-/// What a change does to its document.
+/// A change's effect on its document.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Effect {
-    /// Counter increments of one, each named by the user's edit it carries out.
+    /// Increments of the counter by one, each identified by its edit ID.
     pub increments: Set,
-    /// A value written to the document's one register, named by the edit.
+    /// The value written to the document's only register: the edit ID.
     pub put: Option<usize>,
-    /// Whether it deletes the document.
+    /// True if the change deletes the document.
     pub deletes: bool,
 }
 
-/// An automerge change with the facts of its incarnation beside it.
+/// An Automerge change, together with the fields of its incarnation.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Change {
     /// The key that signed the incarnation and the change.
     pub author: Key,
-    /// The incarnation; two of them never share a number.
+    /// The incarnation's unique number.
     pub actor: usize,
     /// The statements the incarnation cites, closed.
     pub cites: Set,
@@ -150,22 +150,22 @@ pub struct Change {
     pub sequence: usize,
     /// Every change in the causal past.
     pub past: Set,
-    /// Proofs that a re-issue answers; it is not admitted before they are held.
+    /// The proofs that a re-issue answers. It is not admitted until they are held.
     pub answers: Set,
-    /// Own changes this one replaces.
+    /// The author's earlier changes that this one replaces.
     pub gives_up: Set,
-    /// What it does.
+    /// The effect on the document.
     pub effect: Effect,
-    /// What the author claims the time to be; nothing may depend on it.
+    /// The time claimed by the author. No rule may depend on it.
     pub time: usize,
 }
 
-/// Two signed changes with one (document, actor, sequence number).
+/// A fork proof: two signed changes with the same document, actor and sequence number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Proof {
-    /// The smaller of the two.
+    /// The change with the lower number.
     pub one: ChangeId,
-    /// The larger.
+    /// The change with the higher number.
     pub other: ChangeId,
 }
 
@@ -205,7 +205,7 @@ pub enum Record {
 }
 
 impl Known {
-    /// Whether everything held here is held by `other`.
+    /// Returns true if `other` contains every record of this set.
     #[must_use]
     pub fn is_subset(&self, other: &Self) -> bool {
         self.statements.is_subset(other.statements)
@@ -213,7 +213,7 @@ impl Known {
             && self.proofs.is_subset(other.proofs)
     }
 
-    /// What either of two nodes holds.
+    /// The records in either set.
     #[must_use]
     pub fn union(&self, other: &Self) -> Self {
         Self {
@@ -223,7 +223,7 @@ impl Known {
         }
     }
 
-    /// This and one more record.
+    /// Returns this set with `record` added.
     #[must_use]
     pub fn with(mut self, record: Record) -> Self {
         match record {
@@ -234,7 +234,7 @@ impl Known {
         self
     }
 
-    /// Whether the record is held.
+    /// Returns true if the record is held.
     #[must_use]
     pub fn contains(&self, record: Record) -> bool {
         self.with(record) == *self
@@ -260,7 +260,7 @@ impl History {
         statements.chain(changes).chain(proofs)
     }
 
-    /// Whether a node that holds `known` can take `record` in.
+    /// Returns true if `known` contains every dependency of `record`.
     #[must_use]
     pub fn is_ready(&self, known: &Known, record: Record) -> bool {
         match record {
@@ -290,7 +290,7 @@ impl History {
         changes.iter().fold(changes, |heads, id| heads.minus(self.changes[id].past))
     }
 
-    /// Whether two changes occupy one place in one actor's run.
+    /// Returns true if two distinct changes have the same actor, document and sequence number.
     #[must_use]
     pub fn are_siblings(&self, one: ChangeId, other: ChangeId) -> bool {
         let (a, b) = (&self.changes[one], &self.changes[other]);
@@ -325,7 +325,7 @@ impl History {
         (0..self.changes.len()).filter(|&id| self.changes[id].author == author).collect()
     }
 
-    /// What must be held for `changes` to be admitted.
+    /// The records that a node must hold to admit `changes`.
     #[must_use]
     pub fn needs(&self, changes: Set) -> Known {
         let all = changes.iter().fold(changes, |all, id| all.union(self.changes[id].past));

@@ -1,5 +1,5 @@
-//! Properties of re-issue: two honest nodes, each holding any part of the records, carry their lost
-//! edits over, meet, and go on until nothing is lost.
+//! Properties of re-issue. Two honest nodes, each holding any closed subset of the records, re-issue their lost edits,
+//! then sync and repeat until no edit is lost.
 
 use super::behaviour::{floor, holdings};
 use super::charter::Charter;
@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 /// The document in which the families equivocate.
 const DOCUMENT: Document = 0;
 
-/// Tries every pair of holdings of the two recovering authors; returns how many there are.
+/// Checks every pair of record sets that the two recovering nodes can hold. Returns the number of pairs.
 ///
 /// # Errors
 ///
@@ -40,7 +40,7 @@ pub fn check(family: &Family, history: &History, rules: Rules) -> Result<usize, 
     Ok(one_holdings * other_holdings)
 }
 
-/// What an author re-issues first, over every holding it may have: nothing, or one of these.
+/// The distinct first re-issues of a node over all the record sets that it can hold, and the number of those sets.
 fn first_reissues(
     family: &Family,
     history: &History,
@@ -54,7 +54,7 @@ fn first_reissues(
     (first, held.len())
 }
 
-/// A node re-issues by the last of its keys that may write.
+/// Re-issues with the node's latest key that has write access.
 fn reissue_by_node(charter: &Charter<'_>, known: &Known, keys: &[Key]) -> Option<Change> {
     let verdict = charter.evaluate(known.statements);
     let may = |key: &&Key| verdict.may(**key, Role::Writer, Prefix::Only(DOCUMENT));
@@ -62,13 +62,13 @@ fn reissue_by_node(charter: &Charter<'_>, known: &Known, keys: &[Key]) -> Option
     reissue(charter, known, *key, DOCUMENT)
 }
 
-/// Adds a re-issue under an actor of its own: the other node numbered without knowing of this one.
+/// Adds a re-issue under a fresh actor, because the two nodes may have chosen the same number.
 fn add_reissue(history: &mut History, mut change: Change) {
     change.actor = history.changes.len();
     history.add_change(change);
 }
 
-/// Both authors learn everything and re-issue in turn until neither has anything left to re-issue.
+/// Gives both nodes every record, and lets them re-issue in turn until neither has a lost edit.
 fn settle(history: &mut History, rules: Rules, nodes: [&[Key]; 2]) -> Result<(), String> {
     let suspects: Set = history.proofs.iter().map(|proof| history.changes[proof.one].author).collect();
     let edits =
@@ -105,7 +105,7 @@ fn at_most_once_per_suspect(history: &History, suspects: Set) -> Result<(), Stri
     }
 }
 
-/// In no set of records a node can hold does an increment count twice.
+/// No increment is applied twice in any set of records that a node can hold.
 fn edits_count_once(family: &Family, history: &History, rules: Rules) -> Result<(), String> {
     let charter = Charter::new(history, rules);
     for known in holdings(history, family.common) {
@@ -117,8 +117,8 @@ fn edits_count_once(family: &Family, history: &History, rules: Rules) -> Result<
     Ok(())
 }
 
-/// With everything known, every edit of an author that still writes counts, and its last value
-/// shows unless someone who did not equivocate wrote after it.
+/// Given all records, every edit by an author that still has write access is applied. Its last value is shown unless a
+/// non-equivocating author overwrote it.
 fn edits_are_not_lost(family: &Family, history: &History, rules: Rules) -> Result<(), String> {
     let charter = Charter::new(history, rules);
     let all: Known = history.all();

@@ -1,9 +1,9 @@
-//! What an honest author does when a fork takes its own edits away.
+//! Re-issue: an honest author repeats the edits that it lost to another author's fork.
 //!
-//! Only what left G is re-issued: that is the one loss no later record undoes. Work that merely
-//! does not stand may come back, and is endorsed by a change on top (`readmit`) or left alone. A
-//! re-issue names what it replaces (its author gives it up for good) and the proofs it answers, and
-//! builds on nothing a suspect could still take away.
+//! Only changes that left G are re-issued, because no later record undoes that loss. A change that is merely not
+//! standing may return, so it is endorsed by a change on top (`readmit`) or left alone. A re-issue names the changes
+//! that it permanently gives up and the proofs that it answers. It builds on nothing that a known equivocator could
+//! still invalidate.
 
 use super::charter::Charter;
 use super::clean::{self, Judgement};
@@ -12,8 +12,8 @@ use super::records::{Change, ChangeId, Document, Effect, Key, Known, Prefix, Rol
 use super::rules::Defect;
 use super::set::Set;
 
-/// The one change by which `author`, holding `known`, carries its lost edits in `document` over,
-/// or nothing when nothing is lost or the author may not write.
+/// The single change with which `author`, holding `known`, re-issues its lost edits in `document`. `None` if no edit is
+/// lost or the author may not write.
 #[must_use]
 pub fn reissue(charter: &Charter<'_>, known: &Known, author: Key, document: Document) -> Option<Change> {
     let history = charter.history;
@@ -55,7 +55,7 @@ fn kept(charter: &Charter<'_>, judgement: &Judgement) -> Set {
     if charter.rules.has(Defect::ReissueNotStanding) { judgement.clean } else { judgement.admissible }
 }
 
-/// What of the lost changes was still visible to their author.
+/// The combined effect of the lost changes, without the parts that later changes superseded.
 fn carried_effect(charter: &Charter<'_>, known: &Known, own: Set, lost: Set, suspects: Set) -> Effect {
     let changes = &charter.history.changes;
     let increments = lost.iter().fold(Set::EMPTY, |sum, id| sum.union(changes[id].effect.increments));
@@ -73,8 +73,8 @@ fn carried_effect(charter: &Charter<'_>, known: &Known, own: Set, lost: Set, sus
     Effect { increments, put, deletes: lost.iter().any(|id| last_word(&id)) }
 }
 
-/// The clean changes of a document that depend on no change by a suspect, accepted by
-/// an admin or not: an author who did not know of that word may have given up what it built there.
+/// The clean changes of a document that are not by a suspect and depend on no suspect's change. This holds even if an
+/// admin pinned that change: an author unaware of the pin may have given up what it built there.
 fn safe_base(charter: &Charter<'_>, clean: Set, document: Document, suspects: Set) -> Set {
     let history = charter.history;
     let clean = clean.intersection(history.of_document(document));
@@ -86,8 +86,8 @@ fn safe_base(charter: &Charter<'_>, clean: Set, document: Document, suspects: Se
     clean.iter().filter(safe).collect()
 }
 
-/// The part of a base that the lost changes had seen, or the re-issues of what they had seen: what
-/// was concurrent to them stays so, and shows as a conflict instead of being overwritten.
+/// The part of `safe` that is in the past of the lost changes, or re-issues such changes. Concurrent changes thus stay
+/// concurrent, and show as conflicts instead of being overwritten.
 fn seen_base(charter: &Charter<'_>, safe: Set, lost: Set) -> Set {
     let changes = &charter.history.changes;
     if charter.rules.has(Defect::ReissueOverwritesUnseen) {

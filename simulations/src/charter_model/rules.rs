@@ -1,52 +1,52 @@
-//! The rules under test: the ones we mean, or the same with one planted defect.
+//! The rules under test: the intended rules, optionally with one injected defect.
 //!
-//! Each defect is a rule somebody proposed, or the mistake an implementation would make first. The
-//! tests show that the model notices every one of them.
+//! Each defect is a rejected alternative rule or a likely implementation mistake. Tests check that the model detects
+//! every one.
 
 /// One rule replaced by a wrong one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Defect {
-    /// A change is judged by the rights held when it arrives.
+    /// A change is checked against the rights known when it arrives.
     JudgeOnReceipt,
-    /// A removal reaches only changes that claim to be later.
+    /// A removal affects only changes that claim a later time.
     JudgeByClock,
-    /// A void grant takes nothing from those who already cited it.
+    /// A void grant still authorises the changes that already cite it.
     VoidGrantsKeepWriting,
-    /// A void grant bars the changes that rest on it from history, endorsed or not.
+    /// A void grant bars the changes that depend on it from history, even if they are endorsed.
     VoidGrantsBarHistory,
-    /// What rests on a void grant is not standing even where the removal accepts it.
+    /// A change under a void grant is not standing even if the removal accepts it.
     VoidGrantsEmptyFrontier,
-    /// What does not stand is gone, and all that was built on it.
+    /// A change that is not standing is excluded, with all its descendants.
     EndorsementIgnored,
     /// Only authors without any removal can endorse.
     EndorsersNeverRemoved,
-    /// Removals in one cycle take each other down.
+    /// Removals in a cycle void each other.
     CyclesCancel,
-    /// A removal is spared only by the very removal it strikes at.
+    /// A removal is spared only from a counter-removal by the key that it revokes.
     SpareOnlyOwnRemover,
     /// An admin may remove one nearer to the founders.
     FartherRemovesNearer,
-    /// Whoever may do something in one document may do it in every one.
+    /// A right over one document applies to all.
     PrefixesIgnored,
     /// Joins past the invite's bound are void.
     OverrunJoinsVoid,
-    /// An overrun is reported only where one join was witnessed in knowledge of the others.
+    /// An overrun is reported only if one join cites the others.
     OverrunsUnreported,
     /// A join gives a removed key its rights back.
     JoinsReadmit,
     /// A removal does not follow the key's successors.
     SuccessorsEscape,
-    /// A succession ends only the rights its key knew of.
+    /// A succession ends only the rights that its key knew of.
     RetiredKeysGoOn,
     /// An author whose key changed cannot give up what the old key signed.
     ReissueByOneKeyOnly,
     /// A join does not depend on its witness staying accepted.
     WitnessesUnchecked,
-    /// Tickets outlive the removal of the admin who made them.
+    /// Tickets outlive the removal of their issuer.
     TicketsOutliveIssuer,
     /// A fork cuts what a standing frontier accepts.
     ForksCutAccepted,
-    /// Two frontiers that name two branches of one run hold both in place.
+    /// If two frontiers name rival branches of a fork, both are pinned.
     BranchesBothAccepted,
     /// The cut is at the latest proven fork.
     CutAtLatestFork,
@@ -54,15 +54,15 @@ pub enum Defect {
     ReissueKeepsOriginal,
     /// A re-issue builds on the equivocator's surviving changes.
     ReissueOnWholeView,
-    /// A re-issue builds on all it may, seen by the original or not.
+    /// A re-issue builds on every safe change, even those that the original had not seen.
     ReissueOverwritesUnseen,
-    /// Work that merely is not standing is re-issued too.
+    /// Changes that are merely not standing are re-issued too.
     ReissueNotStanding,
     /// A value is not re-issued when an equivocator had overwritten it.
     EquivocatorsOverwrite,
     /// One delete among the heads deletes the document.
     DeleteWins,
-    /// The incremental evaluator does not look again when a statement arrives.
+    /// The incremental evaluator does not re-evaluate when a statement arrives.
     NeverShrink,
 }
 
@@ -102,21 +102,21 @@ pub const DEFECTS: [Defect; 29] = [
 /// The rules to evaluate under.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rules {
-    /// The planted defect, if any.
+    /// The injected defect, if any.
     pub defect: Option<Defect>,
 }
 
 impl Rules {
-    /// The rules we mean.
+    /// The rules without a defect.
     pub const INTENDED: Self = Self { defect: None };
 
-    /// The rules with one of them replaced.
+    /// The rules with `defect` injected.
     #[must_use]
     pub const fn broken(defect: Defect) -> Self {
         Self { defect: Some(defect) }
     }
 
-    /// Whether `defect` is planted.
+    /// Returns true if `defect` is injected.
     #[must_use]
     pub fn has(self, defect: Defect) -> bool {
         self.defect == Some(defect)

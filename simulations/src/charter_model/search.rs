@@ -1,14 +1,12 @@
-//! Every history a family of behaviours can produce, and every set of its records, each once.
+//! Exhaustive search of a family's histories and of every closed subset of their records.
 //!
-//! A record's *code* is a hash of its content, with the codes of what it names: as with real
-//! hashes, records made in another order are the same records. A set's code is the sum of its
-//! records' codes, the least over the permutations of interchangeable authors. Histories and sets
-//! already seen under their code are not looked at again.
+//! A record's *code* is a hash of its content and of the codes that it names, so it does not depend on creation order.
+//! A set's code is the sum of its records' codes, minimised over the permutations of interchangeable authors. Histories
+//! and sets whose code was already seen are skipped.
 //!
-//! Arrival orders need no enumeration of their own. For every closed set of records and every
-//! record that can be the last to arrive, the step from the smaller set is checked; that every order
-//! ends in the same judgement follows by induction over the size of the set. A merge of two nodes'
-//! records is a path of such steps from either side.
+//! Arrival orders are not enumerated. For every closed set, and every record that could arrive last, the search checks
+//! the step from the smaller set. By induction on the size of the set, every order gives the same result. Merging two
+//! nodes' records is a sequence of such steps from either side.
 
 use super::behaviour::holdings;
 use super::charter::Charter;
@@ -21,16 +19,16 @@ use super::set::Set;
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// What a search went through.
+/// Statistics of a search.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Histories produced, up to symmetry.
     pub histories: usize,
-    /// Closed sets of records judged, up to symmetry.
+    /// Closed sets of records checked, up to symmetry.
     pub sets: usize,
     /// Steps from a set to a set with one record more.
     pub steps: usize,
-    /// Pairs of two nodes' holdings from which lost edits were re-issued.
+    /// Pairs of two nodes' record sets from which lost edits were re-issued.
     pub splits: usize,
     /// The most statements in one history.
     pub statements_max: usize,
@@ -53,7 +51,7 @@ impl fmt::Display for Counts {
 pub struct Violation {
     /// The property's name.
     pub property: &'static str,
-    /// What is wrong.
+    /// A description of the violation.
     pub reason: String,
     /// The history.
     pub history: History,
@@ -78,7 +76,7 @@ impl fmt::Display for Violation {
     }
 }
 
-/// Searches a family under the given rules until a property fails or nothing is left.
+/// Searches a family under the given rules, exhaustively or until a property fails.
 ///
 /// # Errors
 ///
@@ -95,7 +93,7 @@ pub fn search(family: &Family, rules: Rules) -> Result<Counts, Box<Violation>> {
                 let codes = Codes::of(&extended, &family.permutations);
                 if seen.insert(codes.of_set(&extended.all())) {
                     search.check_sets(&extended, needs(&extended, newest))?;
-                    // A proof may travel ahead of the changes that made it possible.
+                    // A proof may arrive before the two changes that it names.
                     for proof in history.proofs.len()..extended.proofs.len() {
                         search.check_sets(&extended, needs(&extended, Record::Proof(proof)))?;
                     }

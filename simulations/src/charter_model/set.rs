@@ -1,11 +1,11 @@
-//! A set of small ids in one word: ordered, copied by value, without hashing.
+//! A bit set of small IDs in one machine word. It is ordered and `Copy`.
 //!
-//! The model numbers statements, changes, proofs and keys from zero and never holds more than
-//! [`SET_IDS_MAX`] of a kind, which [`Set::with`] asserts.
+//! The model numbers statements, changes, proofs and keys from zero and never holds more than [`SET_IDS_MAX`] of a
+//! kind, which [`Set::with`] asserts.
 
 use std::fmt;
 
-/// How many ids of one kind a [`Set`] can name: the bits of a word.
+/// The capacity of a [`Set`]: one bit per ID.
 pub const SET_IDS_MAX: usize = 64;
 
 /// A set of ids below [`SET_IDS_MAX`].
@@ -13,7 +13,7 @@ pub const SET_IDS_MAX: usize = 64;
 pub struct Set(u64);
 
 impl Set {
-    /// The set without members.
+    /// The empty set.
     pub const EMPTY: Self = Self(0);
 
     /// The set of the ids `0..count`.
@@ -28,7 +28,7 @@ impl Set {
         Self::EMPTY.with(id)
     }
 
-    /// This set and `id`.
+    /// This set with `id` added.
     #[must_use]
     pub fn with(self, id: usize) -> Self {
         assert!(id < SET_IDS_MAX, "the model numbers at most {SET_IDS_MAX} records of a kind");
@@ -41,7 +41,7 @@ impl Set {
         self.minus(Self::one(id))
     }
 
-    /// Whether `id` is a member.
+    /// Returns true if `id` is a member.
     #[must_use]
     pub fn contains(self, id: usize) -> bool {
         id < SET_IDS_MAX && self.0 >> id & 1 == 1
@@ -65,19 +65,19 @@ impl Set {
         Self(self.0 & !other.0)
     }
 
-    /// Whether every member is in `other`.
+    /// Returns true if every member is in `other`.
     #[must_use]
     pub fn is_subset(self, other: Self) -> bool {
         self.0 & !other.0 == 0
     }
 
-    /// Whether there is no member.
+    /// Returns true if the set has no members.
     #[must_use]
     pub fn is_empty(self) -> bool {
         self.0 == 0
     }
 
-    /// How many members there are.
+    /// The number of members.
     #[must_use]
     pub fn len(self) -> usize {
         self.0.count_ones() as usize

@@ -1,11 +1,12 @@
-//! Which statements of a set stand, from the founders outward.
+//! Stratified evaluation: decides which statements stand, level by level from the founders outward.
 //!
-//! Statements are decided in strata: what founders said, then what those said whom founders
-//! admitted, and so on, members last. A removal reaches only its own stratum and those behind it,
-//! so a decided stratum stays decided. Within one stratum, removals may strike at each other. A
-//! statement stands once a title of its issuer is reached by no standing removal, and falls once
-//! every title is reached by one. What remains undecided lies on or behind a cycle of removals:
-//! the removals of a cycle that waits for nothing outside itself all stand, and deciding goes on.
+//! The founders' statements come first, then those of the admins they admitted, and so on, with non-admins last. A
+//! removal affects only its own stratum and later ones, so a decided stratum never changes.
+//!
+//! Within a stratum, removals may strike each other. A statement stands once its issuer has a title that no standing
+//! removal ends, and is void once standing removals end all of them. Any statement still undecided is on a cycle of
+//! removals or depends on one. If a cycle depends on nothing outside itself, all its removals stand, and evaluation
+//! continues.
 
 use super::charter::{Charter, Level, MEMBER_LEVEL, Title, Verdict};
 use super::records::{Kind, Role, StatementId};
@@ -28,7 +29,7 @@ pub fn decide(charter: &Charter<'_>, statements: Set) -> Verdict {
     verdict
 }
 
-/// A statement's two faces: what it takes and what it gives. A succession has both.
+/// The two effects that a statement can have: removing rights and granting them. A succession has both.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Face {
     Takes,
@@ -128,7 +129,7 @@ impl<'c, 'h> Stratum<'c, 'h> {
         self.verdict.level.insert(id, self.level);
     }
 
-    /// Every cycle that waits only for itself: its removals stand.
+    /// Resolves each cycle that depends on nothing outside itself: its removals stand.
     fn resolve_cycles(&mut self, answers: &[(usize, Answer)]) {
         let waits = |code: usize| match answers.iter().find(|(other, _)| *other == code) {
             Some((_, Answer::Waits(on))) => *on,
@@ -148,7 +149,7 @@ impl<'c, 'h> Stratum<'c, 'h> {
         let takes = |code: &usize| *code == Face::Takes.code(code / 2);
         let mut winners: Vec<usize> = self.open.iter().filter(in_source_cycle).filter(takes).collect();
         if winners.is_empty() {
-            // Keys that hand their rights to each other, and hold none here from anyone else.
+            // These keys only grant rights to each other and have no outside source at this level, so the grants fail.
             let unfounded = self.open.iter().filter(in_source_cycle);
             self.open = unfounded.fold(self.open, Set::without);
             return;
@@ -190,7 +191,8 @@ impl<'c, 'h> Stratum<'c, 'h> {
         titles.iter().fold(Answer::No, |answer, title| answer.either(self.holds(title, act)))
     }
 
-    /// Whether a title carries an act here: its links are given and no standing removal reaches it.
+    /// Decides whether a title supports `act` at this level: its links must stand, and no standing removal that strikes
+    /// `act` may end it.
     fn holds(&self, title: &Title, act: StatementId) -> Answer {
         let acting = self.charter.acting(title, &self.verdict.level);
         let here = if acting > self.level { self.retires_here(act) } else { Answer::Yes };
@@ -206,8 +208,8 @@ impl<'c, 'h> Stratum<'c, 'h> {
         strikers.fold(given, |answer, removal| answer.both(self.is_not_taking(removal)))
     }
 
-    /// Whether a succession is to be decided here although the titles it knew of act farther out: its
-    /// key acts here by a right it was given meanwhile, and a retired key must not go on by that.
+    /// Decides whether a succession belongs to this level although the titles in its past act at a later one. It does
+    /// if its key acts here through a concurrently granted right, which the retired key must not keep using.
     fn retires_here(&self, act: StatementId) -> Answer {
         let statements = &self.charter.history.statements;
         let key = statements[act].issuer;
@@ -233,7 +235,7 @@ impl<'c, 'h> Stratum<'c, 'h> {
         self.statements.iter().fold(Answer::No, |answer, link| answer.either(gives(link)))
     }
 
-    /// Whether a removal, should it stand, leaves `act` out of what it accepts.
+    /// Returns true if `removal`, provided that it stands, strikes `act`: it neither accepts `act` nor is cited by it.
     fn strikes(&self, removal: StatementId, act: StatementId) -> bool {
         let statements = &self.charter.history.statements;
         let spared = self.charter.rules.has(Defect::SpareOnlyOwnRemover)

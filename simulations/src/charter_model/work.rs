@@ -1,11 +1,11 @@
-//! Properties of changes: whose work counts, whose does not, and what is never lost.
+//! Properties of changes: which must be in the clean set, and which must not.
 
 use super::properties::Judged;
 use super::records::{ChangeId, History, Key, Kind, Prefix, Role, StatementId};
 use super::set::Set;
 
-/// A change by an outcast is clean only below a clean change that is none: by someone else, or by
-/// its author after it was let in again.
+/// An outcast change (see `is_outcast`) is clean only if a clean change that is not outcast depends on it. That change
+/// may be by another author, or by the same one after readmission.
 pub(super) fn removed_gain_nothing(judged: &Judged<'_, '_>) -> Result<(), String> {
     let changes = &judged.history.changes;
     for id in judged.judgement.clean.iter().filter(|&id| is_outcast(judged, id)) {
@@ -20,8 +20,8 @@ pub(super) fn removed_gain_nothing(judged: &Judged<'_, '_>) -> Result<(), String
     Ok(())
 }
 
-/// Every clean change lies under an admission of its author, and every standing grant under one of
-/// its issuer.
+/// Every clean change is covered by a right given to its author, and every standing grant by a right given to its
+/// issuer.
 pub(super) fn rights_never_widen(judged: &Judged<'_, '_>) -> Result<(), String> {
     let statements = &judged.history.statements;
     let gives = |id: StatementId, role: Role, prefix: Prefix| match statements[id].kind {
@@ -56,7 +56,7 @@ pub(super) fn rights_never_widen(judged: &Judged<'_, '_>) -> Result<(), String> 
     Ok(())
 }
 
-/// Whether a change comes from someone removed or never rightly admitted, and nobody accepted it.
+/// Returns true if a change's author was removed or never validly admitted, and the change was not accepted.
 fn is_outcast(judged: &Judged<'_, '_>, id: ChangeId) -> bool {
     let change = &judged.history.changes[id];
     let statements = &judged.history.statements;
@@ -94,8 +94,8 @@ pub(super) fn admissions(history: &History, statements: Set, key: Key) -> Set {
     statements.iter().filter(admits).collect()
 }
 
-/// What an honest admin accepted when it removed someone stays, whatever else becomes known, unless
-/// another removal leaves it out.
+/// Changes that an honest admin accepted in a revocation stay clean as more records arrive, unless another removal
+/// excludes them.
 pub(super) fn accepted_work_stays(judged: &Judged<'_, '_>) -> Result<(), String> {
     let statements = &judged.history.statements;
     let revocations = judged.verdict.removals.iter().filter(|&id| {
@@ -130,8 +130,8 @@ fn is_accepted_by_all(judged: &Judged<'_, '_>, id: ChangeId) -> bool {
     removals && !disputed && !given_up
 }
 
-/// Work of an honest author whom nobody names, admitted by a founder whom nobody names, counts from
-/// the start and for ever where nobody forked.
+/// In a document without forks, an honest author's changes are always clean if a founder admitted it and no removal
+/// names either of them.
 pub(super) fn untouched_work_stays(judged: &Judged<'_, '_>) -> Result<(), String> {
     let (changes, statements) = (&judged.history.changes, &judged.history.statements);
     let forked = |document| {

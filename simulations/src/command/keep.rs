@@ -1,4 +1,4 @@
-//! What `run` leaves on disk: runs, pages, JUnit.
+//! The output files of `run`: saved runs, HTML reports and JUnit XML.
 
 use std::path::{Path, PathBuf};
 
@@ -9,7 +9,7 @@ use crate::report::stored::{self, StoredError};
 use crate::report::terminal::Kept;
 use crate::report::{self, junit};
 
-/// Where runs are stored that did not hold, or that a report was asked for, unless told otherwise.
+/// Default directory for runs that did not hold or that have a report.
 const DIRECTORY: &str = "starling-runs";
 
 /// The files that a command was asked to write.
@@ -19,19 +19,19 @@ pub(super) struct Files<'a> {
     pub junit: Option<&'a Path>,
 }
 
-/// Where runs are stored, given `--out`.
+/// The directory for saved runs, given `--out`.
 pub(super) fn directory(out: Option<&Path>) -> &Path {
     out.unwrap_or(Path::new(DIRECTORY))
 }
 
-/// Stores one run, and says in which file.
+/// Saves one run and returns its path.
 pub(super) fn store(directory: &Path, record: &RunRecord) -> Result<PathBuf, StoredError> {
     let path = stored::path_of(directory, record, "json");
     stored::write(&path, &stored::json(record))?;
     Ok(path)
 }
 
-/// Writes the files that were asked for; says for each run what was written of it.
+/// Writes the requested files. Returns the files written for each run.
 pub(super) fn keep(args: &Files<'_>, records: &[RunRecord], program: &str) -> Result<Vec<Kept>, StoredError> {
     let directory = directory(args.out);
     let pages = if args.report { telling(records) } else { Vec::new() };
@@ -54,7 +54,7 @@ pub(super) fn keep(args: &Files<'_>, records: &[RunRecord], program: &str) -> Re
     Ok(kept)
 }
 
-/// The run of each scenario that tells most.
+/// The index of each scenario's worst run.
 fn telling(records: &[RunRecord]) -> Vec<usize> {
     let mut most: Vec<usize> = Vec::new();
     for (place, record) in records.iter().enumerate() {

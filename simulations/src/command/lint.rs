@@ -1,4 +1,4 @@
-//! Commands about scenario files: check, list, begin one.
+//! The commands for scenario files: `lint`, `list` and `new`.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use super::{CHECK_FAILED, Console, FAILED, HELD, NOT_FOUND, OutputFormat, USAGE}
 use crate::report::figures::several;
 use crate::scenario::{self, shipped};
 
-/// What `new` writes where no shipped scenario is asked for.
+/// The file that `new` writes without `--from`.
 const TEMPLATE: &str = include_str!("template.toml");
 
 pub(super) fn lint(scenarios: &[PathBuf], console: &mut Console<'_>) -> io::Result<u8> {

@@ -1,4 +1,4 @@
-//! `run`: scenarios, seeds, verdict.
+//! `run`: runs scenarios with a set of seeds and reports the verdict.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -19,10 +19,10 @@ use crate::runner::{RunError, Stage, Turns};
 use crate::scenario::{self, Loaded};
 use crate::world::log::EventLog;
 
-/// Most seeds of one call.
+/// Maximum number of seeds per invocation.
 const SEEDS_MAX: u64 = 1_000_000;
 
-/// What `run` takes.
+/// Arguments of `run`.
 #[derive(Clone, Debug, Args)]
 pub struct RunArgs {
     /// Scenario files, or names of built-in scenarios.
@@ -57,12 +57,12 @@ pub struct RunArgs {
     pub plant: Option<String>,
 }
 
-/// Which seeds.
+/// The seeds to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Seeds {
-    /// So many, from the scenario's own on.
+    /// This many seeds, starting at the scenario's seed.
     Count(u64),
-    /// From the first to the last, both included.
+    /// An inclusive range.
     Range(u64, u64),
 }
 
@@ -109,10 +109,10 @@ impl RunArgs {
     }
 }
 
-/// Why runs could not be carried out.
+/// An error that prevents runs from completing.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CarryError {
-    /// A run could not begin.
+    /// A run could not start.
     #[error(transparent)]
     Run(#[from] RunError),
     /// The trace could not be written.
@@ -143,7 +143,7 @@ pub(super) fn run(args: &RunArgs, console: &mut Console<'_>) -> io::Result<u8> {
     finish(&files, &records, console)
 }
 
-/// The scenario, or the exit code after saying why it does not load.
+/// Loads a scenario. On failure, prints the errors and returns the exit code.
 pub(super) fn load(path: &Path, console: &mut Console<'_>) -> io::Result<Result<Loaded, u8>> {
     match scenario::load(path) {
         Ok(loaded) => Ok(Ok(loaded)),
@@ -161,7 +161,7 @@ pub(super) fn finish(files: &Files<'_>, records: &[RunRecord], console: &mut Con
         Err(error) => (Vec::new(), Some(error)),
     };
     match show(records, &kept, console) {
-        // A reader that has seen enough changes no verdict.
+        // A closed pipe must not change the exit code.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {}
         shown => shown?,
     }
@@ -171,7 +171,8 @@ pub(super) fn finish(files: &Files<'_>, records: &[RunRecord], console: &mut Con
     }
 }
 
-/// Whether two scenarios have one name: of two runs that are stored under it the second would replace the first.
+/// Returns an error message if two different scenarios share a name, because their saved runs would overwrite each
+/// other.
 fn mistakable(loaded: &[Loaded]) -> Option<String> {
     let mut known: BTreeMap<&str, &Loaded> = BTreeMap::new();
     let replaced = loaded.iter().find_map(|one| {
@@ -183,7 +184,7 @@ fn mistakable(loaded: &[Loaded]) -> Option<String> {
     Some(format!("{first} and {second} are both called {name:?}: rename one, because runs are saved by name"))
 }
 
-/// Carries out the runs of every scenario, or says why that could not be.
+/// Runs every scenario.
 fn carry_all(args: &RunArgs, loaded: &[Loaded], console: &mut Console<'_>) -> Result<Vec<RunRecord>, String> {
     let trace = args.trace.as_deref().map(stored::create).transpose().map_err(|error| error.to_string())?;
     let mut records = Vec::new();
@@ -199,24 +200,23 @@ fn carry_all(args: &RunArgs, loaded: &[Loaded], console: &mut Console<'_>) -> Re
     Ok(records)
 }
 
-/// How to carry out the runs of one scenario.
+/// Options for the runs of one scenario.
 pub(super) struct Carry<'a> {
-    /// With which seeds.
     pub seeds: &'a [u64],
-    /// Whether each runs twice. Runs that are traced run once.
+    /// Once or twice per seed. Traced runs always run once.
     pub turns: Turns,
-    /// How many at once; absent: one for each core.
+    /// Number of parallel runs; `None` means one per core.
     pub jobs: Option<usize>,
-    /// Where events go. Runs that are traced go one after the other.
+    /// The trace file. Traced runs are sequential.
     pub trace: Option<&'a File>,
-    /// Where runs that did not hold are stored as soon as they are done, so that whoever stops the others has them.
+    /// Directory in which a run that did not hold is saved immediately, so that it survives an interruption.
     pub failing: Option<&'a Path>,
-    /// Whether curves are kept of runs that held, too.
+    /// True to keep time series even for runs that held.
     pub curves: bool,
 }
 
 impl Carry<'_> {
-    /// Carries them out, with progress on a terminal.
+    /// Runs every seed, showing progress on a terminal.
     pub(super) fn out(
         &self,
         loaded: &Loaded,
@@ -235,7 +235,7 @@ impl Carry<'_> {
             }
             if shown {
                 let bad = if *failed > 0 { format!(", {failed} did not hold") } else { String::new() };
-                // Progress is a courtesy: where it cannot be shown the run goes on.
+                // Progress output is best effort.
                 let _ = write!(err, "\r\u{1b}[K{name}: {done} of {all} runs{bad}");
                 let _ = err.flush();
             }
@@ -247,7 +247,7 @@ impl Carry<'_> {
             if let Some(directory) = self.failing.filter(|_| record.verdict != Verdict::Held) {
                 let mut record = record.clone();
                 complete(&mut record, loaded, program);
-                // It is written once more with all others, and what goes wrong is said then.
+                // The run is saved again at the end, and any error is reported then.
                 let _ = keep::store(directory, &record);
             }
             tell(Some(&*record));
@@ -273,7 +273,7 @@ impl Carry<'_> {
     }
 }
 
-/// Runs one seed after the other, each with its events in `trace`.
+/// Runs the seeds sequentially and writes their events to `trace`.
 fn traced(
     loaded: &Loaded,
     seeds: &[u64],
@@ -294,13 +294,13 @@ fn traced(
     Ok(records)
 }
 
-/// Adds what only the caller knows: the command that runs it again.
+/// Adds the command that repeats the run, which only the caller knows.
 fn complete(record: &mut RunRecord, loaded: &Loaded, program: &str) {
     let plant = record.planted.as_ref().map_or(String::new(), |defect| format!(" --plant {defect}"));
     record.replay = format!("{program} run {} --seed {}{plant}", quoted(&loaded.label), record.seed);
 }
 
-/// `text` as one word of a shell.
+/// Quotes `text` as one shell word.
 pub(super) fn quoted(text: &str) -> String {
     let plain = |c: char| c.is_alphanumeric() || "/._-+:@%".contains(c);
     if !text.is_empty() && text.chars().all(plain) {
@@ -309,7 +309,7 @@ pub(super) fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\'', "'\\''"))
 }
 
-/// Prints the runs, and what was written of them.
+/// Prints the runs and the files written for them.
 pub(super) fn show(records: &[RunRecord], kept: &[Kept], console: &mut Console<'_>) -> io::Result<()> {
     match console.format {
         OutputFormat::Table => write!(console.out, "{}", terminal::summary(records, kept, console.colour)),
@@ -325,7 +325,7 @@ mod tests {
     use super::*;
     use crate::report::terminal::Colour;
 
-    /// A short run with this bound, and what was stored of it.
+    /// Runs a short scenario with this traffic limit. Returns the record and its saved copy, if any.
     fn carried(bytes_max: &str) -> (RunRecord, Option<RunRecord>) {
         let text = format!(
             "version = 1\nname = \"s\"\nsummary = \"s\"\nlearn = \"l\"\nduration = \"10s\"\ndrain = \"30s\"\n\

@@ -1,4 +1,4 @@
-//! Commands about a stored run: again, as a page, in words.
+//! The commands for saved runs: `replay`, `report` and `explain`.
 
 use std::io;
 use std::path::Path;
@@ -12,7 +12,7 @@ use crate::report::{explain, page, stored};
 use crate::runner::Turns;
 use crate::scenario;
 
-/// The run, or the exit code after saying why there is none.
+/// Reads a saved run. On failure, prints the error and returns the exit code.
 pub(super) fn read(path: &Path, console: &mut Console<'_>) -> io::Result<Result<RunRecord, u8>> {
     match stored::read(path) {
         Ok(record) => Ok(Ok(record)),

@@ -15,7 +15,7 @@ pub(super) struct Sighting {
     pub(super) heads: Vec<String>,
 }
 
-/// When each node first had each change.
+/// The time at which each node first had each change.
 pub(super) struct Arrivals<'a>(BTreeMap<(usize, &'a str, &'a str), Time>);
 
 impl<'a> Arrivals<'a> {
@@ -42,7 +42,7 @@ impl<'a> Arrivals<'a> {
         Self(times)
     }
 
-    /// When a node had all of `heads`, if ever.
+    /// The earliest time at which a node had all of `heads`, if ever.
     pub(super) fn time(&self, node: usize, document: &str, heads: &[String]) -> Option<Time> {
         heads.iter().try_fold(0, |latest: Time, head| {
             Some(latest.max(*self.0.get(&(node, document, head.as_str()))?))

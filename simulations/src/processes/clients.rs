@@ -56,7 +56,7 @@ pub(super) async fn watch(
     }
 }
 
-/// What a node reports about its peers.
+/// A node's report about its peers.
 pub(super) struct Report {
     /// Names of the members that it shows as away or left.
     pub(super) absent: Vec<String>,
@@ -73,7 +73,7 @@ pub(super) async fn probe(client: &Client) -> Result<Report, ClientError> {
     Ok(Report { absent: absent.map(|member| member.name).collect(), offences })
 }
 
-/// What the fleet holds at the end.
+/// The fleet's documents at the end of a run.
 #[derive(Default)]
 pub(super) struct Contents {
     /// Every document, for each node that serves.

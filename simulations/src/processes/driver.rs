@@ -23,18 +23,18 @@ use crate::scenario::extensions::Extensions;
 use crate::world::founding::document_name;
 use crate::world::queue::{MILLISECOND, SECOND, Time};
 
-/// How often processes and connections are checked.
+/// Interval between checks of processes and connections.
 const TICK: Time = 100 * MILLISECOND;
 /// Each node is asked for its members and metrics once in this many ticks.
 const PROBE_TICKS: u64 = 50;
-/// Requests in flight. Beyond it writes are skipped and the run is undecided.
+/// Maximum requests in flight. Beyond it, writes are skipped and the run is undecided.
 const REQUESTS_MAX: usize = 1_024;
-/// How late an action may be before the run no longer represents its scenario.
+/// Maximum delay of an action before the run no longer represents its scenario.
 const LATENESS_MAX: Time = 5 * SECOND;
 /// Idle traffic is measured over this last part of a run.
 const IDLE_SPAN: Time = 30 * SECOND;
 
-/// A finished request to `node` that was sent `at` a time.
+/// A finished request to `node`. `at` is the time it was sent.
 struct Done {
     node: usize,
     at: Time,
@@ -58,7 +58,7 @@ pub(super) struct Driver<'a, 'sandbox> {
     requests: JoinSet<Done>,
     /// The network's handles for active faults, by the timeline's ID.
     handles: BTreeMap<usize, u64>,
-    /// When each node was last unable to serve.
+    /// The last time that each node was unable to serve.
     harmed: BTreeMap<usize, Time>,
     health: Health,
     /// The time and the byte count at the start of the idle measurement.

@@ -23,10 +23,10 @@ use crate::world::founding::{DOCUMENT_FIRST, document_name};
 use crate::world::link::Link;
 use crate::world::reach::Reach;
 
-/// How long one node may take to start, join or catch up during setup.
+/// Timeout for one node to start, join or catch up during setup.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// How a fault takes a process away.
+/// The way in which a fault stops a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outage {
     /// SIGSTOP.
@@ -58,9 +58,9 @@ struct Node {
 
 struct Process {
     child: Child,
-    /// Tells the proxy the process's port, and finishes once the process serves.
+    /// Passes the process's port to the proxy, and finishes once the process serves.
     startup: JoinHandle<()>,
-    /// Whether a fault told it to exit.
+    /// Set once a fault has signalled the process to exit.
     is_ending: bool,
 }
 
@@ -180,7 +180,7 @@ impl<'a> Fleet<'a> {
         self.nodes[node].starts
     }
 
-    /// Whether a node has started and is not exiting. It may be paused.
+    /// Returns true if a node has started and is not exiting. It may be paused.
     pub(super) fn is_running(&self, node: usize) -> bool {
         self.nodes[node]
             .process
@@ -188,7 +188,7 @@ impl<'a> Fleet<'a> {
             .is_some_and(|process| process.startup.is_finished() && !process.is_ending)
     }
 
-    /// Whether a node should answer requests.
+    /// Returns true if a node should answer requests.
     pub(super) fn is_serving(&self, node: usize) -> bool {
         self.is_running(node) && self.nodes[node].outages.is_empty()
     }

@@ -16,7 +16,7 @@ use crate::scenario::{Expect, Scenario, Span};
 use crate::world::founding::document_name;
 use crate::world::queue::{SECOND, Time};
 
-/// Everything that was observed while the scenario ran.
+/// The observations of a run.
 #[derive(Default)]
 pub(super) struct Observed {
     /// The version of the nodes' program.
@@ -29,7 +29,7 @@ pub(super) struct Observed {
     /// By the write's number.
     pub(super) acknowledged: BTreeMap<u64, Acknowledged>,
     pub(super) sightings: Vec<Sighting>,
-    /// Which nodes were running, at each sample.
+    /// The running state of each node at each sample time.
     pub(super) running: Vec<(Time, Vec<bool>)>,
     /// Effects of each fault.
     pub(super) fired: BTreeMap<usize, u64>,

@@ -26,17 +26,17 @@ const CHUNK_BYTES: usize = 16 * 1024;
 /// Chunks in flight in one direction. Beyond it the proxy stops reading, like a full TCP window.
 const CHUNKS_MAX: usize = 256;
 
-/// What the proxies know about a node.
+/// The proxies' state for one node.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Host {
     pub(super) pid: Option<u32>,
     /// The port that it really listens on.
     pub(super) port: Option<u16>,
-    /// Whether its machine is dead, so that peers get no reset.
+    /// True if its machine is dead, so that peers get no reset.
     pub(super) is_dead: bool,
 }
 
-/// What the proxies have counted.
+/// The proxies' counters.
 #[derive(Clone, Default)]
 pub(super) struct Counts {
     pub(super) bytes: u64,
@@ -225,7 +225,8 @@ impl State {
         }
     }
 
-    /// Whether nothing passes from one node to another now, which counts for the partitions responsible.
+    /// Returns true if traffic from one node to another is blocked, and counts that as an effect of the responsible
+    /// partitions.
     fn blocks(&mut self, from: usize, to: usize) -> bool {
         let faults = self.reach.cutting(from, to);
         self.fired(&faults);

@@ -15,7 +15,7 @@ use super::ProcessError;
 const WATCHDOG: &str = r#"trap '' HUP INT TERM ALRM; read -r _; kill -s ALRM 0; kill -s CONT 0
 rm -rf -- "$1" || { sleep 1; rm -rf -- "$1"; }"#;
 
-/// Where nodes run.
+/// The directory and process group in which nodes run.
 pub(super) struct Sandbox {
     root: TempDir,
     logs: PathBuf,

@@ -1,6 +1,7 @@
 //! Finds the process behind a loopback connection, using Linux's `/proc` (see proc_net(5)).
 //!
-//! A node advertises one address to all peers and traffic is encrypted, so a proxy has no other way to tell who dialled.
+//! A node advertises one address to all peers and traffic is encrypted, so a proxy has no other way to identify the
+//! dialler.
 
 use std::collections::BTreeMap;
 use std::path::Path;

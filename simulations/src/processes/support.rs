@@ -1,4 +1,4 @@
-//! What real processes cannot do or measure. Nothing in a scenario is skipped silently.
+//! Detects scenario features that real processes cannot run or measure, so that none is skipped silently.
 
 use crate::runner::faults;
 use crate::scenario::{Behaviour, Clock, Expect, FaultKind, Loaded, extensions};

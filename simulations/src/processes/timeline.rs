@@ -10,7 +10,7 @@ use crate::world::cut::Cut;
 use crate::world::link::Added;
 use crate::world::queue::Time;
 
-/// Something to do. An `id` pairs the start of a network fault with its end.
+/// A scheduled action. An `id` pairs the start of a network fault with its end.
 pub(super) enum Action {
     Write(PlannedWrite),
     Cut { id: usize, cut: Cut },

@@ -1,26 +1,26 @@
-//! What is drawn as curves: figures over time, and a distribution.
+//! The time series and the latency distribution of a run record.
 
 use serde::{Deserialize, Serialize};
 
-/// Most samples of each curve: one for every pixel of a wide screen is enough.
+/// Maximum samples per time series, which is enough for a full-width chart.
 pub const SAMPLES_MAX: usize = 400;
 
-/// How many writes each node missed.
+/// The number of writes that each node lacked, over time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lag {
-    /// When it was looked at.
+    /// The sample times.
     pub at_us: Vec<u64>,
-    /// For each node, in fleet order: at each of these times, acknowledged writes it did not hold;
-    /// -1 where its process did not run.
+    /// For each node in fleet order, and each sample time: the number of acknowledged writes that it lacked, or -1 if
+    /// its process was down.
     pub missing: Vec<Vec<i64>>,
 }
 
-/// How far the fleet was apart.
+/// One sample of the fleet's divergence.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Divergence {
-    /// When it was looked at.
+    /// The sample time.
     pub at_us: u64,
-    /// Different states among honest nodes that ran; 1 is agreement.
+    /// Distinct states among running honest nodes; 1 means convergence.
     pub states: u64,
     /// Pairs of (node, write) missing, over all honest nodes.
     pub missing: u64,
@@ -29,11 +29,11 @@ pub struct Divergence {
 /// Time from a write to its arrival at another node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Propagation {
-    /// How many arrivals.
+    /// The number of arrivals.
     pub arrivals: u64,
-    /// How many never came.
+    /// The number of deliveries that never happened.
     pub missing: u64,
-    /// Points of the distribution, by rising share.
+    /// Quantiles of the distribution, in ascending order.
     #[serde(default)]
     pub points: Vec<Quantile>,
 }
@@ -41,38 +41,38 @@ pub struct Propagation {
 /// One point of a distribution.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Quantile {
-    /// Share of arrivals, from 0 to 1.
+    /// Fraction of arrivals, from 0 to 1.
     pub share: f64,
-    /// That took no longer than this.
+    /// The latency within which that fraction arrived.
     pub us: u64,
 }
 
 /// Bytes sent since the start by all nodes together.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bytes {
-    /// When.
+    /// The sample time.
     pub at_us: u64,
-    /// Of changes the receiver did not have.
+    /// Bytes of changes that the receiver lacked.
     pub useful: u64,
-    /// Of changes it had.
+    /// Bytes of changes that the receiver already had.
     pub redundant: u64,
-    /// Of everything else: beacons, summaries, wants, announcements.
+    /// All other bytes: heartbeats, summaries, fetch requests and announcements.
     pub control: u64,
 }
 
 /// Memory and queues at one moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resources {
-    /// When.
+    /// The sample time.
     pub at_us: u64,
-    /// Bytes of state held by the node that holds most.
+    /// The most bytes of state held by any node.
     pub memory_max: u64,
     /// Bytes of state held by all nodes.
     pub memory_all: u64,
-    /// Inputs that waited at once at the node where most did, since the moment before.
+    /// The longest input queue at any node since the previous sample.
     pub inbox_max: u64,
-    /// Bytes of orphans at the node that had most, since the moment before.
+    /// The most orphan bytes at any node since the previous sample.
     pub orphans_max: u64,
-    /// Frames under way between all nodes.
+    /// Frames in flight in the whole fleet.
     pub frames: u64,
 }

@@ -1,62 +1,62 @@
-//! Who was without which write, for how long, and because of what.
+//! Late and lost writes, by node and responsible fault.
 
 use serde::{Deserialize, Serialize};
 
-/// Most entries of [`RunRecord::missed`](super::RunRecord::missed).
+/// Maximum length of [`RunRecord::missed`](super::RunRecord::missed).
 pub const MISSED_MAX: usize = 1_000;
 
-/// One write that one node was without.
+/// A write that reached one node late or never.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Missed {
-    /// Who was without it.
+    /// The node that lacked the write.
     pub node: u32,
-    /// Who wrote it.
+    /// The node that made the write.
     pub author: u32,
-    /// In which document.
+    /// The document written.
     pub document: String,
-    /// Which write, in the order of the run.
+    /// The write's number in the run.
     pub write: u64,
-    /// Since when it was acknowledged.
+    /// The time of acknowledgement.
     pub since_us: u64,
-    /// When it came; absent if it never did.
+    /// The time of arrival; absent if it never arrived.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until_us: Option<u64>,
-    /// The fault that kept it away, if one did.
+    /// The fault that delayed it, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fault: Option<u32>,
-    /// How it came by gossip all the same and was not held afterwards, if it did.
+    /// Set if the node received the write by gossip but did not hold it afterwards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub received: Option<Received>,
 }
 
-/// What one node was without because of one fault.
+/// Totals of late and lost writes for one node and one fault.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Waited {
-    /// Who was without it.
+    /// The node that lacked the writes.
     pub node: u32,
-    /// The fault that kept it away, if one did.
+    /// The fault that delayed them, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fault: Option<u32>,
-    /// Writes that came more than a second after they were made.
+    /// Writes that arrived more than a second after they were made.
     pub late: u64,
-    /// Writes that never came.
+    /// Writes that never arrived.
     pub never: u64,
-    /// The longest of those that came late took so long.
+    /// The longest delay of a late write.
     pub longest_us: u64,
-    /// Since when that one was awaited.
+    /// The start of that delay.
     pub since_us: u64,
 }
 
-/// A change that came to a node which did not hold it afterwards.
+/// The receipt of a change that the node did not hold afterwards.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Received {
-    /// When it came first.
+    /// The time of the first receipt.
     pub at_us: u64,
-    /// From whom.
+    /// The sending node.
     pub from: u32,
-    /// Whether the node said that it has it now; otherwise it was set aside.
+    /// True if the node reported the change as accepted; otherwise it buffered the change.
     pub accepted: bool,
-    /// The write that it rests on and that the node did not hold yet, if there was one.
+    /// A write that the change depends on and that the node still lacked, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before: Option<u64>,
 }

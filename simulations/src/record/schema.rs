@@ -1,4 +1,4 @@
-//! Holds records against the schema that is committed for those who read them.
+//! Tests that run records match the published JSON Schema.
 
 use std::collections::BTreeSet;
 
@@ -13,8 +13,8 @@ fn schema() -> Value {
     serde_json::from_str(&text).expect("a schema is JSON")
 }
 
-/// What `value` has that the schema does not say, or lacks that it asks for. Stricter than the schema
-/// itself: a member that it does not name is wrong, so that none is added without a word on it.
+/// Appends each mismatch between `value` and the schema to `found`. Unlike the schema itself, it rejects unknown
+/// members, so that no field is added undocumented.
 fn wrong(value: &Value, rule: &Value, root: &Value, path: &str, found: &mut Vec<String>) {
     if let Some(name) = rule["$ref"].as_str() {
         let target = root.pointer(name.trim_start_matches('#')).unwrap_or(&Value::Null);
@@ -60,7 +60,7 @@ fn wrongs(runs: &[RunRecord]) -> Vec<String> {
     found
 }
 
-/// The sample with everything in it that may be absent.
+/// The sample record with every optional field set.
 fn whole() -> RunRecord {
     let mut record = violated();
     record.planted = Some("a-defect".into());

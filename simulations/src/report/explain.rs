@@ -1,4 +1,4 @@
-//! Who missed what, since when, because of which fault.
+//! The text of `sim explain`: violations, then lost and late writes by node and fault.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -7,10 +7,10 @@ use std::fmt::Write as _;
 use super::{figures, words};
 use crate::record::{Judged, Missed, RunRecord, Violation, Waited};
 
-/// Lines of one section, at most: what a person reads.
+/// Maximum entries per section.
 const LINES_MAX: usize = 12;
 
-/// Nodes and faults in the section on who waited.
+/// Maximum (node, fault) rows in the section on late writes.
 const WAITS_MAX: usize = 24;
 
 /// The explanation as text.
@@ -58,13 +58,13 @@ fn violations(record: &RunRecord, out: &mut String) {
     more(record.violations.len() as u64, LINES_MAX, out);
 }
 
-/// The expectation that a violation is about, which the whole run missed and no moment of it.
+/// The failed expectation behind a violation, if any. It applies to the whole run and has no time.
 fn expectation<'a>(record: &'a RunRecord, violation: &Violation) -> Option<&'a Judged> {
     let missed = |judged: &&Judged| judged.name == violation.name && !judged.held;
     record.expectations.iter().find(missed).filter(|_| violation.property.is_none())
 }
 
-/// Expectations that were missed and are not among the violations.
+/// Lists the failed expectations that were not already listed as violations.
 fn expectations(record: &RunRecord, out: &mut String) {
     let said = |name: &str| {
         record.violations.iter().take(LINES_MAX).any(|said| said.property.is_none() && said.name == name)
@@ -75,7 +75,7 @@ fn expectations(record: &RunRecord, out: &mut String) {
     }
 }
 
-/// What never came.
+/// Lists the writes that never arrived.
 fn lost(record: &RunRecord, out: &mut String) {
     let lost: Vec<&Missed> = record.missed.iter().filter(|missed| missed.until_us.is_none()).collect();
     if lost.is_empty() {
@@ -101,7 +101,7 @@ fn lost(record: &RunRecord, out: &mut String) {
     more(all, LINES_MAX, out);
 }
 
-/// Who waited longest, for each node and fault.
+/// Lists the longest delays, by node and fault.
 fn waited(record: &RunRecord, out: &mut String) {
     let mut waits = words::waits(record);
     waits.retain(|waited| waited.late > 0);
@@ -127,7 +127,7 @@ fn waited(record: &RunRecord, out: &mut String) {
     more(waits.len() as u64, shown.len(), out);
 }
 
-/// The longest waits of all, and beside them the longest of each fault, so that one fault hides no other.
+/// Selects the longest delay of each fault, so that no fault hides another, then the longest remaining delays.
 fn shown(waits: &[Waited]) -> Vec<Waited> {
     let mut faults = BTreeSet::new();
     // Not `filter(…).take(WAITS_MAX).count()`: LLVM 22 unrolls that, and analyses the loops in exponential time.
@@ -139,14 +139,14 @@ fn shown(waits: &[Waited]) -> Vec<Waited> {
     shown
 }
 
-/// `3 writes at a node`, with how many of them the record has one by one if not all.
+/// Formats a count of writes, and notes how many of them the record lists if it does not list all.
 fn of_which(all: u64, kept: usize) -> String {
     let kept = kept as u64;
     let all_words = figures::several(all, "write");
     if kept >= all { all_words } else { format!("{all_words} (of which {} are kept)", figures::count(kept)) }
 }
 
-/// Faults that never did anything.
+/// Lists the faults that had no effect.
 fn silent(record: &RunRecord, out: &mut String) {
     for fault in record.faults.iter().filter(|fault| fault.fired == 0) {
         let _ = writeln!(out, "\nnever fired: {}", words::fault(record, fault));

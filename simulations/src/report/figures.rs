@@ -1,4 +1,4 @@
-//! Figures as people read them: times, bytes and counts.
+//! Human-readable formatting of durations, byte sizes and counts.
 
 /// A time or span: `2.4 s`, `1 min 30 s`, `7 d 3 h`.
 pub fn time(us: u64) -> String {
@@ -33,7 +33,7 @@ pub fn bytes(bytes: u64) -> String {
     )
 }
 
-/// A count with thin groups: `12 345`.
+/// A count with thin spaces between digit groups: `12 345`.
 pub fn count(count: u64) -> String {
     let digits = count.to_string();
     let mut grouped = String::new();
@@ -46,7 +46,7 @@ pub fn count(count: u64) -> String {
     grouped
 }
 
-/// Three figures that matter.
+/// Formats a number with one decimal place, or none if it is whole or at least 100.
 fn short(number: f64) -> String {
     let text = if number >= 99.95 { format!("{number:.0}") } else { format!("{number:.1}") };
     text.trim_end_matches(".0").to_owned()

@@ -53,7 +53,7 @@ fn case(record: &RunRecord, out: &mut String) {
     );
 }
 
-/// `text` for XML and HTML. Control characters, which XML cannot carry, become marks.
+/// Escapes `text` for XML and HTML. Control characters, which XML cannot carry, become U+FFFD.
 pub(crate) fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {

@@ -1,9 +1,8 @@
-//! One self-contained HTML file for a run: verdict, cause and the command to replay it first, then
-//! pictures on one common axis of time.
+//! The HTML report of a run: the verdict, cause and replay command, then charts on a common time axis.
 //!
-//! Nothing is fetched: style and pictures are inline, and there is no script. Every number that comes
-//! from the run carries `data-path`, a JSON Pointer into the record, and `data-value`, what stands
-//! there; a test holds them against the JSON.
+//! The file is self-contained: styles and charts are inline, and there is no script. Every number from the run carries
+//! `data-path`, a JSON Pointer into the record, and `data-value`, the value at that pointer. A test compares them with
+//! the JSON.
 
 mod chart;
 mod curves;
@@ -18,16 +17,16 @@ use super::junit::escape;
 use super::words;
 use crate::record::{RunRecord, Verdict};
 
-/// A line about another run beside the one shown.
+/// A summary of one run of the reported scenario.
 #[derive(Clone, Debug)]
 pub struct Beside {
     /// Its seed.
     pub seed: u64,
-    /// How it ended.
+    /// Its verdict.
     pub verdict: Verdict,
 }
 
-/// The page for `record`; `beside` are all runs of the same scenario, for the count in its head.
+/// Renders the report for `record`. `beside` lists all runs of the same scenario, for the count in the header.
 pub fn page(record: &RunRecord, beside: &[Beside]) -> String {
     let mut out = String::with_capacity(1 << 18);
     let title = format!("{}: {}", record.verdict.word(), record.scenario);
@@ -87,7 +86,7 @@ fn head(record: &RunRecord, beside: &[Beside], out: &mut String) {
     out.push_str("</header>");
 }
 
-/// A number of the record: what it is in the JSON, and how it reads.
+/// Renders a number from the record, with its JSON Pointer and raw value as attributes.
 fn number(path: &str, value: impl std::fmt::Display, words: impl std::fmt::Display) -> String {
     format!("<b data-path=\"{path}\" data-value=\"{value}\">{words}</b>")
 }

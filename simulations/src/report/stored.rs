@@ -1,38 +1,38 @@
-//! Runs on disk: one JSON file for each, read back by `replay`, `report` and `explain`.
+//! Saved runs: one JSON file each, read back by `replay`, `report` and `explain`.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use crate::record::{RECORD_VERSION, RunRecord};
 
-/// Most bytes of a stored run: a run of two thousand nodes has a tenth of it.
+/// Maximum size of a saved run. A run of 2,000 nodes takes a tenth of it.
 const FILE_BYTES_MAX: u64 = 1 << 30;
 
-/// What a scenario in the place of a run is told.
+/// The error message when a scenario is passed instead of a run.
 const SCENARIO_WORDS: &str = "it is a scenario; run it first, with --out DIR, and pass the JSON file in DIR";
 
-/// A run that cannot be stored or read.
+/// An error in saving or reading a run.
 #[derive(Debug, thiserror::Error)]
 pub enum StoredError {
-    /// The file system said no.
+    /// A file operation failed.
     #[error("cannot use {}: {error}", path.display())]
     File {
         /// The file.
         path: PathBuf,
-        /// What it said.
+        /// The I/O error.
         error: std::io::Error,
     },
-    /// It is not a run.
+    /// The file is not a saved run.
     #[error("{} is not a saved run: {words}", path.display())]
     NotARun {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The reason.
         words: String,
     },
 }
 
-/// Where a run is stored in a directory: by scenario and seed.
+/// The path of a run's file in `directory`, named after its scenario and seed.
 pub fn path_of(directory: &Path, record: &RunRecord, ending: &str) -> PathBuf {
     let plain = |c: char| if c.is_alphanumeric() || c == '-' || c == '_' { c } else { '-' };
     let name: String = record.scenario.chars().map(plain).collect();
@@ -40,20 +40,20 @@ pub fn path_of(directory: &Path, record: &RunRecord, ending: &str) -> PathBuf {
     directory.join(format!("{name}{real}-{}.{ending}", record.seed))
 }
 
-/// Writes `text` to `path`, making its directory.
+/// Writes `text` to `path`, creating its directory.
 ///
 /// # Errors
-/// What the file system says.
+/// If a file operation fails.
 pub fn write(path: &Path, text: &str) -> Result<(), StoredError> {
     create(path)?
         .write_all(text.as_bytes())
         .map_err(|error| StoredError::File { path: path.to_owned(), error })
 }
 
-/// Makes an empty file at `path`, and its directory.
+/// Creates an empty file at `path`, and its directory.
 ///
 /// # Errors
-/// What the file system says.
+/// If a file operation fails.
 pub fn create(path: &Path) -> Result<std::fs::File, StoredError> {
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
     let made = directory.map_or(Ok(()), std::fs::create_dir_all);
@@ -61,16 +61,16 @@ pub fn create(path: &Path) -> Result<std::fs::File, StoredError> {
         .map_err(|error| StoredError::File { path: path.to_owned(), error })
 }
 
-/// A run as it is stored.
+/// Serialises a run for saving.
 pub fn json(record: &RunRecord) -> String {
-    // A record is numbers, strings and lists of them: all of it is JSON.
+    // Serialisation cannot fail: a record has only numbers, strings and lists.
     serde_json::to_string_pretty(record).unwrap_or_default() + "\n"
 }
 
-/// Reads a stored run.
+/// Reads a saved run.
 ///
 /// # Errors
-/// If the file cannot be read or is no run of this version.
+/// If the file cannot be read or is not a run in this format version.
 pub fn read(path: &Path) -> Result<RunRecord, StoredError> {
     let file = |error| StoredError::File { path: path.to_owned(), error };
     let not = |words: String| StoredError::NotARun { path: path.to_owned(), words };

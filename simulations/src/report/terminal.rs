@@ -1,14 +1,14 @@
-//! What a run looks like in a terminal: the verdict first.
+//! The terminal summary of runs, starting with the verdict.
 
 use std::fmt::Write as _;
 
 use super::{figures, words};
 use crate::record::{RunRecord, Verdict};
 
-/// Runs that are shown one by one; of more, only those that did not hold.
+/// Maximum number of runs to show in full. Beyond it, only those that did not hold are shown in full.
 const RUNS_SHOWN_MAX: usize = 5;
 
-/// Whether the summary is coloured.
+/// The colour mode of the summary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Colour {
     /// For a terminal.
@@ -17,7 +17,7 @@ pub enum Colour {
     Off,
 }
 
-/// What was written of a run, as commands and paths a person can paste.
+/// The files written for a run, as a command and a path that can be pasted into a shell.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Kept {
     /// The command that explains it, if it was stored.
@@ -26,12 +26,12 @@ pub struct Kept {
     pub page: Option<String>,
 }
 
-/// `text` without characters that steer a terminal: runs and scenarios are sent from one person to another.
+/// Sanitises `text` by replacing control characters other than newlines. Runs and scenarios may be untrusted.
 pub fn harmless(text: &str) -> String {
     text.replace(|c: char| c.is_control() && c != '\n', "\u{fffd}")
 }
 
-/// The summary of several runs; `kept` says for each what was written of it.
+/// Formats the summary of several runs. `kept` lists the files written for each.
 pub fn summary(records: &[RunRecord], kept: &[Kept], colour: Colour) -> String {
     let mut out = String::new();
     let verdict = super::verdict(records);
@@ -77,7 +77,7 @@ pub fn summary(records: &[RunRecord], kept: &[Kept], colour: Colour) -> String {
     out
 }
 
-/// Where to look further.
+/// Prints the `explain` command and the report's path.
 fn files(kept: &Kept, note: &str, out: &mut String) {
     if let Some(command) = &kept.explain {
         line(out, "explain", command);

@@ -1,7 +1,7 @@
-//! The first and the last lines of a run's trace; what is between them the world writes while it runs.
+//! The header and footer of a run's trace. The world writes the events between them as it runs.
 //!
-//! JSON Lines: `begins` says which run it is, then come its events with the chain of hashes, then what
-//! did not hold, and `ends` has the verdict, what each fault did, and how many events found no room.
+//! The format is JSON Lines. `begins` identifies the run. The events follow with their running hash, then the
+//! violations. `ends` has the verdict, each fault's effect and the number of events omitted over the limit.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! Sentences about a run, as people read them.
+//! Human-readable sentences about a run.
 
 use std::collections::BTreeMap;
 
@@ -24,13 +24,13 @@ pub fn verdict(record: &RunRecord) -> String {
     }
 }
 
-/// What was measured, as people read it: spans of time lose their microseconds.
+/// Formats an expectation's measured value, rounding durations.
 pub fn measured(judged: &Judged) -> String {
     let measured = judged.measured.as_deref().unwrap_or("nothing could be measured");
     measured.parse::<Span>().map_or_else(|_| measured.to_owned(), |span| time(span.0))
 }
 
-/// What a violation is called: `invariant 3, no-acknowledged-write-lost`.
+/// The title of a violation: `invariant 3, no-acknowledged-write-lost`.
 pub fn title(violation: &Violation) -> String {
     match violation.property {
         Some(number) => format!("invariant {number}, {}", violation.name),
@@ -38,8 +38,8 @@ pub fn title(violation: &Violation) -> String {
     }
 }
 
-/// What made the run end as it did, in sentences: the first violation and the fault behind it, what
-/// kept it from telling, or what it went through and how it ended.
+/// Explains the verdict: the first violation and its likely cause, the reasons for an undecided run, or the faults and
+/// outcome of a run that held.
 pub fn cause(record: &RunRecord) -> String {
     if let Some(violation) = record.violations.first() {
         return violated(record, violation) + &filled(record);
@@ -67,7 +67,7 @@ pub fn cause(record: &RunRecord) -> String {
     went + &settled + &kept + &filled(record)
 }
 
-/// Whose disk was as full as its capacity lets it be.
+/// A sentence about the disks that became full, or an empty string.
 fn filled(record: &RunRecord) -> String {
     let mut full: Vec<(u64, &str)> =
         record.nodes.iter().filter_map(|node| Some((node.disk_full_us?, node.name.as_str()))).collect();
@@ -107,7 +107,7 @@ fn violated(record: &RunRecord, violation: &Violation) -> String {
     format!("{} Detected at {}{place}.{blamed}", sentence(&violation.words), time(violation.at_us))
 }
 
-/// A fault in words: `partition (halves: east | west)`, or `restart at node-0` where only its kind says what it is.
+/// Describes a fault: `partition (halves: east | west)`, or `restart at node-0` if it has no details beyond its kind.
 pub fn fault(record: &RunRecord, fault: &FaultRecord) -> String {
     let what = what(record, fault);
     match what.strip_prefix(&fault.kind.replace('-', " ")) {
@@ -116,7 +116,8 @@ pub fn fault(record: &RunRecord, fault: &FaultRecord) -> String {
     }
 }
 
-/// What a fault is and whom it struck, without its kind where there is more to say.
+/// Describes a fault and the affected nodes: its own description if that adds to the kind, otherwise the kind and the
+/// node names.
 pub fn what(record: &RunRecord, fault: &FaultRecord) -> String {
     let kind = fault.kind.replace('-', " ");
     if !fault.words.is_empty() && fault.words.replace('-', " ") != kind {
@@ -134,7 +135,7 @@ pub fn what(record: &RunRecord, fault: &FaultRecord) -> String {
     format!("{kind} at {}{more}", names.join(", "))
 }
 
-/// What a fault really did: `518 commits refused`, `1 process killed`.
+/// Describes a fault's effect: `518 commits refused`, `1 process killed`.
 pub fn did(fault: &FaultRecord) -> String {
     if fault.fired != 1 {
         return format!("{} {}", count(fault.fired), fault.counted);
@@ -148,7 +149,8 @@ pub fn did(fault: &FaultRecord) -> String {
     format!("1 {one}")
 }
 
-/// What each node was without because of which fault: as the record says, or counted from what an older one keeps.
+/// Totals of late and lost writes per node and fault. For older records without totals, they are computed from
+/// `missed`.
 pub fn waits(record: &RunRecord) -> Vec<Waited> {
     if !record.waits.is_empty() {
         return record.waits.clone();
@@ -170,11 +172,10 @@ pub fn waits(record: &RunRecord) -> Vec<Waited> {
     all.into_values().collect()
 }
 
-/// Most nodes named in a sentence.
+/// Maximum number of nodes named in a sentence.
 const NAMES_MAX: usize = 4;
 
-/// Whose doing a violation is, where that can be told: `node-1, and liar-0, which does not keep to the protocol
-/// (forge)`.
+/// Names the nodes responsible for a violation, if known: `node-1, and liar-0, which is hostile (forge)`.
 pub fn culprits(record: &RunRecord, violation: &Violation) -> Option<String> {
     let mut named: Vec<String> =
         violation.culprits.iter().take(NAMES_MAX).map(|node| who(record, violation, *node)).collect();
@@ -184,7 +185,7 @@ pub fn culprits(record: &RunRecord, violation: &Violation) -> Option<String> {
     (!named.is_empty()).then(|| named.join(", and "))
 }
 
-/// A node, with what it does if it does not keep to the protocol.
+/// A node's name, with its hostile behaviour if it has one.
 fn who(record: &RunRecord, violation: &Violation, node: u32) -> String {
     let name = record.node_name(node).to_owned();
     let behaviour = record.nodes.get(node as usize).map_or("", |node| node.behaviour.as_str());
@@ -204,7 +205,7 @@ fn who(record: &RunRecord, violation: &Violation, node: u32) -> String {
     }
 }
 
-/// Hostile nodes that nobody charged with anything, in a sentence.
+/// A sentence that names the hostile nodes to which no protocol violation was attributed, or an empty string.
 fn uncharged(record: &RunRecord) -> String {
     let hostile = record.nodes.iter().filter(|node| node.behaviour != "honest" && node.offences_done == 0);
     let names: Vec<String> =
@@ -229,7 +230,7 @@ pub fn sentence(words: &str) -> String {
     format!("{first}{rest}.")
 }
 
-/// What became of a write that came to a node and was not held afterwards.
+/// Describes a write that a node received but did not hold afterwards.
 pub fn received(record: &RunRecord, missed: &Missed) -> Option<String> {
     let received = missed.received.as_ref()?;
     let before = received.before.map_or(String::new(), |write| {
@@ -246,7 +247,7 @@ pub fn received(record: &RunRecord, missed: &Missed) -> Option<String> {
     Some(format!("received it from {from} at {at}{before}, {then}"))
 }
 
-/// Why somebody was without a write.
+/// Describes the fault that delayed a write, if one was identified.
 pub fn because(record: &RunRecord, fault: Option<u32>) -> String {
     let fault = fault.and_then(|fault| record.faults.get(fault as usize));
     fault.map_or_else(|| "no fault identified".into(), |fault| self::fault(record, fault))

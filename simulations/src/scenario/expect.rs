@@ -1,7 +1,7 @@
-//! What a scenario expects beyond the invariants.
+//! Expectations: a scenario's limits in addition to the invariants.
 //!
-//! The invariants of the design are always checked; expectations put figures on them. Each one left
-//! out is not judged. A bound that is missed makes the verdict `violated`.
+//! The invariants are always checked. An expectation is checked only if it is set, and failing it makes the verdict
+//! `violated`.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,48 +11,47 @@ use super::quantity::{Size, Span};
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Expect {
-    /// After the last heal, every honest node shows the same within this time.
+    /// Maximum time from the last heal until all honest nodes converge.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub converges_within: Option<Span>,
-    /// Every acknowledged write of an honest node is held by every honest node at the end, unless it went with a lost
-    /// disk.
+    /// Requires every write acknowledged by an honest node to reach every honest node, unless its only copy was on a
+    /// lost disk.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub no_lost_writes: Option<bool>,
-    /// Share of attempted writes that running, unharmed nodes acknowledge, at least, from 0 to 1.
+    /// Minimum fraction of attempted writes that running, healthy nodes acknowledge, from 0 to 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub writes_accepted_min: Option<f64>,
-    /// Time from a write to its arrival at 99 of 100 nodes that could be reached, at most.
+    /// Maximum 99th percentile of delivery latency. Writes that never arrive are ignored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub propagation_p99_max: Option<Span>,
-    /// Bytes sent by all nodes together, at most.
+    /// Maximum bytes sent by the whole fleet.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bytes_max: Option<Size>,
-    /// Redundant bytes for each useful byte, at most.
+    /// Maximum redundant bytes per useful byte.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub redundancy_max: Option<f64>,
-    /// Bytes a second and node in the last 30 s, when nothing is written any more, at most.
+    /// Maximum bytes per second and node in the last 30 s, after writes have stopped.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idle_bytes_per_second_max: Option<f64>,
-    /// Inputs waiting at any node at any time, at most.
+    /// Maximum queued inputs at any node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub queue_max: Option<u64>,
-    /// Bytes of orphans at any node at any time, at most.
+    /// Maximum bytes of orphans at any node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub orphan_bytes_max: Option<Size>,
-    /// Offences that honest nodes charged to hostile ones, at least.
+    /// Minimum protocol violations that honest nodes attribute to hostile ones.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub offences_min: Option<u64>,
-    /// Offences that honest nodes charged to honest ones, at most.
+    /// Maximum protocol violations that honest nodes attribute to honest ones.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub false_offences_max: Option<u64>,
-    /// How often a node reports that another is away or back, for each time that the two were really apart,
-    /// at most.
+    /// Maximum away and back reports per observer and real outage.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reports_per_outage_max: Option<u64>,
-    /// Times that a node calls another away that has been within its reach for ten seconds, at most.
+    /// Maximum number of times that a node marks a member away although it has been reachable for ten seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub false_aways_max: Option<u64>,
-    /// Time from a process's end until every node that could see it calls it away or left, at most.
+    /// Maximum time from a process's end until every node that could reach it marks it away or left.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub away_within: Option<Span>,
 }

@@ -1,8 +1,8 @@
-//! What goes wrong, and when.
+//! Faults and their schedules.
 //!
-//! A fault begins `at` a time, lasts `for` a time and may come again `every` so often, `until` a time
-//! or until everything is healed at the end of the scenario's duration. [`Fault::occurrences`] says
-//! when, without chance; whom a draw takes is the world's affair.
+//! A fault begins `at` a time and lasts `for` a duration. It may repeat at the interval `every`, up to the time `until`
+//! or the end of the scenario's duration. [`Fault::occurrences`] computes the times deterministically. The world makes
+//! any random choice of nodes.
 
 use serde::{Deserialize, Serialize};
 
@@ -14,26 +14,26 @@ use super::selector::Selector;
 /// One fault of a scenario.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Fault {
-    /// When it begins.
+    /// The start time.
     pub at: Span,
-    /// How long it lasts; faults of a moment have none.
+    /// The duration. Instantaneous faults have none.
     #[serde(rename = "for", default, skip_serializing_if = "Option::is_none")]
     pub lasts: Option<Span>,
-    /// How long from one beginning to the next; without it, it comes once.
+    /// The interval between starts. Without it, the fault occurs once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub every: Option<Span>,
-    /// When it stops, or stops coming.
+    /// The time at which it ends, or stops repeating.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<Until>,
-    /// Whom it strikes.
+    /// The affected nodes.
     #[serde(default)]
     pub on: Selector,
-    /// What goes wrong.
+    /// The kind of fault and its parameters.
     #[serde(flatten)]
     pub kind: FaultKind,
 }
 
-/// When a fault stops.
+/// The end of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Until {
     /// At the end of the scenario's duration, when everything is healed.
@@ -42,89 +42,89 @@ pub enum Until {
     At(Span),
 }
 
-/// What goes wrong.
+/// The kind of a fault and its parameters.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 pub enum FaultKind {
     /// Links between some of the nodes carry nothing.
     Partition(Partition),
-    /// Links of the selected nodes lose frames, each by itself.
+    /// Links of the selected nodes lose frames independently.
     Loss {
-        /// Share lost, from 0 to 1.
+        /// Fraction lost, from 0 to 1.
         rate: f64,
     },
     /// Links of the selected nodes lose frames in bursts.
     Burst {
-        /// Share lost over a long time, from 0 to 1.
+        /// Long-run fraction lost, from 0 to 1.
         rate: f64,
         /// Mean length of a burst, in frames.
         length: f64,
     },
     /// Links of the selected nodes deliver frames twice.
     Duplicate {
-        /// Share doubled, from 0 to 1.
+        /// Fraction duplicated, from 0 to 1.
         rate: f64,
     },
-    /// On links of the selected nodes frames overtake others.
+    /// Links of the selected nodes reorder frames.
     Reorder {
-        /// Share that does, from 0 to 1.
+        /// Fraction reordered, from 0 to 1.
         rate: f64,
     },
     /// Links of the selected nodes have this latency instead of their own.
     Slow {
-        /// How long one frame travels one way.
+        /// The one-way latency.
         latency: Latency,
     },
-    /// Links of the selected nodes carry no more than this.
+    /// Links of the selected nodes have limited bandwidth.
     Narrow {
-        /// How much.
+        /// The limit.
         bandwidth: Bandwidth,
     },
     /// Links of the selected nodes damage frames; a damaged frame breaks its connection.
     Corrupt {
-        /// Share damaged, from 0 to 1.
+        /// Fraction damaged, from 0 to 1.
         rate: f64,
     },
-    /// The process stands still, its connections open, and goes on afterwards.
+    /// The process freezes with its connections open, then resumes.
     Pause,
-    /// The process dies and what the disk has not synced is lost; it starts again afterwards.
+    /// The process dies and loses unsynced data, then restarts.
     Crash,
-    /// The process dies inside a disk operation; it starts again afterwards.
+    /// The process dies during a disk operation, then restarts.
     KillInIo {
-        /// Which operation from the fault's beginning on, the first is 1.
+        /// The number of that operation, counted from 1 at the start of the fault.
         step: u64,
     },
-    /// The process stops in order and starts again afterwards.
+    /// The process stops cleanly, then restarts.
     Restart,
     /// The process dies, its data directory is emptied, and it starts again with its old key.
     Wipe,
-    /// The process dies and its data directory becomes what it was some time ago.
+    /// The process dies and its data directory is restored from a backup.
     Restore {
-        /// How long ago the backup was made.
+        /// The age of the backup.
         age: Span,
     },
     /// A second process starts from a copy of the data directory, with the same key.
     Clone,
-    /// Processes die and start again at random moments all the time.
+    /// Processes repeatedly die and restart at random times.
     Churn {
         /// Mean time a process runs.
         up: Span,
         /// Mean time it is down.
         down: Span,
     },
-    /// Wall clocks are ahead by so much while it lasts.
+    /// Wall clocks are shifted while the fault lasts.
     ClockOffset {
-        /// How far ahead.
+        /// The offset; positive is ahead.
         by: Offset,
     },
-    /// Clocks run too fast while it lasts; what they gained stays.
+    /// Clocks run fast while the fault lasts, and keep the accumulated offset afterwards.
     ClockDrift {
-        /// By how many parts per million.
+        /// The drift, in parts per million.
         ppm: f64,
     },
-    /// Wall clocks jump, for good.
+    /// Wall clocks jump permanently.
     ClockStep {
-        /// How far ahead.
+        /// The offset; positive is ahead.
         by: Offset,
     },
     /// The machine loses power: writes that were not synced are lost, all or some.
@@ -133,39 +133,39 @@ pub enum FaultKind {
     TornWrite,
     /// Disk operations fail while it lasts.
     IoError {
-        /// Share that fails, from 0 to 1.
+        /// Fraction that fails, from 0 to 1.
         rate: f64,
     },
-    /// The disk takes no more bytes while it lasts.
+    /// The disk has no free space while the fault lasts.
     DiskFull,
-    /// Bits of what is stored flip, once.
+    /// Stored bits flip, once.
     BitRot {
-        /// How many.
+        /// The number of bits.
         bits: u32,
     },
-    /// The nodes leave the protocol while it lasts.
+    /// The nodes violate the protocol while the fault lasts.
     Hostile {
-        /// What they do.
+        /// The hostile behaviour.
         does: Hostility,
     },
 }
 
-/// Names of the kinds that need a disk that can fail; one in memory cannot.
+/// Names of the fault kinds that need a simulated disk. A `memory` disk cannot fail.
 pub const DISK_KINDS: [&str; 6] =
     ["kill-in-io", "lose-unsynced", "torn-write", "io-error", "disk-full", "bit-rot"];
 
-/// How the fleet is cut.
+/// The parameters of a partition.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Partition {
-    /// Which links carry nothing.
+    /// The pattern of links that are cut.
     pub shape: Shape,
     /// The sides; where absent they are drawn from the nodes the fault is `on`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sides: Vec<Selector>,
-    /// How many sides (`ways`), or how many nodes alone (`isolate`).
+    /// The number of sides (`ways`) or of isolated nodes (`isolate`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub count: Option<u32>,
-    /// The cut opens and closes all the while.
+    /// Makes the links go down and up repeatedly.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub flap: Option<Flap>,
     /// Links come back one after the other over this time, not all at once.
@@ -173,53 +173,53 @@ pub struct Partition {
     pub heal_over: Option<Span>,
 }
 
-/// Which links of a partition carry nothing.
+/// The pattern of links that a partition cuts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Shape {
-    /// Two sides hear nothing of each other.
+    /// Two sides cannot reach each other.
     Halves,
-    /// `count` sides hear nothing of each other.
+    /// `count` sides cannot reach each other.
     Ways,
-    /// `count` nodes hear nobody.
+    /// `count` nodes cannot reach any other node.
     Isolate,
-    /// Two sides, and one node that hears both.
+    /// Two sides, and one node that reaches both.
     Bridge,
-    /// The second side hears the first, the first does not hear the second.
+    /// Frames pass only from the first side to the second.
     OneWay,
-    /// Each node of a ring of sides hears its neighbours, not those across.
+    /// The sides form a ring, and each reaches only its neighbours.
     NonTransitive,
-    /// Nodes fall silent one after the other and come back in another order.
+    /// Nodes are cut off one by one and return in another order.
     SwizzleClog,
 }
 
-/// A cut that opens and closes.
+/// The cycle of a flapping partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Flap {
-    /// How long it is cut each time.
+    /// Time that the links are down in each cycle.
     pub cut: Span,
-    /// How long it is whole each time.
+    /// Time that the links are up in each cycle.
     pub whole: Span,
 }
 
-/// One time a fault happens.
+/// One occurrence of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Occurrence {
-    /// When it begins.
+    /// The start time.
     pub from: Span,
-    /// When it is over; a fault of a moment is over when it begins.
+    /// The end time. It equals `from` for an instantaneous fault.
     pub to: Span,
 }
 
-/// Most times one fault comes: what keeps a file from asking for a run without end. Lint refuses more.
+/// Maximum occurrences of one fault, which bounds the length of a run. Lint rejects more.
 pub const OCCURRENCES_MAX: usize = 10_000;
 
-/// Most turns of one flapping link while its fault lasts, for the same reason. Lint refuses more.
+/// Maximum flap cycles in one occurrence of a fault, for the same reason. Lint rejects more.
 pub const FLAPS_MAX: usize = 10_000;
 
 impl Fault {
-    /// When it stops, or stops coming, in a scenario of this `duration`.
+    /// The time at which the fault ends, or stops repeating, in a scenario of this `duration`.
     pub(super) fn stops(&self, duration: Span) -> Span {
         match self.until {
             Some(Until::At(time)) => time.min(duration),
@@ -227,10 +227,10 @@ impl Fault {
         }
     }
 
-    /// When it happens in a scenario of this `duration`, at most [`OCCURRENCES_MAX`] times.
+    /// The fault's occurrences in a scenario of this `duration`, up to [`OCCURRENCES_MAX`].
     pub fn occurrences(&self, duration: Span) -> Vec<Occurrence> {
         let until = self.stops(duration);
-        // What comes again stops coming; what comes once stops.
+        // `until` ends a single fault. For a repeating fault it only prevents new occurrences.
         let end = if self.every.is_some() { duration } else { until };
         let whole = self.lasts.is_none() && self.every.is_none() && self.kind.lasts();
         let mut found = Vec::new();
@@ -283,13 +283,12 @@ impl FaultKind {
         }
     }
 
-    /// Whether it needs a disk that can fail.
+    /// Returns true if the fault needs a disk that can fail.
     pub fn needs_disk(&self) -> bool {
         DISK_KINDS.contains(&self.name())
     }
 
-    /// Whether it lasts while it is there, rather than being over in a moment. A process that dies
-    /// lasts too: until it starts again.
+    /// Returns true unless the fault is instantaneous. A process's death lasts until its restart.
     pub fn lasts(&self) -> bool {
         !matches!(self, Self::Clone | Self::ClockStep { .. } | Self::BitRot { .. })
     }

@@ -1,36 +1,36 @@
-//! The fleet: groups of like nodes.
+//! The fleet: groups of identical nodes.
 
 use serde::{Deserialize, Serialize};
 
 use super::network::Region;
 use super::quantity::{Offset, Size, Span};
 
-/// Nodes that are alike.
+/// A group of identical nodes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Group {
-    /// Its name, by which selectors speak of it; nodes are called `name-0`, `name-1`, ….
+    /// The name used in selectors. Nodes are called `name-0`, `name-1`, and so on.
     pub name: String,
-    /// How many nodes.
+    /// The number of nodes.
     pub count: u32,
-    /// What their keys may do in the space.
+    /// Their role in the space.
     #[serde(default)]
     pub role: Role,
-    /// Where they stand in the preset's matrix; without it nodes are dealt over the regions in turn.
+    /// Their region in the preset's latency matrix. By default, nodes are assigned to regions round-robin.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<Region>,
-    /// How their clocks go.
+    /// Their clock offset and drift.
     #[serde(default)]
     pub clock: Clock,
-    /// What they store on.
+    /// Their storage.
     #[serde(default)]
     pub disk: Disk,
-    /// Whether they keep to the protocol.
+    /// Their behaviour: honest or hostile.
     #[serde(default)]
     pub behaviour: Behaviour,
 }
 
-/// What a key may do.
+/// A node's role in the space.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {
@@ -43,71 +43,71 @@ pub enum Role {
     Admin,
 }
 
-/// How a node's wall clock and timers go.
+/// The error of a node's wall clock and timers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Clock {
-    /// How far the wall clock is ahead at the start.
+    /// The wall clock's initial offset; positive is ahead.
     #[serde(default)]
     pub offset: Offset,
-    /// How much too fast both clocks run, in parts per million.
+    /// The drift of both clocks in parts per million; positive is fast.
     #[serde(default)]
     pub drift_ppm: f64,
 }
 
-/// What a node stores on.
+/// A node's storage.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Disk {
-    /// Which store.
+    /// The store implementation.
     #[serde(default)]
     pub kind: DiskKind,
-    /// How long one durable sync takes.
+    /// The duration of one fsync.
     #[serde(default = "default_sync")]
     pub sync: Span,
-    /// How much fits before the disk is full; without it, no end.
+    /// The size of the disk. Unlimited by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub capacity: Option<Size>,
 }
 
-/// Which store a node uses.
+/// The store implementation that a node uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum DiskKind {
-    /// The core's own store in memory, which keeps every commit: for large fleets.
+    /// The core's in-memory store, which never loses a commit. It suits large fleets.
     Memory,
-    /// The store that ships, on a simulated disk that can crash, tear and lie.
+    /// The production store, on a simulated disk that can crash, tear writes and corrupt data.
     #[default]
     Redb,
 }
 
-/// Whether a node keeps to the protocol.
+/// A node's behaviour: honest or hostile.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Behaviour {
-    /// It runs the code as shipped.
+    /// The node runs the production code unmodified.
     #[default]
     Honest,
-    /// It does this instead.
+    /// The node violates the protocol in this way.
     #[serde(untagged)]
     Hostile(Hostility),
 }
 
-/// What a hostile node does, from the start or while a fault lasts.
+/// A hostile behaviour, which applies from the start or while a fault lasts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Hostility {
     /// It sends random bytes.
     Garbage,
-    /// It signs as authors whose key it does not have.
+    /// It forges changes by authors whose keys it lacks.
     Forge,
-    /// It changes bytes of what it relays.
+    /// It modifies the messages that it relays.
     Alter,
-    /// It sends what it has seen again and again.
+    /// It repeatedly resends messages that it has seen.
     Replay,
     /// It announces and never delivers.
     Withhold,
-    /// It sends changes whose dependencies nobody has.
+    /// It sends changes whose dependencies no node has.
     OrphanFlood,
     /// It signs changes that the validator must refuse.
     Poison,
@@ -118,16 +118,16 @@ pub enum Hostility {
 pub struct NodePlan<'a> {
     /// `group-ordinal`.
     pub name: String,
-    /// The group's place in the file.
+    /// The group's index in the file.
     pub group_index: usize,
-    /// The node's place in its group.
+    /// The node's index in its group.
     pub ordinal: u32,
     /// The group.
     pub group: &'a Group,
 }
 
 impl Hostility {
-    /// Every one of them.
+    /// Every hostile behaviour.
     pub const ALL: [Self; 7] = [
         Self::Garbage,
         Self::Forge,
@@ -140,7 +140,7 @@ impl Hostility {
 }
 
 impl Behaviour {
-    /// What it does when it is not honest.
+    /// The hostile behaviour, or `None` for an honest node.
     pub fn hostility(self) -> Option<Hostility> {
         match self {
             Self::Honest => None,
@@ -155,7 +155,7 @@ impl Default for Disk {
     }
 }
 
-/// A durable append on a disk under load, as measured for the store.
+/// The measured time of the store's durable append on a disk under load.
 fn default_sync() -> Span {
     Span::millis(1)
 }

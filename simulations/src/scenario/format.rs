@@ -1,4 +1,4 @@
-//! Every key of a scenario file: what it means, what it may be.
+//! The description of the scenario format: every key, with its type, range and meaning.
 
 mod faults;
 mod network;
@@ -9,7 +9,7 @@ use faults::FAULT;
 pub(crate) use faults::FAULT_KINDS;
 use network::{NETWORK, TOPOLOGY};
 
-/// A share.
+/// A fraction.
 const SHARE: Shape = Shape::Number(0.0, 1.0);
 
 /// A count of nodes.
@@ -19,7 +19,7 @@ pub(super) const NODES: Shape = Shape::Whole(1, NODES_MAX as i64);
 const REGION_NAMES: &[&str] =
     &["europe", "na-east", "na-west", "east-asia", "west-asia", "australia", "south-america", "south-africa"];
 
-/// Whether nodes keep to the protocol, and if not, what they do.
+/// The honest behaviour, followed by the hostile ones.
 const BEHAVIOURS: &[&str] =
     &["honest", "garbage", "forge", "alter", "replay", "withhold", "orphan-flood", "poison"];
 

@@ -1,5 +1,4 @@
-//! What only the whole scenario can tell: names that nobody has, faults that can never fire, an
-//! expectation that is missing.
+//! Semantic checks of a whole scenario, such as unknown names, faults that can never fire and missing expectations.
 
 use std::collections::BTreeSet;
 
@@ -16,14 +15,14 @@ use super::tree::{Complaint, Node};
 use super::workload::WRITES_MAX;
 use super::{Expect, Fault, NODES_MAX, Scenario, Selector, Span, Until};
 
-/// Bytes of a change that its value leaves to everything else in it.
+/// Bytes of a change reserved for everything except its value.
 const CHANGE_REST_BYTES: u64 = 48 * 1024;
 
-/// Everything that is wrong with a scenario whose keys, types and ranges are right.
+/// Returns every error in a scenario whose keys, types and ranges are valid.
 pub(crate) fn lint(scenario: &Scenario, extensions: &Extensions, tree: &Node) -> Vec<Complaint> {
     let count: u64 = scenario.groups.iter().map(|group| u64::from(group.count)).sum();
     if count > u64::from(NODES_MAX) {
-        // Everything else looks at each node, and a file of a megabyte can speak of millions.
+        // Stop here: the other checks visit each node, and a 1 MB file can declare millions.
         let words = format!("{count} nodes exceed the limit of {NODES_MAX}");
         return vec![tree.at(&["group"]).place.complain(words)];
     }
@@ -119,7 +118,7 @@ impl Lint<'_> {
         }
     }
 
-    /// Whether a node may get a twin, which is called after it.
+    /// Returns true if a node may be cloned. A clone's name is the original's plus a suffix.
     fn has_twins(&self) -> bool {
         let is_asked = self.scenario.faults.iter().any(|fault| matches!(fault.kind, FaultKind::Clone));
         let random = self.scenario.random.as_ref();
@@ -192,7 +191,7 @@ impl Lint<'_> {
         if u64::from(mix.map) + u64::from(mix.list) + u64::from(mix.text) + u64::from(mix.counter) == 0 {
             self.complain(&["workload", "mix"], "at least one weight must be greater than zero");
         }
-        // Where one text replaces another, each letter of both is an operation.
+        // Replacing a text costs one operation for each character of the old and the new text.
         let longest =
             if mix.text > 0 { CHANGE_OPS_MAX / 2 } else { CHANGE_BYTES_MAX as u64 - CHANGE_REST_BYTES };
         if workload.value.0 > longest {
@@ -225,7 +224,7 @@ impl Lint<'_> {
         }
     }
 
-    /// Whether names are known.
+    /// Checks that a selector names only known groups and nodes.
     fn selector(&mut self, selector: &Selector, path: &[&str]) {
         for name in &selector.of {
             if !self.known.contains(name) {
@@ -295,7 +294,7 @@ impl Lint<'_> {
         }
     }
 
-    /// Whether something comes more often than a run has room for.
+    /// Checks that a number of repetitions is within its limit.
     fn often(&mut self, times: u64, most: usize, path: &[&str]) {
         if times > most as u64 {
             let words = format!("it would repeat {times} times (limit {most}): use a longer interval");
@@ -344,7 +343,7 @@ impl Lint<'_> {
         }
     }
 
-    /// Whether a partition says something that changes nothing: whoever wrote it expects something of it.
+    /// Reports partition keys that have no effect, since the author probably expected one.
     fn unused(&mut self, fault: &Fault, partition: &Partition, index: &str) {
         let has_sides = !partition.sides.is_empty();
         let has_two = matches!(partition.shape, Shape::Halves | Shape::OneWay | Shape::Bridge);
@@ -369,7 +368,7 @@ impl Lint<'_> {
         let in_memory = |node: &&usize| nodes[**node].group.disk.kind == DiskKind::Memory;
         let without = chosen.iter().filter(in_memory).count();
         let words = if chosen.is_empty() {
-            // Names that nobody has are said already.
+            // Unknown names have already been reported.
             return;
         } else if without == chosen.len() {
             "this fault can never fire: these nodes have no disk (disk = { kind = \"memory\" })"
@@ -393,7 +392,7 @@ impl Lint<'_> {
 
     fn expect(&mut self) {
         let expect = &self.scenario.expect;
-        // What is said not to be expected is no bound.
+        // `no_lost_writes = false` does not count as an expectation.
         let no_lost_writes = expect.no_lost_writes.filter(|wanted| *wanted);
         if (Expect { no_lost_writes, ..expect.clone() }) == Expect::default() {
             self.complain(

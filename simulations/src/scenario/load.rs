@@ -1,8 +1,8 @@
-//! From a file to a scenario that may run, or to complaints.
+//! Loading and validation of scenario files.
 //!
-//! Reads the file and those it extends, merges them, checks keys, types and ranges against the
-//! format's description, then what only the whole can tell (see `lint`). A scenario that loads needs
-//! no file any more: it can be written out, digested and replayed.
+//! Reads a file and those it extends, and merges them. Then checks keys, types and ranges against the format
+//! description, and runs the semantic checks in `lint`. A loaded scenario is self-contained: it can be serialised,
+//! hashed and replayed without any file.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -17,20 +17,20 @@ use super::shape::{check, instead};
 use super::tree::{self, Complaint, Node, Place};
 use super::{Scenario, format, lint, shipped};
 
-/// Most files in one chain of `extends`.
+/// Maximum number of files in one chain of `extends`.
 const EXTENDS_MAX: usize = 8;
 
-/// Most bytes of one file; the largest shipped one has two thousand.
+/// Maximum size of one file. The largest built-in scenario has about 2 kB.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// A scenario that may run, with what it was read from.
+/// A validated scenario and its source.
 #[derive(Clone, Debug)]
 pub struct Loaded {
     /// The scenario.
     pub scenario: Scenario,
-    /// The file as the user named it, or the name of a shipped scenario: what a replay is told.
+    /// The path as the user gave it, or the name of a built-in scenario. It appears in the replay command.
     pub label: String,
-    /// The whole scenario as TOML, with what it extends merged in.
+    /// The whole scenario as TOML, merged with the files that it extends.
     pub toml: String,
     /// SHA-256 of `toml`, in hex.
     pub digest: String,
@@ -43,10 +43,10 @@ impl Loaded {
     }
 }
 
-/// Reads a scenario by path, or by name if there is no such file but a shipped one is called so.
+/// Loads a scenario from a file or, if there is no such file, the built-in scenario of that name.
 ///
 /// # Errors
-/// Everything that is wrong with it, in the order of the files.
+/// Every error found, sorted by file and position.
 pub fn load(path: &Path) -> Result<Loaded, Vec<Complaint>> {
     let label = path.to_string_lossy().into_owned();
     if !path.exists() {
@@ -61,10 +61,10 @@ pub fn load(path: &Path) -> Result<Loaded, Vec<Complaint>> {
     load_text(&label, &text, Some(path))
 }
 
-/// Reads a scenario from text. `path` says where it stands, for what it extends.
+/// Loads a scenario from text. `path` is its location, for resolving relative paths.
 ///
 /// # Errors
-/// Everything that is wrong with it.
+/// Every error found.
 pub fn load_text(label: &str, text: &str, path: Option<&Path>) -> Result<Loaded, Vec<Complaint>> {
     let merged = extended(label, text, path).map_err(|complaint| vec![complaint])?;
     let mut found = Vec::new();
@@ -88,7 +88,7 @@ pub fn load_text(label: &str, text: &str, path: Option<&Path>) -> Result<Loaded,
     Err(found)
 }
 
-/// Writes the scenario out and digests it.
+/// Serialises the scenario and computes its digest.
 fn complete(label: &str, scenario: Scenario, added: Option<toml::Value>) -> Loaded {
     let toml = match added {
         None => toml::to_string(&scenario),
@@ -102,7 +102,7 @@ fn complete(label: &str, scenario: Scenario, added: Option<toml::Value>) -> Load
     Loaded { scenario, label: label.to_owned(), toml, digest }
 }
 
-/// SHA-256 of a scenario that was written out, in hex.
+/// SHA-256 of a serialised scenario, in hex.
 pub(crate) fn digest(toml: &str) -> String {
     Sha256::digest(toml).iter().map(|byte| format!("{byte:02x}")).collect()
 }
@@ -111,7 +111,7 @@ fn read_file(path: &Path, label: &str) -> Result<String, Complaint> {
     let cannot = |error: &dyn std::fmt::Display| {
         Place::start(label).complain(format!("the file cannot be read: {error}"))
     };
-    // A device says it holds nothing and never ends, so what is read is bounded.
+    // Bound the read itself: a device file reports size zero and may never end.
     let mut bytes = Vec::new();
     let file = File::open(path).map_err(|error| cannot(&error))?;
     file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(|error| cannot(&error))?;
@@ -121,7 +121,7 @@ fn read_file(path: &Path, label: &str) -> Result<String, Complaint> {
     starling_api::text::decode(bytes).map_err(|error| cannot(&format!("line {}: {error}", error.line)))
 }
 
-/// The file over everything it extends.
+/// Parses a file and merges it over the files that it extends.
 fn extended(label: &str, text: &str, path: Option<&Path>) -> Result<Node, Complaint> {
     let mut layers = vec![tree::read(label, text)?];
     let mut here = path.map(Path::to_path_buf);
@@ -156,18 +156,18 @@ fn extended(label: &str, text: &str, path: Option<&Path>) -> Result<Node, Compla
     layered.ok_or_else(|| Place::start(label).complain("the file is empty"))
 }
 
-/// What a file extends, and where it says so.
+/// The position and value of a file's `extends` key.
 fn base_of(layer: Option<&Node>) -> Option<(Place, String)> {
     let node = layer?.member("extends")?;
     node.text().map(|base| (node.place.clone(), base.to_owned()))
 }
 
-/// What two names of one file have in common.
+/// The canonical identity of a file, for detecting cycles.
 fn identity(label: &str, path: Option<&Path>) -> PathBuf {
     path.and_then(|path| path.canonicalize().ok()).unwrap_or_else(|| PathBuf::from(label))
 }
 
-/// Fills in the pairs of a topology that stands in a file of its own.
+/// Reads the pairs of a `file` topology, unless they are inline.
 fn read_pairs(scenario: &mut Scenario, merged: &Node, base: Option<&Path>, found: &mut Vec<Complaint>) {
     let Topology::File { path, pairs } = &mut scenario.topology else { return };
     if !pairs.is_empty() {

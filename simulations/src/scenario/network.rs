@@ -1,7 +1,7 @@
-//! What links are like, and who knows whom at the start.
+//! Link properties and the initial topology.
 //!
-//! A preset gives every pair of nodes a latency, a bandwidth and a loss; the keys beside it override
-//! single figures, and `[[network.link]]` overrides them between selected nodes.
+//! A preset gives every pair of nodes a latency, bandwidth and loss rate. Other keys in `[network]` override single
+//! values, and `[[network.link]]` overrides them between selected nodes.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,13 +11,13 @@ use super::selector::Selector;
 /// The network section.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct NetworkPlan {
-    /// Where the figures come from that this section does not say itself.
+    /// The source of default link properties.
     #[serde(default)]
     pub preset: Preset,
     /// Overrides for every link.
     #[serde(default, flatten)]
     pub all: LinkOverrides,
-    /// Overrides between selected nodes, later ones over earlier ones.
+    /// Overrides between selected nodes. Later entries win.
     #[serde(default, rename = "link", skip_serializing_if = "Vec::is_empty")]
     pub links: Vec<LinkPlan>,
 }
@@ -32,30 +32,30 @@ pub struct LinkPlan {
     /// Only from `from` to `to`, not back.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub one_way: bool,
-    /// What differs from the preset.
+    /// The overridden properties.
     #[serde(flatten)]
     pub shape: LinkOverrides,
 }
 
-/// Figures of a link that a scenario sets itself; absent ones come from the preset.
+/// Link properties that a scenario sets. Absent ones come from the preset.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct LinkOverrides {
-    /// How long one frame travels one way.
+    /// One-way latency.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub latency: Option<Latency>,
-    /// Share of frames lost, each by itself, from 0 to 1.
+    /// Fraction of frames lost independently, from 0 to 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub loss: Option<f64>,
-    /// Loss in bursts beside the independent loss.
+    /// Burst loss, in addition to the independent loss.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub burst: Option<Burst>,
-    /// Share of frames that arrive twice, from 0 to 1.
+    /// Fraction of frames that arrive twice, from 0 to 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub duplicate: Option<f64>,
-    /// Share of frames that overtake others, from 0 to 1.
+    /// Fraction of frames that overtake others, from 0 to 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reorder: Option<f64>,
-    /// How much a link carries each way.
+    /// Bandwidth per direction.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bandwidth: Option<Bandwidth>,
 }
@@ -71,16 +71,16 @@ pub enum Latency {
     },
     /// Anything between two bounds, equally likely.
     Uniform {
-        /// The least.
+        /// The minimum.
         min: Span,
-        /// The most.
+        /// The maximum.
         max: Span,
     },
     /// A floor and an exponential tail above it, cut at ten times the mean.
     Exponential {
-        /// The least.
+        /// The minimum.
         min: Span,
-        /// The mean of the whole.
+        /// The overall mean.
         mean: Span,
     },
     /// A normal distribution, cut at zero.
@@ -92,34 +92,34 @@ pub enum Latency {
     },
 }
 
-/// Loss in bursts: the two-state model of Gilbert.
+/// Burst loss, following Gilbert's two-state model.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Burst {
-    /// Share of frames lost over a long time, from 0 to 1.
+    /// Long-run fraction of frames lost, from 0 to 1.
     pub share: f64,
     /// Mean length of a burst, in frames.
     pub length: f64,
 }
 
-/// One link, complete: what the world works with.
+/// The resolved properties of one link, as the world uses them.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct LinkShape {
-    /// How long one frame travels one way.
+    /// One-way latency.
     pub latency: Latency,
-    /// Share of frames lost, each by itself.
+    /// Fraction of frames lost independently.
     pub loss: f64,
     /// Loss in bursts.
     pub burst: Option<Burst>,
-    /// Share of frames that arrive twice.
+    /// Fraction of frames that arrive twice.
     pub duplicate: f64,
-    /// Share of frames that overtake others.
+    /// Fraction of frames that overtake others.
     pub reorder: f64,
-    /// How much it carries; `None` is without end.
+    /// Bandwidth; `None` is unlimited.
     pub bandwidth: Option<Bandwidth>,
 }
 
-/// Figures for all links at once.
+/// Default properties for all links.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Preset {
@@ -157,7 +157,7 @@ pub enum Region {
     SouthAfrica,
 }
 
-/// Every region, in the order in which nodes without one are dealt over them.
+/// Every region, in the order used for round-robin assignment.
 pub const REGIONS: [Region; 8] = [
     Region::Europe,
     Region::NaEast,
@@ -171,9 +171,8 @@ pub const REGIONS: [Region; 8] = [
 
 /// One-way latencies between regions in milliseconds, in the order of [`REGIONS`].
 ///
-/// Source: libp2p/test-plans, `gossipsub-interop/network_graph.py` at 00f6cbd, the figures that the
-/// gossipsub implementations are compared on. That list gives 195 ms from South America to South
-/// Africa and 190 ms back, as here.
+/// Source: libp2p/test-plans, `gossipsub-interop/network_graph.py` at 00f6cbd, which is used to compare gossipsub
+/// implementations. The asymmetry between South America and South Africa (195 ms out, 190 ms back) is in the source.
 pub const WAN_8_MILLIS: [[u64; 8]; 8] = [
     [2, 70, 110, 125, 60, 165, 140, 95],
     [70, 2, 60, 140, 110, 150, 100, 130],
@@ -185,24 +184,24 @@ pub const WAN_8_MILLIS: [[u64; 8]; 8] = [
     [95, 130, 160, 175, 110, 220, 190, 7],
 ];
 
-/// Who has whose address at the start; connect policy does the rest.
+/// The addresses that each node knows at the start. The connection policy takes over from there.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Topology {
-    /// Everyone has everyone's.
+    /// Each node knows the others.
     #[default]
     Full,
-    /// Each has the next one's, the last the first's.
+    /// Each node knows the next, and the last knows the first.
     Ring,
-    /// Each has its parent's.
+    /// Each node knows its parent.
     Tree {
         /// Children of one node.
         #[serde(default = "default_fanout")]
         fanout: u32,
     },
-    /// Each has as many others', drawn from the seed so that the whole is connected.
+    /// Each node knows a fixed number of others, chosen from the seed so that the graph is connected.
     KRegular {
-        /// How many.
+        /// The number of nodes that each one knows.
         #[serde(default = "default_degree")]
         degree: u32,
     },
@@ -224,7 +223,7 @@ fn default_degree() -> u32 {
     4
 }
 
-/// Spread of a latency round its mean on a wide-area path: a twentieth.
+/// The standard deviation of wide-area latency is the mean divided by this.
 const WAN_DEVIATION_DIVISOR: u64 = 20;
 
 impl Preset {
@@ -271,7 +270,7 @@ impl Preset {
 }
 
 impl LinkOverrides {
-    /// `shape` with what these overrides say.
+    /// Applies these overrides to `shape`.
     pub fn over(self, shape: LinkShape) -> LinkShape {
         LinkShape {
             latency: self.latency.unwrap_or(shape.latency),

@@ -1,7 +1,7 @@
-//! Quantities as people write them in a scenario: `"90s"`, `"-2s"`, `"64KiB"`, `"10Mbit"`.
+//! Quantities with units in scenario files: `"90s"`, `"-2s"`, `"64KiB"`, `"10Mbit"`.
 //!
-//! Each type holds a whole number of its smallest unit, prints the shortest exact form and reads back
-//! what it prints. What it leaves out: ranges, which the scenario's description knows.
+//! Each type holds an integer count of its smallest unit, prints the shortest exact form and parses it back. Ranges are
+//! checked against the format description, not here.
 
 use std::fmt;
 
@@ -12,7 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Span(pub u64);
 
-/// A signed span of virtual time, in microseconds: how far a clock is ahead.
+/// A signed span of virtual time, in microseconds. A positive clock offset is ahead.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Offset(pub i64);
 
@@ -20,11 +20,11 @@ pub struct Offset(pub i64);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Size(pub u64);
 
-/// How much a link carries, in bits per second.
+/// Link bandwidth, in bits per second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Bandwidth(pub u64);
 
-/// Units of time and what each is in microseconds, largest first.
+/// Time units in microseconds, largest first.
 const TIME_UNITS: [(&str, u64); 7] = [
     ("w", 604_800_000_000),
     ("d", 86_400_000_000),
@@ -35,10 +35,10 @@ const TIME_UNITS: [(&str, u64); 7] = [
     ("us", 1),
 ];
 
-/// Units of size and what each is in bytes, largest first.
+/// Size units in bytes, largest first.
 const SIZE_UNITS: [(&str, u64); 4] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
 
-/// Units of bandwidth and what each is in bits per second, largest first.
+/// Bandwidth units in bits per second, largest first.
 const BANDWIDTH_UNITS: [(&str, u64); 4] =
     [("Gbit", 1_000_000_000), ("Mbit", 1_000_000), ("kbit", 1_000), ("bit", 1)];
 
@@ -54,7 +54,7 @@ impl Span {
     }
 }
 
-/// Reads `text` as an amount with a unit, such as `1.5s`; an exact number of the smallest unit.
+/// Parses an amount with a unit, such as `1.5s`, into an integer count of the smallest unit.
 fn parse(text: &str, units: &[(&str, u64)], what: &str) -> Result<u64, String> {
     let text = text.trim();
     let example = units.iter().map(|(unit, _)| *unit).collect::<Vec<_>>().join(", ");
@@ -72,7 +72,7 @@ fn parse(text: &str, units: &[(&str, u64)], what: &str) -> Result<u64, String> {
     u64::try_from(number * u128::from(*factor) / scale).map_err(|_| wrong())
 }
 
-/// Prints the largest unit that divides `amount`.
+/// Prints `amount` in the largest unit that divides it.
 fn print(amount: u64, units: &[(&str, u64)], f: &mut fmt::Formatter<'_>) -> fmt::Result {
     let smallest = units.len() - 1;
     let fits = units.iter().find(|(_, factor)| amount != 0 && amount.is_multiple_of(*factor));
@@ -145,7 +145,7 @@ impl std::str::FromStr for Bandwidth {
     }
 }
 
-/// Serialises a quantity as the string people write.
+/// Implements serde for quantities through their string form.
 macro_rules! as_text {
     ($($quantity:ty),+) => {$(
         impl Serialize for $quantity {

@@ -1,4 +1,4 @@
-//! The JSON Schema of scenario files, for editors: made from the same description as the check.
+//! The JSON Schema of scenario files, for editors. It is generated from the same description that validation uses.
 
 use serde_json::{Map, Value, json};
 
@@ -11,7 +11,7 @@ pub fn schema() -> Value {
     if let Some(members) = schema.as_object_mut() {
         members.insert("$schema".into(), json!("https://json-schema.org/draft/2020-12/schema"));
         members.insert("title".into(), json!("A Starling scenario, version 1"));
-        // A file that extends another need not repeat what must be there in the whole.
+        // A file that extends another may inherit the required keys.
         members.remove("required");
         members.insert(
             "anyOf".into(),

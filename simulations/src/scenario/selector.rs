@@ -1,8 +1,7 @@
-//! Which nodes something is about.
+//! Node selectors.
 //!
-//! `"all"`, `"east"` (a group), `"east-0"` (a node), `["east", "west-1"]`, or a table:
-//! `{ of = ["east"], percent = 20 }`, `{ random = 2 }`. Shares and random draws are drawn by the world
-//! each time the thing happens.
+//! A selector is `"all"`, `"east"` (a group), `"east-0"` (a node), `["east", "west-1"]`, or a table such as `{ of =
+//! ["east"], percent = 20 }` or `{ random = 2 }`. The world samples `percent` and `random` again for each occurrence.
 
 use serde::{Deserialize, Serialize, Serializer};
 
@@ -14,13 +13,13 @@ use super::Scenario;
 pub struct Selector {
     /// Names of groups or nodes; empty: every node.
     pub of: Vec<String>,
-    /// Only so many percent of those, rounded to the nearest whole node, at least one.
+    /// Selects only this percentage of them, rounded to the nearest node, and at least one.
     pub percent: Option<f64>,
-    /// Only so many of those.
+    /// Selects only this many of them, at random.
     pub random: Option<u32>,
 }
 
-/// The forms in which people write a selector.
+/// The forms of a selector in a file.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum Written {
@@ -70,12 +69,12 @@ impl Selector {
         Self::default()
     }
 
-    /// Whether it says every node, with no draw.
+    /// Returns true if this selects every node, without sampling.
     pub fn is_all(&self) -> bool {
         *self == Self::default()
     }
 
-    /// The nodes it may take, in fleet order, before any draw.
+    /// The indexes of the eligible nodes before sampling, in fleet order.
     pub fn candidates(&self, scenario: &Scenario) -> Vec<usize> {
         let named = |name: &str, group: &str| self.of.iter().any(|of| of == name || of == group);
         let nodes = scenario.nodes().into_iter().enumerate();
@@ -83,7 +82,7 @@ impl Selector {
         chosen.map(|(index, _)| index).collect()
     }
 
-    /// How many of `candidates` nodes it takes.
+    /// The number of nodes to sample out of `candidates`.
     pub fn take(&self, candidates: usize) -> usize {
         let share = self.percent.map(|percent| {
             let exact = candidates as f64 * percent / 100.0;

@@ -1,11 +1,11 @@
-//! The description of the file format, from which the check and the JSON Schema come.
+//! Types for describing the file format. Validation and the JSON Schema are both derived from the description.
 //!
-//! One table says every key, its meaning, its type and its range. A test holds it against the types
-//! that serde reads, so that the three never disagree.
+//! One table lists every key with its meaning, type and range. A test compares it with the serde types, so that all
+//! three agree.
 
 use super::tree::{Complaint, Node, Place, Value, list_header};
 
-/// What a value may be.
+/// The type and range of a value.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Shape {
     /// Any text that is not empty.
@@ -28,15 +28,15 @@ pub(crate) enum Shape {
     Until,
     /// A number of nodes or `"all"`.
     CountOrAll,
-    /// Nodes.
+    /// A node selector.
     Selector,
-    /// One of some words.
+    /// One of a fixed set of strings.
     Choice(&'static [&'static str]),
-    /// Several of one shape.
+    /// A list of values of one shape.
     List(&'static Shape),
     /// Named members.
     Table(&'static [Field]),
-    /// Named members, some of which depend on the word under `tag`.
+    /// Named members, some of which depend on the value of `tag`.
     Tagged { tag: &'static str, common: &'static [Field], variants: &'static [Variant] },
 }
 
@@ -47,11 +47,11 @@ pub(crate) struct Field {
     pub words: &'static str,
     pub shape: Shape,
     pub required: bool,
-    /// Whether it is read into `Extensions` instead of `Scenario`.
+    /// True if it is read into `Extensions` instead of `Scenario`.
     pub added: bool,
 }
 
-/// What goes with one word of a tag.
+/// The members that belong to one value of a tag.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Variant {
     pub name: &'static str,
@@ -59,12 +59,12 @@ pub(crate) struct Variant {
     pub fields: &'static [Field],
 }
 
-/// A member that must be there.
+/// A required member.
 pub(crate) const fn must(name: &'static str, shape: Shape, words: &'static str) -> Field {
     Field { name, words, shape, required: true, added: false }
 }
 
-/// A member that may be there.
+/// An optional member.
 pub(crate) const fn may(name: &'static str, shape: Shape, words: &'static str) -> Field {
     Field { name, words, shape, required: false, added: false }
 }
@@ -81,7 +81,7 @@ pub(crate) const SELECTOR_TABLE: &[Field] = &[
     may("random", Shape::Whole(1, super::NODES_MAX as i64), "Choose this many of them at random."),
 ];
 
-/// Checks `node` against `shape` and adds what is wrong to `found`.
+/// Checks `node` against `shape` and appends the errors to `found`.
 pub(crate) fn check(node: &Node, shape: &Shape, found: &mut Vec<Complaint>) {
     let mut complain = |words: String| found.push(node.place.complain(words));
     match (shape, &node.value) {
@@ -129,7 +129,7 @@ pub(crate) fn check(node: &Node, shape: &Shape, found: &mut Vec<Complaint>) {
     }
 }
 
-/// Whether a selector is an empty list, or chooses from one.
+/// Returns true if a selector is an empty list, or samples from one.
 fn selects_nobody(selector: &Value) -> bool {
     match selector {
         Value::List(names) => names.is_empty(),
@@ -175,7 +175,7 @@ fn check_members<'a>(
     found: &mut Vec<Complaint>,
 ) {
     let Value::Table(members) = &node.value else { return };
-    // Keys that another one was meant to be.
+    // Keys that appear misspelt, which are not also reported as missing.
     let mut meant: Vec<&str> = Vec::new();
     for (key, (place, member)) in members {
         match (fields.clone().find(|field| field.name == key), &member.value) {
@@ -201,7 +201,7 @@ fn check_members<'a>(
 }
 
 impl Shape {
-    /// For a quantity, whether `text` is one; `None` for everything else.
+    /// Checks that `text` parses as this quantity. `None` if the shape is not a quantity.
     fn reads(&self, text: &str) -> Option<Result<(), String>> {
         match self {
             Self::Span => Some(text.parse::<super::Span>().map(drop)),
@@ -220,7 +220,7 @@ impl Shape {
         matches!(self, Self::Table(_) | Self::Tagged { .. })
     }
 
-    /// How a member of this shape is written, where one example fits all.
+    /// An example of a member of this shape, if there is a generic one.
     fn written(&self, name: &str) -> Option<String> {
         let value = match self {
             Self::Text => format!("{:?}", "…"),
@@ -236,7 +236,7 @@ impl Shape {
         Some(format!("such as {name} = {value}"))
     }
 
-    /// What it is, for "this must be …".
+    /// A description that completes "this must be …".
     fn words(&self) -> String {
         match self {
             Self::Text => "text in quotes".into(),
@@ -261,7 +261,7 @@ fn join<'a>(words: impl Iterator<Item = &'a str>) -> String {
     words.collect::<Vec<_>>().join(", ")
 }
 
-/// `": did you mean …?"`, or the words there are.
+/// An error suffix that suggests the closest of `words`, or lists them all.
 pub(crate) fn instead<'a>(word: &str, words: impl Iterator<Item = &'a str>) -> String {
     let words: Vec<&str> = words.collect();
     match near(word, words.iter().copied()) {
@@ -271,13 +271,13 @@ pub(crate) fn instead<'a>(word: &str, words: impl Iterator<Item = &'a str>) -> S
     }
 }
 
-/// The word that was probably meant.
+/// The closest of `words`, if it is near enough to be a likely typo.
 fn near<'a>(word: &str, words: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let (steps, known) = words.map(|known| (distance(word, known), known)).min()?;
     (steps <= 1 + word.chars().count() / 3).then_some(known)
 }
 
-/// Levenshtein's distance, with a swap of neighbours as one step.
+/// Levenshtein distance, counting a transposition of adjacent characters as one edit.
 fn distance(a: &str, b: &str) -> usize {
     let (a, b): (Vec<char>, Vec<char>) = (a.chars().collect(), b.chars().collect());
     let mut rows = vec![(0..=b.len()).collect::<Vec<usize>>()];

@@ -1,20 +1,20 @@
-//! The scenarios that come with the binary, named for what an operator fears.
+//! The built-in scenarios, each named after the failure that it rehearses.
 
 use super::{Loaded, load_text};
 
-/// A scenario in the binary.
+/// A built-in scenario.
 #[derive(Clone, Copy, Debug)]
 pub struct Shipped {
-    /// Its name, which is the file's.
+    /// Its name, which is also the file's stem.
     pub name: &'static str,
-    /// The file.
+    /// The contents of the file.
     pub text: &'static str,
 }
 
 /// Embeds scenario files by name.
 macro_rules! embed {
     ($($name:literal),+ $(,)?) => {
-        /// Every shipped scenario, the gentlest first.
+        /// Every built-in scenario, the mildest first.
         pub const SHIPPED: &[Shipped] = &[$(Shipped {
             name: $name,
             text: include_str!(concat!("../../scenarios/", $name, ".toml")),
@@ -45,16 +45,16 @@ embed![
     "everything-at-once",
 ];
 
-/// The shipped scenario of this name.
+/// The built-in scenario with this name.
 pub fn find(name: &str) -> Option<&'static Shipped> {
     SHIPPED.iter().find(|shipped| shipped.name == name)
 }
 
 impl Shipped {
-    /// The scenario itself.
+    /// Loads the scenario.
     ///
     /// # Errors
-    /// What is wrong with it; a test holds that nothing is.
+    /// If it is invalid, which a test rules out.
     pub fn load(&self) -> Result<Loaded, Vec<super::Complaint>> {
         load_text(self.name, self.text, None)
     }

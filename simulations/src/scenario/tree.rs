@@ -1,6 +1,4 @@
-//! A TOML file as a tree that remembers where each value stands.
-//!
-//! What this is for: complaints that name file, line and column even after several files were merged.
+//! A TOML tree with source positions, so that errors name the file, line and column even after files are merged.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,7 +7,7 @@ use std::rc::Rc;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-/// Where something stands.
+/// A source position.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
     /// The file, as the user named it.
@@ -20,23 +18,23 @@ pub struct Place {
     pub column: usize,
 }
 
-/// One thing that is wrong with a scenario, and where.
+/// A validation error in a scenario, with its position.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Complaint {
-    /// Where it stands.
+    /// The position of the error.
     pub place: Place,
-    /// What is wrong and what would be right.
+    /// The message, with a suggested fix where possible.
     pub words: String,
 }
 
-/// A value and where it stands.
+/// A value and its position.
 #[derive(Clone, Debug)]
 pub(crate) struct Node {
     pub place: Place,
     pub value: Value,
 }
 
-/// A value; in a table each key has its own place.
+/// A TOML value. In a table, each key has its own position.
 #[derive(Clone, Debug)]
 pub(crate) enum Value {
     Text(String),
@@ -70,14 +68,14 @@ impl Place {
     }
 }
 
-/// Bytes between two places of a text that are remembered: no more are counted to find any other.
+/// Bytes between indexed positions, which bounds the scan needed to locate any offset.
 const MARK_BYTES: usize = 256;
 
-/// A text being read: turns byte offsets into places.
+/// A source text, indexed to convert byte offsets into positions.
 struct Source<'a> {
     file: Rc<str>,
     text: &'a str,
-    /// Offset, line and column of a letter in every [`MARK_BYTES`] or so.
+    /// Offset, line and column of one character about every [`MARK_BYTES`].
     marks: Vec<(usize, usize, usize)>,
 }
 
@@ -139,7 +137,7 @@ impl<'a> Source<'a> {
     }
 }
 
-/// Line and column of what follows a letter.
+/// The line and column after a character.
 fn after((line, column): (usize, usize), letter: char) -> (usize, usize) {
     if letter == '\n' { (line + 1, 1) } else { (line, column + 1) }
 }
@@ -147,23 +145,23 @@ fn after((line, column): (usize, usize), letter: char) -> (usize, usize) {
 /// Lists of tables in a scenario.
 const LISTS: [&str; 3] = ["fault", "group", "network.link"];
 
-/// Members on which the others of their table depend: what belongs to one word means nothing beside another.
+/// Tag keys. The other members of a table depend on its tag, so tables with different tags are not merged.
 const TAGS: [&str; 2] = ["distribution", "kind"];
 
-/// The list whose next table this line begins with one pair of brackets instead of two.
+/// The name of the list of tables whose header on this line has single brackets instead of double, if any.
 fn single_header(text: &str, line: usize) -> Option<&'static str> {
     let line = text.lines().nth(line.checked_sub(1)?)?.split('#').next()?.trim();
     let name = line.strip_prefix('[')?.strip_suffix(']')?.trim();
     LISTS.into_iter().find(|list| *list == name)
 }
 
-/// The header under which a member of this name stands in a list of tables: `[[fault]]`.
+/// The TOML header for the list of tables under `key`, such as `[[fault]]`.
 pub(crate) fn list_header(key: &str) -> String {
     let list = LISTS.into_iter().find(|list| list.rsplit('.').next() == Some(key)).unwrap_or(key);
     format!("[[{list}]]")
 }
 
-/// Reads a file's text.
+/// Parses a file's text.
 pub(crate) fn read(file: &str, text: &str) -> Result<Node, Complaint> {
     let source = Source::new(file, text);
     let table = DeTable::parse(text).map_err(|error| {
@@ -186,7 +184,7 @@ impl Node {
         }
     }
 
-    /// The node at a path of keys and indices, or the deepest one on the way.
+    /// The node at a path of keys and indices, or its deepest existing ancestor.
     pub(crate) fn at(&self, path: &[&str]) -> &Node {
         let Some((first, rest)) = path.split_first() else { return self };
         let next = match &self.value {
@@ -197,7 +195,7 @@ impl Node {
         next.map_or(self, |node| node.at(rest))
     }
 
-    /// The text, if it is one.
+    /// The value, if it is a string.
     pub(crate) fn text(&self) -> Option<&str> {
         match &self.value {
             Value::Text(text) => Some(text),
@@ -205,7 +203,7 @@ impl Node {
         }
     }
 
-    /// Without places, for serde.
+    /// The value without positions, for serde.
     pub(crate) fn plain(&self) -> toml::Value {
         match &self.value {
             Value::Text(text) => toml::Value::String(text.clone()),
@@ -220,8 +218,8 @@ impl Node {
         }
     }
 
-    /// This file over the one it extends: tables of one kind merge member by member, groups by name, faults and
-    /// links are added to those of the base, anything else replaces.
+    /// Merges this file over the one that it extends. Tables of the same kind merge by key, and groups by name. Faults
+    /// and links are appended. Any other value is replaced.
     pub(crate) fn over(self, base: Node) -> Node {
         if TAGS.iter().any(|tag| self.says_other(&base, tag)) {
             return self;
@@ -246,7 +244,7 @@ impl Node {
         Node { place, value }
     }
 
-    /// Whether both tables have a word here, and not the same.
+    /// Returns true if both tables set `tag`, to different values.
     fn says_other(&self, base: &Node, tag: &str) -> bool {
         let word = |node: &Node| node.member(tag).and_then(Node::text).map(str::to_owned);
         word(self).zip(word(base)).is_some_and(|(own, below)| own != below)
@@ -291,7 +289,7 @@ impl Node {
 }
 
 impl Node {
-    /// The file without the word that says what it extends, once that was followed.
+    /// Removes the `extends` key, once it has been resolved.
     pub(crate) fn without_extends(mut self) -> Node {
         if let Value::Table(members) = &mut self.value {
             members.remove("extends");

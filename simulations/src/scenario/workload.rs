@@ -1,41 +1,41 @@
-//! What is written while the scenario runs.
+//! The workload: the writes that a scenario performs.
 
 use serde::{Deserialize, Serialize};
 
 use super::quantity::{Size, Span};
 use super::selector::Selector;
 
-/// Writes one run may ask for on average: what keeps a file from asking for a run without end. Lint refuses more.
+/// Maximum expected number of writes per run, which bounds its length. Lint rejects more.
 pub const WRITES_MAX: usize = 2_000_000;
 
 /// The workload section: writes by all writers together.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Workload {
-    /// Writes per second in all, at random moments.
+    /// Writes per second in the whole fleet, at random times.
     pub rate: f64,
-    /// Among how many documents.
+    /// The number of documents.
     pub documents: u32,
-    /// How uneven the choice of documents is: 0 is even, 1 is as words in a language (Zipf).
+    /// The Zipf exponent for choosing a document; 0 is uniform.
     pub skew: f64,
-    /// Share of writes that follow another node's write to the same place at once, from 0 to 1.
+    /// Fraction of writes that race another node's write to the same place, from 0 to 1.
     pub conflicts: f64,
-    /// How long a written value is.
+    /// The size of a written value.
     pub value: Size,
-    /// Who writes; of those, nodes whose role lets them.
+    /// The nodes that write. Readers among them are skipped.
     pub writers: Selector,
-    /// When writing begins.
+    /// The time at which writing starts.
     pub from: Span,
-    /// When it ends; without it, with the scenario's duration.
+    /// The time at which writing stops. Defaults to the end of the scenario's duration.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub until: Option<Span>,
-    /// How often each kind of edit is chosen.
+    /// The relative frequency of each kind of edit.
     pub mix: Mix,
-    /// Share of writes sent a second time with the same request id, from 0 to 1.
+    /// Fraction of writes sent a second time with the same request ID, from 0 to 1.
     pub retries: f64,
 }
 
-/// Weights of the kinds of edit; their sum need not be anything.
+/// Relative weights of the kinds of edit. They need not be normalised.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Mix {
@@ -43,7 +43,7 @@ pub struct Mix {
     pub map: u32,
     /// Appending to a list.
     pub list: u32,
-    /// Changing a text to another.
+    /// Replacing a text.
     pub text: u32,
     /// Adding to a counter.
     pub counter: u32,

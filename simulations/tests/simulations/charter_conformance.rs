@@ -1,4 +1,4 @@
-//! The charter that nodes run, held against the model on random histories and arrival orders.
+//! Differential test of the production charter against the model, on random histories and arrival orders.
 
 use std::collections::BTreeMap;
 
@@ -23,10 +23,10 @@ const ROLES: [(Role, real::Role); 3] = [
     (Role::Admin, real::Role::Admin),
 ];
 
-/// One history in both forms.
+/// One history, in both the model's and the production representation.
 struct Twin {
     dice: Dice,
-    /// The last one is the secret of every invite.
+    /// The last key is the secret of every invite.
     keys: Vec<Identity>,
     history: History,
     charter: real::Charter,

@@ -1,5 +1,4 @@
-//! The intended rules hold in every family; every planted defect is noticed by the property that is
-//! there for it.
+//! Tests that the intended rules hold in every family, and that the expected property detects each injected defect.
 
 use starling_simulations::charter_model::behaviour::honest_change;
 use starling_simulations::charter_model::casts;
@@ -55,7 +54,7 @@ fn intended_rules_hold_for_forks_and_reissue() {
     ]);
 }
 
-/// Which property notices a defect, and in which family.
+/// The family and property that detect each defect.
 fn expectations() -> Vec<(Defect, Family, &'static str)> {
     use casts::*;
     vec![
@@ -103,8 +102,8 @@ fn every_planted_defect_is_noticed_by_its_property() {
     assert_eq!(seen, BTreeSet::from(DEFECTS), "a defect without an expectation");
 }
 
-/// Decision 0019: an author who left a suspect's surviving change out of its base would delete a
-/// document and still see it.
+/// Decision 0019: if an author left a suspect's surviving change out of a delete's dependencies, the deleted document
+/// would stay visible.
 #[test]
 fn a_delete_removes_what_its_author_shows_beside_a_proven_fork() {
     let mut family = casts::forks();

@@ -1,5 +1,5 @@
-//! The charter model on histories far larger than the search can exhaust: six keys, up to fourteen
-//! statements and thirty changes, arriving in random orders.
+//! Property tests of the charter model on histories too large for exhaustive search: six initial members, up to 14
+//! statements and 30 changes, in random arrival orders.
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -19,10 +19,10 @@ use starling_simulations::charter_model::set::Set;
 const STATEMENTS_MAX: usize = 14;
 const CHANGES_MAX: usize = 30;
 const KEYS: usize = 9;
-/// Keys that behave: the founder and two admins. The others sign whatever parses.
+/// The number of honest keys: the founder and two admins. The others sign any well-formed record.
 const HONEST: usize = 3;
 
-/// One step of a random history; `choice` decides everything the step leaves open.
+/// One step of a random history. `choice` seeds the step's remaining decisions.
 #[derive(Clone, Copy, Debug)]
 struct Step {
     kind: u8,
@@ -62,7 +62,7 @@ fn common() -> Known {
     start().all()
 }
 
-/// What a node holds: what it must, and a random part of what else there is.
+/// A random closed set of records that contains `floor`.
 fn random_holding(history: &History, floor: Known, dice: &mut Dice) -> Known {
     let mut known = floor;
     let more = dice.below(history.statements.len() + history.changes.len() + 1);
@@ -127,7 +127,7 @@ fn random_effect(history: &History, dice: &mut Dice) -> Effect {
     }
 }
 
-/// A hostile change: any past, citing anything, continuing, branching or starting a run.
+/// Adds a hostile change with any past and any cited statements. It continues, forks or starts a run.
 fn forge(history: &mut History, author: Key, dice: &mut Dice) {
     let document = dice.below(2);
     let known = random_holding(history, common(), dice);
@@ -208,7 +208,7 @@ fn history_of(steps: &[Step]) -> History {
     history
 }
 
-/// The same histories in every run; `PROPTEST_CASES` and `PROPTEST_RNG_SEED` ask for others.
+/// Uses a fixed seed, unless `PROPTEST_RNG_SEED` is set. `PROPTEST_CASES` sets the number of histories.
 fn config() -> ProptestConfig {
     let rng_seed = match std::env::var_os("PROPTEST_RNG_SEED") {
         Some(_) => ProptestConfig::default().rng_seed,
@@ -217,7 +217,7 @@ fn config() -> ProptestConfig {
     ProptestConfig { rng_seed, failure_persistence: None, ..ProptestConfig::with_cases(cases()) }
 }
 
-/// How many histories: two thousand unless asked for more.
+/// The number of histories: `PROPTEST_CASES`, or 2,000.
 fn cases() -> u32 {
     let asked = std::env::var("PROPTEST_CASES").ok().and_then(|cases| cases.parse().ok());
     asked.unwrap_or(2_000)
@@ -226,8 +226,8 @@ fn cases() -> u32 {
 proptest! {
     #![proptest_config(config())]
 
-    /// Every arrival order, taken in one record at a time, ends where judging from scratch ends,
-    /// and every property of a set holds on the way.
+    /// In any arrival order, incremental evaluation equals evaluation from scratch after every record. The properties
+    /// of a set hold for a random subset and for the whole history.
     #[test]
     fn random_histories_are_judged_alike_in_any_order(steps in steps(), order in any::<u64>()) {
         let history = history_of(&steps);
@@ -256,7 +256,7 @@ proptest! {
     }
 }
 
-/// The generator reaches what the property above is about; without this it could pass on nothing.
+/// Checks the generator's coverage, so that the property test above cannot pass vacuously.
 #[test]
 fn random_histories_contain_what_matters() {
     let mut runner = proptest::test_runner::TestRunner::deterministic();

@@ -1,5 +1,4 @@
-//! The built `starling-sim` as a person or a script calls it: exit codes, and files that one command
-//! writes and the next one reads.
+//! End-to-end tests of the `starling-sim` binary: exit codes, and files that one command writes and another reads.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -37,7 +36,7 @@ struct Ran {
     err: String,
 }
 
-/// A directory that goes away with the test, and the program called in it.
+/// A temporary directory in which the binary runs.
 struct Place(PathBuf);
 
 impl Place {
@@ -73,7 +72,7 @@ impl Place {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        // What cannot be removed stays in the directory for temporary files.
+        // Cleanup is best effort.
         let _ = std::fs::remove_dir_all(&self.0);
     }
 }
@@ -97,7 +96,7 @@ fn a_run_that_holds_ends_0_and_every_file_it_is_asked_for_is_there() {
     for event in ["start", "publish", "changed", "cut", "mend", "fault-begins", "fault-ends", "reply"] {
         assert!(lines.iter().any(|line| line["event"] == event), "no event {event}");
     }
-    // The trace was read along: the run went the same way without it.
+    // Tracing must not affect the run: an untraced replay gives the same hash.
     let again = place.expect(0, &["replay", "starling-runs/short-1.json"]);
     assert!(again.err.contains("the same trace"), "{}", again.err);
     let explained = place.expect(0, &["explain", "starling-runs/short-1.json"]);

@@ -1,11 +1,11 @@
-//! Every kind of fault, by itself: it fires, it is counted, and what must hold holds; and a fault that
-//! was asked for and never does anything ends the run with its name and exit code 1.
+//! Tests that each kind of fault fires, is counted and violates no invariant. A requested fault that has no effect must
+//! be named, and end the run with exit code 1.
 
 use starling_simulations::record::{RunRecord, Verdict};
 use starling_simulations::runner;
 use starling_simulations::scenario::load_text;
 
-/// Five nodes on two sites that write twice a second for twenty seconds.
+/// Five nodes on two sites, with four writes a second for twenty seconds.
 const BASE: &str = r#"
 version = 1
 name = "one-fault"
@@ -31,7 +31,7 @@ no_lost_writes = true
 false_offences_max = 0
 "#;
 
-/// What goes wrong, as the file says it, and what is counted of it.
+/// Each fault's TOML, and the unit in which its effects are counted.
 const FAULTS: [(&str, &str); 40] = [
     ("kind = 'partition'\nshape = 'halves'", "frames, dials and connections cut"),
     ("kind = 'partition'\nshape = 'halves'\nsides = ['east', 'west']", "frames, dials and connections cut"),
@@ -78,7 +78,7 @@ const FAULTS: [(&str, &str); 40] = [
     ("kind = 'hostile'\ndoes = 'poison'\non = 'west-0'", "hostile acts"),
 ];
 
-/// Kinds that are over in a moment.
+/// The instantaneous kinds.
 const MOMENTS: [&str; 3] = ["'clone'", "'clock-step'", "'bit-rot'"];
 
 fn run(text: &str) -> RunRecord {
@@ -120,7 +120,7 @@ fn a_partition_has_the_sides_its_shape_says() {
         ("shape = 'ways'\ncount = 3", &[2, 2, 1]),
         ("shape = 'isolate'\ncount = 2", &[2]),
         ("shape = 'isolate'\nsides = ['west']", &[2]),
-        // One node stands on both sides.
+        // One node is on both sides.
         ("shape = 'bridge'", &[3, 3]),
         ("shape = 'one-way'", &[3, 2]),
         ("shape = 'non-transitive'", &[2, 1, 1, 1]),
@@ -170,10 +170,10 @@ fn the_last_heal_is_when_nothing_is_left_of_the_last_fault() {
     let rows = [
         ("kind = 'partition'\nshape = 'halves'", 13),
         ("kind = 'partition'\nshape = 'halves'\nheal_over = '4s'", 17),
-        // The end of the duration comes before the last line is back, or the last process.
+        // The duration ends before the last link or process is back.
         ("kind = 'partition'\nshape = 'halves'\nheal_over = '30s'", 20),
         ("kind = 'churn'\nup = '1s'\ndown = '1h'\non = 'west'", 20),
-        // What another fault holds down when churn is over is not left of churn.
+        // A node that another fault keeps down does not extend the churn.
         (
             "kind = 'restart'\non = 'west'\nat = '12s'\nfor = '4s'\n\n\
              [[fault]]\nkind = 'churn'\nup = '1s'\ndown = '200ms'\non = 'west'",
@@ -202,13 +202,13 @@ fn a_fault_comes_again_until_it_shall_not_and_everything_ends_when_all_is_healed
 fn faults_that_meet_at_a_node_do_not_end_each_other() {
     let rows = [
         ("kind = 'kill-in-io'\nstep = 20\non = 'west-0'", 12),
-        // What churn puts down comes back when it says, or when everything is healed.
+        // A node that churn stopped returns after its down time, or at the final heal.
         ("kind = 'churn'\nup = '100ms'\ndown = '1h'\non = 'west-0'", 19),
     ];
     for (fault, last) in rows {
         let restart = "kind = 'restart'\non = 'west-0'\nat = '5s'\nfor = '2s'";
         let record = run(&format!("{}\n[[fault]]\n{restart}\n", with(fault)));
-        // The process stopped before its power went: the next one has power.
+        // The process stopped before the pending power cut, which must not affect the next process.
         assert!(record.violations.is_empty(), "{fault}: {}", said(&record));
         let samples = record.lag.at_us.iter().zip(&record.lag.missing[3]);
         let mut down: Vec<u64> =
@@ -263,7 +263,7 @@ fn a_fault_that_never_fires_makes_the_run_undecided_and_is_named() {
 #[test]
 fn a_run_that_leaves_nothing_to_judge_is_undecided() {
     let everybody = with("kind = 'hostile'\ndoes = 'garbage'");
-    // Nobody's process runs while clients write.
+    // Every process is down while clients write.
     let nobody = with("kind = 'restart'").replace("rate = 4.0", "rate = 4.0\nfrom = '6s'\nuntil = '12s'");
     for (text, why) in [(everybody, "no honest node"), (nobody, "no write was acknowledged")] {
         let record = run(&text);

@@ -1,4 +1,4 @@
-//! Hubs, NAT and profiles, and what a report may claim about a run.
+//! Tests of hubs, NAT, profiles, and the causes and checks that a report states.
 
 use starling_simulations::record::{RunRecord, Verdict};
 use starling_simulations::report::terminal::{Colour, summary};

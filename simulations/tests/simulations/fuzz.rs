@@ -1,4 +1,4 @@
-//! The fuzz target of scenario files on its corpus, on what was found, and on every file there is.
+//! Runs the scenario fuzz target on its corpus, its past findings and the repository's scenario files.
 
 use starling_testkit::kept;
 use std::path::Path;

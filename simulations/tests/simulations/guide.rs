@@ -1,4 +1,4 @@
-//! `docs/simulation.md`, from which people write their first scenario, names everything there is.
+//! Tests that `docs/simulation.md` covers the whole scenario format, and that its example loads.
 
 use serde_json::Value;
 use starling_simulations::scenario::{load_text, schema::schema};
@@ -8,7 +8,7 @@ fn guide() -> String {
     std::fs::read_to_string(path).expect("the guide is there")
 }
 
-/// Words of the format: keys of these tables, and choices of these values.
+/// The keys and enum values that the guide must mention.
 fn words() -> Vec<String> {
     let schema = schema();
     let keys = |path: &str| -> Vec<String> {

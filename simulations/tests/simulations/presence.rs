@@ -1,5 +1,7 @@
-//! What nodes say of each other when links flap and nodes die. A few seeds here; twenty by
-//! `starling sim run flapping-uplink --seeds 20`, and with the scenarios below written to a file.
+//! Failure detection when links flap and nodes die.
+//!
+//! These tests use only a few seeds. For more, run `starling sim run flapping-uplink --seeds 20`, or the same command
+//! on the scenarios below saved to a file.
 
 use starling_simulations::record::{RunRecord, Verdict};
 use starling_simulations::runner;
@@ -7,7 +9,7 @@ use starling_simulations::scenario::load_text;
 
 const SEEDS: std::ops::RangeInclusive<u64> = 1..=3;
 
-/// The uplink of a site on one network: cut for longer than it takes to notice, again and again.
+/// A site's uplink is cut repeatedly, each time for long enough to be detected.
 const FLAPPING: &str = r#"
 version = 1
 name = "flapping-switch"
@@ -41,7 +43,7 @@ reports_per_outage_max = 2
 false_aways_max = 0
 "#;
 
-/// Fifty nodes of which one loses its power and one is killed.
+/// Fifty nodes, of which one loses power and one is killed.
 const DYING: &str = r#"
 version = 1
 name = "two-of-fifty"

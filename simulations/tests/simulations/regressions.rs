@@ -1,7 +1,6 @@
-//! What the simulator once found runs for ever: every file of `simulations/regressions/` holds.
+//! Regression tests: every scenario in `simulations/regressions/` must hold.
 //!
-//! Each is a whole scenario with the seed that showed the fault, and says in its first lines what was
-//! wrong.
+//! Each file is a complete scenario with the seed that exposed a bug, which its opening comment describes.
 
 use std::path::{Path, PathBuf};
 

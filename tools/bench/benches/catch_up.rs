@@ -1,10 +1,11 @@
-//! A node that has nothing catches up: from the connection to every document read once, beside automerge
-//! alone on the same changes.
+//! Catch-up of an empty node, from connecting until every document has been read once, compared with plain Automerge on
+//! the same changes.
 //!
-//! `cargo bench --bench catch_up`; `STARLING_BENCH_DIR` names a directory on the disk to measure. Both nodes have their
-//! store on that disk. Everything happens on one thread, one side after the other; two nodes do it at the
-//! same time, and check signatures on threads beside, so the receiving side alone is judged. Ends with an error if it
-//! misses its bound. Two nodes as they are: `tools/bench/src/bin/figures/catch_up.rs`.
+//! Run with `cargo bench --bench catch_up`. `STARLING_BENCH_DIR` names a directory on the disk to measure, which holds
+//! both stores. The two sides take turns on one thread. Real nodes run concurrently and check signatures on other
+//! threads, so the bound applies to the receiving side alone. Exits with an error if it is missed.
+//!
+//! `tools/bench/src/bin/figures/catch_up.rs` measures real nodes.
 
 use starling_bench::support;
 use std::path::Path;
@@ -21,28 +22,28 @@ use starling_store::{RedbStore, StoreOptions};
 
 const AUTHORS: u8 = 10;
 const DOCUMENTS: u64 = 100;
-/// Changes of each document, and of them under one signature.
+/// Changes per document, and per signature.
 const CHANGES: u64 = 1_000;
 const RUN: u64 = 10;
-/// Times that a new node catches up.
+/// Number of catch-ups measured.
 const ROUNDS: usize = 5;
-/// What a test run makes do with.
+/// Reduced sizes for a smoke test.
 const CHANGES_TRIED: u64 = 20;
 const ROUNDS_TRIED: usize = 1;
-/// Memory for documents, as a node has it.
+/// The size of the document cache, as in a node.
 const VIEWS_BYTES: usize = 128 * 1024 * 1024;
-/// Changes a second, as a share of automerge's.
+/// Minimum changes per second, as a fraction of Automerge's rate.
 const SHARE_MIN: f64 = 0.25;
 
 struct Scene {
     source: Node<RedbStore>,
-    /// What a member holds that has heard of no document yet.
+    /// The rows of a new member that has no documents yet.
     blank: WriteBatch,
     space: SpaceId,
     clock: Clock,
 }
 
-/// One catch-up.
+/// The measurements of one catch-up.
 struct Taken {
     whole: Duration,
     reading: Duration,
@@ -110,7 +111,8 @@ fn scene(place: &Path, changes: u64) -> Outcome<(Scene, Vec<History>)> {
     let histories = (0..DOCUMENTS).map(|number| History::new(&authors, space, number, changes, RUN));
     let histories = histories.collect::<Outcome<Vec<_>>>()?;
     histories.iter().try_for_each(|history| history.publish(&mut source, space, &authors))?;
-    // A node that was there for a while has looked at every document, one a step at least.
+    // Let the source finish its background checks, as a long-running node would have. Each step checks at least one
+    // document.
     clock.skip(Duration::from_secs(10));
     for _ in 0..DOCUMENTS {
         source.step(Vec::new())?;
@@ -143,7 +145,7 @@ impl Scene {
             }
         }
         let reading = reading.elapsed();
-        // Whoever is told to wait does wait.
+        // Waits that the clock skipped count as elapsed time.
         let whole = began.elapsed() + (self.clock.skipped() - skipped);
         if node.replica.held() != wanted {
             return Err(format!("{:?} of {wanted:?} after {dialogue:?}", node.replica.held()).into());

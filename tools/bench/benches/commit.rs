@@ -1,8 +1,8 @@
-//! What a small durable commit costs, beside the least a disk can do for one.
+//! Latency of a small durable commit, compared with a raw append and `fdatasync`.
 //!
-//! `cargo bench --bench commit`; `STARLING_BENCH_DIR` names a directory on the disk to measure. The three
-//! take turns in every sample, so that another user of the disk slows all; at the end their medians are told
-//! as a ratio to the append.
+//! Run with `cargo bench --bench commit`. `STARLING_BENCH_DIR` names a directory on the disk to measure. Every sample
+//! interleaves the append, a commit to the WAL and a commit directly to redb, so that other disk load affects all
+//! three. Their medians are printed at the end, as ratios to the append.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -17,14 +17,14 @@ use starling_store::{RedbStore, StoreOptions};
 
 /// Rows in each table before the first sample.
 const ROWS: u64 = 10_000;
-/// What a replica writes for one small local change: the delta, and what follows from it.
+/// The tables that a replica writes for one small local change: the delta and its derived rows.
 const TABLES: [Table; 5] = [Table::Meta, Table::Deltas, Table::Frontiers, Table::Documents, Table::Changed];
-/// Bytes of the append.
+/// The payload of the raw append.
 const APPENDED: [u8; 400] = [7; 400];
 
 const NAMES: [&str; 3] = ["append and fdatasync", "into the log", "into redb"];
 
-/// The three ways, and the time of every sample of each.
+/// The three write methods and their samples.
 struct Ways {
     file: File,
     log: RedbStore,
@@ -62,7 +62,7 @@ fn main() -> Outcome<()> {
 }
 
 impl Ways {
-    /// So many of each way; the time of one of them.
+    /// Runs each method `count` times, and returns the total time of the `wanted` one.
     fn turns(&mut self, wanted: usize, count: u64) -> Duration {
         let mut spent = Duration::ZERO;
         for way in 0..NAMES.len() {
@@ -118,7 +118,7 @@ fn batch(sample: u64) -> WriteBatch {
     batch
 }
 
-/// Scattered as hashes are, except where keys are commit numbers.
+/// A key scattered like a hash, except in the table that is keyed by commit number.
 fn key(table: Table, number: u64) -> Vec<u8> {
     let leading = if table == Table::Changed { number } else { number.wrapping_mul(0x9e37_79b9_7f4a_7c15) };
     [&leading.to_be_bytes()[..], &[0; 24]].concat()

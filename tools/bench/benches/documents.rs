@@ -1,7 +1,7 @@
-//! Documents: building a view from its changes, beside automerge alone, and questions about its past.
+//! Building a document from its changes, compared with plain Automerge, and querying its history.
 //!
-//! `cargo bench --bench documents`. Without a store: what a node adds is reading deltas and, for each run that
-//! is told of, a check of a signature.
+//! Run with `cargo bench --bench documents`. No store is involved. A real node also reads the deltas, and checks one
+//! signature for each run of changes that it reports.
 
 use std::hint::black_box;
 use std::time::Duration;
@@ -11,11 +11,11 @@ use criterion::{BatchSize, BenchmarkId, Criterion, Throughput};
 use starling_crdt::document::{BlameRange, Commit, Document, Edit, Json, Pointer, compare};
 use starling_crdt::id::Actor;
 
-/// Changes of the documents that are built.
+/// Document sizes, in changes.
 const SIZES: [usize; 3] = [100, 1_000, 10_000];
-/// Changes asked about at once, as a node's page has them.
+/// Changes per query, matching a node's page size.
 const PAGE: usize = 1_000;
-/// Objects at the root, and members in all that the changes set in turn: most overwrite a value.
+/// Objects at the root, and the total number of members that the changes set in turn. Most changes overwrite a value.
 const OBJECTS: usize = 50;
 const MEMBERS: usize = 2_000;
 const ACTORS: usize = 10;
@@ -61,7 +61,7 @@ fn applied(changes: Vec<Change>) -> Automerge {
     document
 }
 
-/// What a node asks about a document of ten thousand changes.
+/// History queries on a document of 10,000 changes.
 fn past(criterion: &mut Criterion) {
     let count = 10_000;
     let changes = written(count);
@@ -95,7 +95,7 @@ fn past(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// Changes by several actors in turn, each of whom knows all before.
+/// A linear history, written by several actors in turn.
 fn written(count: usize) -> Vec<Vec<u8>> {
     let mut document = Document::new();
     let mut changes = Vec::with_capacity(count);

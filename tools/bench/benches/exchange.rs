@@ -1,9 +1,8 @@
-//! Repair between two nodes: time, bytes and round trips for equal spaces and for some that differ.
+//! Anti-entropy between two nodes: time, bytes and round trips, for equal and differing spaces.
 //!
-//! `cargo bench --bench exchange`. Both stores are in memory and nothing lies between the two nodes, so the time
-//! is the processors', of both sides together, checks of signatures included. The bytes are those of
-//! questions and answers as they travel, before the transport's own; deltas fetched are told apart. Ends with an
-//! error if a figure of the larger space misses its bound.
+//! Run with `cargo bench --bench exchange`. Both stores are in memory and there is no network, so the time is CPU time
+//! for both sides, including signature checks. Bytes are encoded requests and responses without transport overhead, and
+//! fetched deltas are counted separately. Exits with an error if the larger space misses a bound.
 
 use std::time::{Duration, Instant};
 
@@ -14,15 +13,15 @@ use starling_bench::support::{
 use starling_crdt::id::{SpaceId, StoreId};
 use starling_crdt::store::{MemoryStore, Store};
 
-/// Documents of a space, and in how many of them two nodes differ.
+/// Documents per space, and the numbers of them in which the two nodes differ.
 const SPACES: [(u64, &[u64]); 2] = [(1_000, &[0, 1, 10, 100]), (BOUNDED, &[0, 1, 10, 100, 1_000])];
-/// Documents of the space that has bounds.
+/// Documents in the space to which the bounds apply.
 const BOUNDED: u64 = 100_000;
-/// Most bytes and round trips of a dialogue that finds two spaces equal, and most round trips of any other.
+/// Maximum bytes and round trips for a sync session between equal spaces, and maximum round trips for any other.
 const EQUAL_BYTES_MAX: f64 = 300.0;
 const EQUAL_ROUND_TRIPS_MAX: u32 = 1;
 const ROUND_TRIPS_MAX: u32 = 6;
-/// Between two dialogues: what a peer may ask fills up again.
+/// Time between sync sessions, which lets the peer's rate limit refill.
 const PAUSE: Duration = Duration::from_secs(120);
 
 /// Two nodes of one space.
@@ -81,7 +80,7 @@ fn main() -> Outcome<()> {
     bounds.end()
 }
 
-/// Most bytes to find what differs: 64 × d × log2(documents / d + 2).
+/// Maximum bytes to find d differences: 64 × d × log2(documents / d + 2).
 fn bound(documents: u64, differing: u64) -> f64 {
     if differing == 0 {
         return EQUAL_BYTES_MAX;
@@ -102,7 +101,7 @@ impl Pair {
         Ok(Self { ahead, behind, space, clock, documents, written: 0 })
     }
 
-    /// Lets one node write so many documents that the other does not hear of.
+    /// Writes `differing` documents at one node only.
     fn part(&mut self, differing: u64) -> Outcome<()> {
         let stride = self.documents / differing.max(1);
         let edits = (0..differing).map(|number| {
@@ -115,7 +114,7 @@ impl Pair {
         Ok(())
     }
 
-    /// Connects the two until they hold the same.
+    /// Syncs the two nodes and checks that they converged.
     fn meet(&mut self) -> Outcome<Dialogue> {
         let wanted = self.ahead.replica.held();
         let dialogue = repair(&mut self.behind, &mut self.ahead, &self.clock, |_| false)?;

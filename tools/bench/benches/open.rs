@@ -1,8 +1,8 @@
-//! Opening a large store: 1,000,000 changes by ten authors in 10,000 documents, out of a cold page cache.
+//! Opening a large store with a cold page cache: 1,000,000 changes by ten authors in 10,000 documents.
 //!
-//! `cargo bench --bench open`; `STARLING_BENCH_DIR` names a directory on the disk to measure. A store gives up what the page cache
-//! holds of it whenever it is opened. At the end a process of its own opens it once more and tells its memory; if that
-//! or its time misses its bound, the bench ends with an error.
+//! Run with `cargo bench --bench open`. `STARLING_BENCH_DIR` names a directory on the disk to measure. A store evicts
+//! its file from the page cache whenever it is opened. Finally a child process opens it once more and reports its peak
+//! memory. The benchmark exits with an error if that process misses the time or memory bound.
 
 use std::path::Path;
 use std::process::Command;
@@ -22,17 +22,17 @@ use starling_store::{RedbStore, StoreOptions};
 
 const AUTHORS: u8 = 10;
 const DOCUMENTS: u64 = 10_000;
-/// Changes of each document, and of them under one signature.
+/// Changes per document, and per signature.
 const CHANGES: u64 = 100;
 const RUN: u64 = 10;
-/// What a test run makes do with.
+/// Reduced size for a smoke test.
 const DOCUMENTS_TRIED: u64 = 20;
-/// Documents of one commit while the store is made.
+/// Documents per commit while filling the store.
 const COMMITTED: u64 = 500;
-/// Names the store to a process that only opens it.
+/// The environment variable that passes the store's path to the child process.
 const OPENED: &str = "STARLING_BENCH_OPEN";
 const SPACE: SpaceIndex = SpaceIndex(0);
-/// Longest time and most memory of an opening.
+/// Maximum time and memory for opening the store.
 const OPEN_MAX: Duration = Duration::from_secs(5);
 const PEAK_KIB_MAX: u64 = 200 * 1024;
 
@@ -52,7 +52,7 @@ fn main() -> Outcome<()> {
     });
     group.finish();
     criterion.final_summary();
-    // With the same arguments, which say whether this is a try.
+    // The arguments are passed on, because they determine whether this is a smoke test.
     let mut opener = Command::new(std::env::current_exe()?);
     let ended = opener.args(std::env::args_os().skip(1)).env(OPENED, &path).status()?;
     if ended.success() {
@@ -74,7 +74,7 @@ fn opened(path: &Path, documents: u64) -> Duration {
     took
 }
 
-/// What a process of its own takes.
+/// Measures one opening in the child process.
 fn alone(path: &Path) -> Outcome<()> {
     let began = Instant::now();
     let node = open(path)?;
@@ -93,7 +93,7 @@ fn alone(path: &Path) -> Outcome<()> {
     bounds.end()
 }
 
-/// Writes the rows that a node has which holds these documents.
+/// Writes the rows of a node that holds `documents` documents.
 fn fill(path: &Path, documents: u64) -> Outcome<()> {
     let clock = Clock::new();
     let mut node = Node::open(RedbStore::open(path, StoreOptions::create(StoreId([1; 16])))?, 1, &clock)?;
@@ -103,7 +103,7 @@ fn fill(path: &Path, documents: u64) -> Outcome<()> {
     let mut store = RedbStore::open(path, StoreOptions::existing())?;
     let meta = store.value(Table::Meta, META_KEY)?.ok_or("the store's own row")?;
     let mut meta: MetaRecord = record(&meta, "meta record")?;
-    // Changes do not name their document, so every document has the same ones under signatures of its own.
+    // Changes do not name their document, so all documents reuse the same changes with their own signatures.
     let pattern = History::new(&authors, space, 0, CHANGES, RUN)?;
     for from in (0..documents).step_by(COMMITTED as usize) {
         meta.commit += 1;

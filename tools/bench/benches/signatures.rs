@@ -1,7 +1,7 @@
-//! Signatures: making and checking one, and what a run of changes under one signature saves.
+//! The cost of signing and verifying, and the saving from signing several changes at once.
 //!
-//! `cargo bench --bench signatures`. There is no batch verification of several signatures at once: its
-//! verdicts differ from the strict ones on odd keys. A batch here is a delta, 64 changes under one signature.
+//! Run with `cargo bench --bench signatures`. Batch verification of several signatures is not used, because it
+//! disagrees with strict verification on unusual keys. Here a batch is a delta: 64 changes under one signature.
 
 use std::hint::black_box;
 
@@ -75,7 +75,7 @@ fn deltas(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// Consecutive changes of one document, so many to a delta.
+/// Consecutive changes to one document, in deltas of `length` changes.
 fn signed(space: SpaceId, incarnation: &VerifiedIncarnation, length: usize) -> Vec<Delta> {
     let mut document = Document::new();
     let mut changes = Vec::new();

@@ -1,7 +1,7 @@
-//! Bytes a small change takes on its way and at rest, and what many incarnations cost one document.
+//! The size of a small change on the wire and on disk, and the cost of many incarnations writing one document.
 //!
-//! `cargo bench --bench sizes`. Times are ratios of two documents in the same run. Ends with an error if a figure misses
-//! its bound.
+//! Run with `cargo bench --bench sizes`. Times are compared as ratios between two documents in the same run. Exits with
+//! an error if a measurement misses its bound.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -25,19 +25,19 @@ const CHANGES: u64 = 10_000;
 const MANY: u64 = 1_000;
 const FEW: u64 = 10;
 const INCARNATED: u64 = 1_000;
-/// Times that such a document is read, written and fetched; the middle one counts.
+/// Number of times that such a document is read, written and fetched. The median is reported.
 const ROUNDS: usize = 5;
-/// What a test run makes do with.
+/// Reduced size for a smoke test.
 const TRIED: u64 = 20;
-/// Slices of a compaction after which it is taken for endless.
+/// Maximum compaction slices before the benchmark gives up.
 const SLICES_MAX: usize = 100_000;
 const VIEWS_BYTES: usize = 64 * 1024 * 1024;
-/// Most that gossip of a change takes, as a multiple of the change and its signature.
+/// Maximum size of a change's gossip message, as a multiple of the change plus its signature.
 const GOSSIP_MAX: f64 = 1.5;
-/// Most bytes of a change in all rows, and of what makes a compacted one authentic.
+/// Maximum bytes per change in all rows, and maximum authentication overhead per change after compaction.
 const ROWS_MAX: f64 = 250.0;
 const AUTHENTICITY_MAX: f64 = 3.0;
-/// Most that a document by many incarnations costs, as a multiple of one by few.
+/// Maximum cost of a document with many incarnations, as a multiple of one with few.
 const MANY_MAX: f64 = 3.0;
 
 fn main() -> Outcome<()> {
@@ -49,7 +49,7 @@ fn main() -> Outcome<()> {
     bounds.end()
 }
 
-/// What one small change takes on each link.
+/// Measures the gossip message for one small change.
 fn gossip(bounds: &mut Bounds) -> Outcome<()> {
     let clock = Clock::new();
     let (mut writer, space) = founder(&clock)?;
@@ -78,7 +78,7 @@ fn gossip(bounds: &mut Bounds) -> Outcome<()> {
     Ok(())
 }
 
-/// What small changes take in a store, as they came and after compaction.
+/// Measures the stored size of small changes, before and after compaction.
 fn at_rest(bounds: &mut Bounds, changes: u64) -> Outcome<()> {
     let clock = Clock::new();
     let place = tempfile::tempdir_in(directory()?)?;
@@ -168,7 +168,7 @@ fn weight(store: &dyn StoreRead) -> Outcome<Weight> {
     Ok(weight)
 }
 
-/// What a document costs that was written by many incarnations of a node, beside one by few.
+/// Compares a document written by many incarnations of a node with one written by few.
 fn incarnations(bounds: &mut Bounds, changes: u64, few: u64, many: u64) -> Outcome<()> {
     let (one, other) = (Incarnated::measure(changes, few)?, Incarnated::measure(changes, many)?);
     println!("a document of {changes} changes by {many} incarnations, beside one by {few}:");
@@ -185,7 +185,7 @@ fn incarnations(bounds: &mut Bounds, changes: u64, few: u64, many: u64) -> Outco
     Ok(())
 }
 
-/// What a document costs, from nothing in memory.
+/// The times of operations on a document that is not cached.
 struct Incarnated {
     read: Duration,
     write: Duration,
@@ -202,7 +202,7 @@ impl Incarnated {
         for incarnation in 0..incarnations {
             let mut node = Node::open(store.clone(), 1, &clock)?;
             let until = changes * (incarnation + 1) / incarnations;
-            // Each in a step of its own, so that both documents hold as many signatures.
+            // One step per change, so that both documents have the same number of signatures.
             for number in made..until {
                 node.write_all(space, [(name(1), put(number))])?;
             }
@@ -217,7 +217,7 @@ impl Incarnated {
             if shown.is_err() || !poison.is_empty() {
                 return Err("honest changes are shown".into());
             }
-            // Clones share their rows, and each round is to find the same ones.
+            // Make a deep copy: clones share their rows, and every round must start from the same state.
             let mut copy = MemoryStore::new(StoreId([1; 16]));
             copy.commit(&rows(&store)?)?;
             let mut node = Node::open(copy, 1, &clock)?;
@@ -230,7 +230,7 @@ impl Incarnated {
     }
 }
 
-/// How long a new member takes to fetch everything.
+/// Measures the time for a new member to fetch everything.
 fn exchange(node: &mut Node<MemoryStore>, space: SpaceId, clock: &Clock) -> Outcome<Duration> {
     let mut guest = Node::open(MemoryStore::new(StoreId([2; 16])), 2, clock)?;
     let wanted = node.replica.held();

@@ -1,9 +1,9 @@
-//! `Replica::step` with 1, 64 and 1,024 inputs: local writes with the store in memory and on disk, and
-//! deltas received by gossip.
+//! `Replica::step` with 1, 64 and 1,024 inputs: local writes to an in-memory and an on-disk store, and deltas received
+//! by gossip.
 //!
-//! `cargo bench --bench step`; `STARLING_BENCH_DIR` names a directory on the disk to measure. What a step in
-//! memory takes is the processor's share, the difference to one on disk the store's. Signatures of what is
-//! received are checked before the step, as a node does on other threads, and not counted.
+//! Run with `cargo bench --bench step`. `STARLING_BENCH_DIR` names a directory on the disk to measure. The in-memory
+//! time is the CPU cost, and the difference from the on-disk time is the store's cost. Received signatures are checked
+//! before the step and not counted, because a node checks them on other threads.
 
 use std::time::{Duration, Instant};
 
@@ -20,7 +20,7 @@ const DOCUMENTS: u64 = 1_000;
 /// Inputs of one step.
 const SIZES: [u64; 3] = [1, 64, 1_024];
 
-/// What is written: the number of the write gives the document and the edit.
+/// A workload, which maps a write's number to a document and an edit.
 struct Kind {
     name: &'static str,
     edit: fn(u64) -> Edit,
@@ -82,7 +82,7 @@ fn main() -> Outcome<()> {
     Ok(())
 }
 
-/// The time of so many steps of so many writes.
+/// Times `steps` steps of `size` writes each.
 fn written<S: Store>(
     node: &mut Node<S>,
     space: SpaceId,

@@ -1,4 +1,4 @@
-//! A space with a history by several authors, some of them out of touch with others for a while.
+//! Generates document histories by several authors, with concurrent changes.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -14,7 +14,7 @@ use starling_crdt::store::{MemoryStore, Store, StoreError, Table};
 
 use crate::support::{Clock, Node, Outcome, STEP, epoch_key, identity, join, name, topic};
 
-/// The first number of an author's identity; the founder and others have smaller ones.
+/// The identity number of the first author. The founder and other nodes have lower ones.
 const FIRST_AUTHOR: u8 = 100;
 
 /// An author who may write in the space.
@@ -23,7 +23,7 @@ pub struct Author {
     pub incarnation: VerifiedIncarnation,
 }
 
-/// Makes so many authors members of the space of `host`.
+/// Joins `count` authors to the space of `host`.
 pub fn authors<S: Store>(
     host: &mut Node<S>,
     space: SpaceId,
@@ -46,15 +46,15 @@ pub fn authors<S: Store>(
     Ok(all.map(|number| Author { number, incarnation: incarnation(number) }).collect())
 }
 
-/// The history of one document: its deltas, each after those it rests on.
+/// The history of one document: its deltas in causal order.
 pub struct History {
     pub document: DocumentName,
     pub deltas: Vec<VerifiedDelta>,
 }
 
 impl History {
-    /// So many changes by these authors in turn, each signing `run` of them together. Half of the authors hear
-    /// of the other half only after each round.
+    /// Generates `changes` changes by the authors in turn, with `run` changes per signature. The two halves of the
+    /// authors see each other's changes only after each round.
     pub fn new(authors: &[Author], space: SpaceId, number: u64, changes: u64, run: u64) -> Outcome<Self> {
         let document = name(number);
         let (mut sides, mut deltas) = ([Document::new(), Document::new()], Vec::<VerifiedDelta>::new());
@@ -80,7 +80,7 @@ impl History {
         Ok(Self { document, deltas })
     }
 
-    /// Lets a node hear of every change as by gossip.
+    /// Delivers every change to a node as gossip.
     pub fn publish<S: Store>(&self, node: &mut Node<S>, space: SpaceId, authors: &[Author]) -> Outcome<()> {
         for deltas in self.deltas.chunks(STEP as usize) {
             let mut inputs = Vec::new();
@@ -106,7 +106,7 @@ impl Author {
         self.number
     }
 
-    /// Gives it the actor of another run.
+    /// Starts a new incarnation, derived from `run`.
     pub fn restart(&mut self, run: u64) {
         let (nonce, tips) = (u128::from(run).to_be_bytes(), self.incarnation.tips().to_vec());
         self.incarnation =

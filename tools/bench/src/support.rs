@@ -1,4 +1,5 @@
-//! What the benches share: a replica under a clock of its own, and one that repairs itself from another.
+//! Shared benchmark support: a manually stepped replica with its own clock, and in-process anti-entropy between two
+//! replicas.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -25,42 +26,42 @@ use starling_crdt::time::{Moment, Now, WallTime};
 
 pub type Outcome<T> = Result<T, Box<dyn Error>>;
 
-/// Inputs of one step while documents are made.
+/// Inputs per step during setup.
 pub const STEP: u64 = 1_024;
-/// Questions of one dialogue after which it is taken for endless.
+/// Maximum requests in one sync session before the benchmark gives up.
 const QUESTIONS_MAX: u32 = 100_000;
-/// When all clocks begin: a replica adds to and subtracts from the present.
+/// The initial monotonic time. It is well above zero, because a replica subtracts from the current time.
 const START_MICROS: u64 = 1_000_000_000;
 
-/// Where a bench puts what it writes: `STARLING_BENCH_DIR`, on the disk to measure, or below `target`.
+/// The directory for benchmark files: `STARLING_BENCH_DIR`, on the disk to measure, or else one under `target`.
 pub fn directory() -> Outcome<PathBuf> {
     let chosen = std::env::var_os("STARLING_BENCH_DIR").map(PathBuf::from);
-    // An example has no such place, and says itself where it writes.
+    // Cargo sets `CARGO_TARGET_TMPDIR` only for tests and benchmarks.
     let directory = chosen.unwrap_or_else(|| option_env!("CARGO_TARGET_TMPDIR").unwrap_or("target").into());
     std::fs::create_dir_all(&directory)?;
     Ok(directory)
 }
 
-/// Whether this is no measurement but a try, as `cargo test --benches` makes it: little of everything will do.
+/// Returns true in a smoke test, as run by `cargo test --benches`. Small sizes suffice there.
 pub fn is_try() -> bool {
     let has = |wanted: &str| std::env::args().any(|argument| argument == wanted);
     has("--test") || !has("--bench")
 }
 
-/// Whether the figures of a bench hold their bounds: it tells all of them before it ends with an error.
+/// Tracks missed bounds, so that a benchmark can print every measurement before it fails.
 #[derive(Default)]
 pub struct Bounds {
     missed: bool,
 }
 
 impl Bounds {
-    /// Remembers of one whether it is held, and says so in a word.
+    /// Records whether one bound held, and returns a label to print.
     pub fn judge(&mut self, held: bool) -> &'static str {
         self.missed |= !held;
         if held { "holds" } else { "MISSED" }
     }
 
-    /// How the bench ends. A try has measured nothing that could miss a bound.
+    /// The benchmark's result: an error if a bound was missed, except in a smoke test.
     pub fn end(&self) -> Outcome<()> {
         if self.missed && !is_try() { Err("a figure misses its bound".into()) } else { Ok(()) }
     }
@@ -84,7 +85,7 @@ pub fn put(number: u64) -> Edit {
     Edit::Put { value, base: None }
 }
 
-/// Real time, and what of it was skipped where nobody had anything to do.
+/// A clock that follows real time but can skip idle periods.
 #[derive(Clone)]
 pub struct Clock {
     began: Instant,
@@ -119,7 +120,7 @@ impl Clock {
     }
 }
 
-/// A replica that is stepped by hand.
+/// A manually stepped replica.
 pub struct Node<S: Store> {
     pub replica: Replica<S>,
     pub key: AuthorKey,
@@ -128,7 +129,8 @@ pub struct Node<S: Store> {
 }
 
 impl<S: Store> Node<S> {
-    /// Opens a replica with the identity of this number. Its incarnations are new ones, whatever the store holds.
+    /// Opens a replica with the identity of this number. It creates new incarnations, regardless of the store's
+    /// contents.
     pub fn open(store: S, number: u8, clock: &Clock) -> Outcome<Self> {
         let (name, version) = (Label::new(format!("node-{number}"))?, Label::new("bench")?);
         let options = Options { name, version, seeds: Vec::new(), space_bytes_max: None };
@@ -153,7 +155,7 @@ impl<S: Store> Node<S> {
         Input::Local { ticket: RequestTicket(self.tickets), request }
     }
 
-    /// Asks what is answered in the same step.
+    /// Sends a request whose reply comes in the same step.
     pub fn ask(&mut self, request: LocalRequest) -> Outcome<Reply> {
         let input = self.local(request);
         let replies = self.step(vec![input])?.into_iter().find_map(|effect| match effect {
@@ -178,12 +180,12 @@ impl<S: Store> Node<S> {
         self.local(LocalRequest::Write(Box::new(write)))
     }
 
-    /// Connects it with a peer: alone, a node publishes nothing.
+    /// Connects the node to a peer. Without one, it publishes nothing.
     pub fn meet(&mut self, peer: AuthorKey) -> Outcome<()> {
         self.step(vec![Input::PeerUp { peer, address: Address::new("bench")?, inbound: true }]).map(|_| ())
     }
 
-    /// Writes all of these, in steps of [`STEP`], and gives what was published.
+    /// Applies all the edits, in steps of [`STEP`], and returns the published messages.
     pub fn write_all(
         &mut self,
         space: SpaceId,
@@ -206,7 +208,7 @@ impl<S: Store> Node<S> {
         Ok(published)
     }
 
-    /// The input of a gossip payload, screened as the shell does it.
+    /// The input for a gossip payload, validated as in a real node.
     pub fn gossiped(&mut self, from: AuthorKey, topic: Topic, payload: &[u8]) -> Input {
         self.tickets += 1;
         let (space, frame) = self.replica.screener().screen_gossip(topic, payload);
@@ -266,23 +268,23 @@ pub fn join<A: Store, B: Store>(
     Err("the guest was not witnessed".into())
 }
 
-/// What one dialogue took.
+/// The cost of one sync session.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Dialogue {
-    /// Questions by which both sides find what differs, and the bytes of those and of their answers.
+    /// Reconciliation requests, and their bytes including responses.
     pub questions: u32,
     pub bytes: u64,
-    /// Questions for deltas, and the bytes of those and of their answers.
+    /// Fetch requests for deltas, and their bytes including responses.
     pub fetches: u32,
     pub fetched_bytes: u64,
-    /// Time the answering side's steps took.
+    /// Time spent in the responder's steps.
     pub answering: Duration,
-    /// Time it took to check what came, which a node does on threads beside its replica.
+    /// Time spent validating responses, which a real node does on other threads.
     pub screening: Duration,
 }
 
-/// Connects `asker` with `holder` and carries its questions, one after the other, until `done` or until it
-/// has none left; then the connection ends. The other direction stays silent.
+/// Connects `asker` to `holder` and relays its requests one at a time, until `done` returns true or there are no more.
+/// Then disconnects. `holder` sends no requests of its own.
 pub fn repair<A: Store, B: Store>(
     asker: &mut Node<A>,
     holder: &mut Node<B>,
@@ -304,7 +306,7 @@ pub fn repair<A: Store, B: Store>(
             break;
         }
         if inputs.is_empty() && dialogue.questions == 0 {
-            // The first question may be a moment away.
+            // The first request may be scheduled slightly later.
             let wait = asker.replica.next_wakeup().since(clock.now().monotonic);
             clock.skip(wait.min(Duration::from_secs(1)));
             inputs.push_back(Input::Listening { addresses: Vec::new() });
@@ -346,7 +348,7 @@ fn answered<A: Store, B: Store>(
     Ok(answer)
 }
 
-/// Every row of a store, without what it knows of peers: what another node would hold.
+/// Every row of a store except those about peers, for seeding another node's store.
 pub fn rows(store: &dyn StoreRead) -> Result<WriteBatch, StoreError> {
     let mut batch = WriteBatch::default();
     for table in Table::ALL.into_iter().filter(|table| !matches!(table, Table::Peers | Table::Sightings)) {
@@ -358,7 +360,7 @@ pub fn rows(store: &dyn StoreRead) -> Result<WriteBatch, StoreError> {
     Ok(batch)
 }
 
-/// The middle one.
+/// Sorts `times` and returns the median.
 pub fn median(times: &mut [Duration]) -> Duration {
     times.sort_unstable();
     times.get(times.len() / 2).copied().unwrap_or_default()

@@ -1,4 +1,4 @@
-//! A chart with curves, over time or as a distribution.
+//! Line charts of time series and distributions.
 
 use std::fmt::Write as _;
 
@@ -15,10 +15,10 @@ const TOP: f64 = 22.0;
 const BOTTOM: f64 = 190.0;
 const HEIGHT: f64 = 214.0;
 
-/// Most points of a curve: one for every four units of width.
+/// Maximum points per curve: one for every four units of width.
 const POINTS_MAX: usize = 130;
 
-/// A point, with where its number stands in the record.
+/// A data point, with the JSON Pointer of its value in the record.
 pub(super) struct Point {
     pub x: f64,
     pub y: f64,
@@ -27,25 +27,23 @@ pub(super) struct Point {
     pub label: String,
 }
 
-/// A curve.
 pub(super) struct Curve {
-    /// Its colour, by class.
+    /// The CSS class that sets its colour.
     pub class: &'static str,
     pub name: &'static str,
     pub points: Vec<Point>,
 }
 
-/// A chart.
 pub(super) struct Chart {
     pub title: &'static str,
     pub words: String,
     pub curves: Vec<Curve>,
-    /// How its values read.
+    /// Formats a value.
     pub unit: fn(u64) -> String,
 }
 
 impl Chart {
-    /// Values over the run's time.
+    /// Plots values over the run's time.
     pub(super) fn over_time(&self, record: &RunRecord, out: &mut String) {
         begin(self.title, &self.words, HEIGHT, WIDTH, out);
         let time = TimeAxis::of(record).between(LEFT, RIGHT);
@@ -74,7 +72,7 @@ impl Chart {
         end(out);
     }
 
-    /// Shares over the logarithm of a time.
+    /// Plots a cumulative distribution on a logarithmic time axis.
     pub(super) fn distribution(&self, out: &mut String) {
         begin(self.title, &self.words, HEIGHT, WIDTH, out);
         let xs = self.curves.iter().flat_map(|curve| &curve.points).map(|point| point.x);
@@ -94,7 +92,7 @@ impl Chart {
         end(out);
     }
 
-    /// Names of the curves, above the plot; one curve needs none.
+    /// Draws the legend above the plot, if there are several curves.
     fn legend(&self, out: &mut String) {
         if self.curves.len() < 2 {
             return;
@@ -113,7 +111,7 @@ impl Chart {
     }
 }
 
-/// Spans of time that read as one figure, about ten times longer each.
+/// Round durations for axis ticks, each about ten times the previous one.
 const ROUND_TIMES: [u64; 15] = [
     1,
     10,
@@ -132,10 +130,10 @@ const ROUND_TIMES: [u64; 15] = [
     8_640_000_000_000,
 ];
 
-/// Width of one letter under an axis, in units of the view box.
+/// Width of one character of a tick label, in view box units.
 const LETTER: f64 = 6.0;
 
-/// Marks on a logarithmic axis of time between two powers of ten, with words where there is room.
+/// Draws the ticks of a logarithmic time axis between two powers of ten, with labels where they fit.
 fn time_marks((least, most): (f64, f64), x: impl Fn(f64) -> f64, out: &mut String) {
     let mut free = f64::MIN;
     for us in ROUND_TIMES {
@@ -159,7 +157,8 @@ fn time_marks((least, most): (f64, f64), x: impl Fn(f64) -> f64, out: &mut Strin
     }
 }
 
-/// The top of an axis: round in its own unit, and four whole figures apart where it counts things.
+/// The maximum of an axis: a round value in its unit. For counts it is a multiple of four, so that grid lines are
+/// integers.
 fn nice_top(most: f64, unit: fn(u64) -> String) -> f64 {
     if unit(1 << 20) != figures::bytes(1 << 20) {
         return round_up(most.max(4.0) / 4.0).ceil() * 4.0;
@@ -179,7 +178,7 @@ fn grid(y: f64, text: &str, out: &mut String) {
     );
 }
 
-/// A line through the highest point of each small stretch, and a spot on each for the pointer.
+/// Draws a line through the highest point of each bin, with a tooltip on each point.
 fn draw(
     curve: &Curve,
     place: impl Fn(&Point) -> (f64, f64),

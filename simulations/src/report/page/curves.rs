@@ -1,4 +1,4 @@
-//! Pictures with curves: divergence, propagation, bytes, memory and queues; two beside each other.
+//! The report's line charts, two per row: divergence, delivery latency, traffic, memory and queues.
 
 use std::fmt::Write as _;
 

@@ -1,5 +1,4 @@
-//! Pictures with a row per fault or per node: faults and partition bands over time, and the heat map
-//! of what each node missed.
+//! Charts with one row per fault or node: the fault timeline, the partitions and the heat map of missing writes.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -11,16 +10,16 @@ use super::frame::{LEFT, RIGHT, TimeAxis, WIDTH, begin, binned, end, heal};
 use super::islands::{self, Stretch};
 use crate::record::RunRecord;
 
-/// Most nodes with a row of their own; of more, those that missed most are shown.
+/// Maximum node rows. In a larger fleet, the nodes that lacked the most writes are shown.
 const ROWS_MAX: usize = 40;
 
-/// Most columns of the heat map.
+/// Maximum columns in the heat map.
 const COLUMNS_MAX: usize = 200;
 
-/// Most faults with a row of their own.
+/// Maximum fault rows.
 const FAULTS_MAX: usize = 16;
 
-/// Steps of the heat map's ramp.
+/// Steps in the heat map's colour scale.
 const HEAT_STEPS: u32 = 7;
 
 pub(super) fn pictures(record: &RunRecord, out: &mut String) {
@@ -58,7 +57,7 @@ fn row_height(rows: usize) -> f64 {
     (260.0 / rows.max(1) as f64).clamp(8.0, 18.0)
 }
 
-/// What the row of each fault is called: its kind, with a number where there are several of it.
+/// The label of each fault's row: its kind, numbered if several faults share it.
 fn labels(record: &RunRecord) -> Vec<String> {
     let mut alike: BTreeMap<&str, usize> = BTreeMap::new();
     record.faults.iter().for_each(|fault| *alike.entry(fault.kind.as_str()).or_default() += 1);
@@ -121,10 +120,10 @@ fn faults(record: &RunRecord, out: &mut String) {
     end(out);
 }
 
-/// Width of one letter of a label, on average, in units of the view box.
+/// Average width of one character of a label, in view box units.
 const LETTER: f64 = 6.1;
 
-/// What a fault did: right of its last span, or left of its first, wherever there is more room.
+/// Draws a fault's effect to the right of its last span or the left of its first, whichever has more space.
 fn fired(record: &RunRecord, index: usize, y: f64, time: TimeAxis, out: &mut String) {
     let fault = &record.faults[index];
     let first = fault.spans.iter().map(|span| span.from_us).min().unwrap_or_default();
@@ -132,7 +131,7 @@ fn fired(record: &RunRecord, index: usize, y: f64, time: TimeAxis, out: &mut Str
     let (left, right) = (time.x(first) - 8.0, time.x(last).max(time.x(first) + 3.0) + 8.0);
     let room = (RIGHT - right).max(left - LEFT);
     let (x, anchor) = if RIGHT - right >= left - LEFT { (right, "start") } else { (left, "end") };
-    // Its kind stands at the left. What tells it from others of its kind comes before what may find no room.
+    // The row label already shows the kind. The description goes before the count, because the end may be truncated.
     let what = words::what(record, fault);
     let (class, said) = match fault.fired {
         0 => ("did never", format!("never fired · {what}")),
@@ -148,7 +147,7 @@ fn fired(record: &RunRecord, index: usize, y: f64, time: TimeAxis, out: &mut Str
     );
 }
 
-/// `text` in at most `letters` letters.
+/// Truncates `text` to `letters` characters, but never to fewer than 12.
 fn shortened(text: &str, letters: usize) -> String {
     let letters = letters.max(12);
     if text.chars().count() <= letters {
@@ -197,7 +196,7 @@ fn bands(record: &RunRecord, rows: &[usize], out: &mut String) {
     end(out);
 }
 
-/// One node's time in one island.
+/// Draws the interval that one node spent in one island.
 fn stretch_of(record: &RunRecord, stretch: &Stretch, y: f64, height: f64, time: TimeAxis, out: &mut String) {
     let (from, to) = (time.x(stretch.from_us), time.x(stretch.to_us));
     let (index, end) = stretch.begins;
@@ -243,7 +242,7 @@ fn lag(record: &RunRecord, rows: &[usize], out: &mut String) {
     end(out);
 }
 
-/// The cells of one node; neighbours that are alike are one.
+/// Draws one node's cells, merging neighbours with equal values.
 #[expect(clippy::too_many_arguments, reason = "a row of cells is placed by exactly these figures")]
 fn cells(
     record: &RunRecord,
@@ -292,8 +291,8 @@ fn cells(
     }
 }
 
-/// The step of the ramp for a value: none for nothing, then by the square root, so that one missing
-/// write can be told from none while a thousand are still more than a hundred.
+/// The colour step for a value: 0 for zero, then a square-root scale. One missing write thus differs from none, and a
+/// thousand still differ from a hundred.
 fn heat(value: i64, most: i64) -> u32 {
     if value <= 0 || most <= 0 {
         return 0;

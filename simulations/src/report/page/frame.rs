@@ -1,4 +1,4 @@
-//! The frame of a picture: axes, and where a value falls in it.
+//! Shared chart layout: dimensions, axes and scaling.
 
 use std::fmt::Write as _;
 
@@ -6,16 +6,16 @@ use super::super::figures;
 use super::super::junit::escape;
 use crate::record::RunRecord;
 
-/// Width of every picture, in units of its view box.
+/// Width of a full-width chart, in view box units.
 pub(super) const WIDTH: f64 = 1180.0;
 
-/// Where the plot begins, right of the names.
+/// Left edge of the plot, after the row labels.
 pub(super) const LEFT: f64 = 120.0;
 
-/// Where it ends.
+/// Right edge of the plot.
 pub(super) const RIGHT: f64 = WIDTH - 14.0;
 
-/// The common axis of time.
+/// The common time axis.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TimeAxis {
     end: f64,
@@ -28,7 +28,7 @@ impl TimeAxis {
         Self { end: record.timings.virtual_us.max(1) as f64, left: LEFT, right: RIGHT }
     }
 
-    /// The same time on another stretch of the picture.
+    /// The same time range, mapped to other horizontal bounds.
     pub(super) fn between(self, left: f64, right: f64) -> Self {
         Self { left, right, ..self }
     }
@@ -37,7 +37,7 @@ impl TimeAxis {
         self.left + (self.right - self.left) * (us as f64 / self.end).min(1.0)
     }
 
-    /// Marks and figures below a plot that ends at `y`.
+    /// Draws ticks and labels below a plot that ends at `y`.
     pub(super) fn marks(self, y: f64, out: &mut String) {
         let room = if self.right - self.left > 600.0 { 8 } else { 5 };
         let step = time_step((self.end / f64::from(room)) as u64);
@@ -45,7 +45,7 @@ impl TimeAxis {
         while (at as f64) <= self.end {
             let x = self.x(at);
             let _ = write!(out, "<path class=\"axis\" d=\"M{x:.1} {y:.1}v4\"/>");
-            // The last mark may stand at the edge of the picture.
+            // The last tick may be at the edge of the chart.
             let anchor = if x > self.right - 12.0 { "end" } else { "middle" };
             let _ = write!(
                 out,
@@ -69,7 +69,7 @@ fn time_step(least: u64) -> u64 {
     steps.into_iter().find(|step| *step >= least).unwrap_or(least.max(1))
 }
 
-/// The least round figure, such as 1.5, 2 or 40, that is no smaller than `least`.
+/// The smallest round number, such as 1.5, 2 or 40, that is no smaller than `least`.
 pub(super) fn round_up(least: f64) -> f64 {
     let power = 10f64.powf(least.max(1e-9).log10().floor());
     let steps = [1.0, 1.5, 2.0, 2.5, 3.0, 4.0, 5.0, 6.0, 8.0, 10.0];
@@ -77,7 +77,7 @@ pub(super) fn round_up(least: f64) -> f64 {
     round.unwrap_or(least)
 }
 
-/// Begins a picture with its heading and what it shows.
+/// Opens a chart with its title and caption.
 pub(super) fn begin(title: &str, words: &str, height: f64, width: f64, out: &mut String) {
     let _ = write!(
         out,
@@ -88,12 +88,12 @@ pub(super) fn begin(title: &str, words: &str, height: f64, width: f64, out: &mut
     );
 }
 
-/// Ends it.
+/// Closes a chart.
 pub(super) fn end(out: &mut String) {
     out.push_str("</svg></figure>");
 }
 
-/// Where the last fault was healed, as a line through a plot.
+/// Draws a vertical line at the last heal.
 pub(super) fn heal(record: &RunRecord, time: TimeAxis, top: f64, bottom: f64, out: &mut String) {
     let healed = record.timings.healed_us;
     if healed == 0 {

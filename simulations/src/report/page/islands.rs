@@ -1,32 +1,30 @@
-//! Who could hear whom while several cuts stood at once: the islands of all of them together.
+//! Islands: the groups of nodes that can reach each other under all simultaneously active partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::record::{Band, RunRecord};
 
-/// Colours of islands there are; more islands at one time begin again.
+/// Number of island colours. They repeat if there are more islands at one time.
 pub(super) const COLOURS: usize = 6;
 
-/// A time that one node spent in one island.
+/// An interval that one node spent in one island.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Stretch {
     /// The row of the node.
     pub(super) row: usize,
     /// The colour of the island.
     pub(super) colour: usize,
-    /// Since when.
     pub(super) from_us: u64,
-    /// Until when.
     pub(super) to_us: u64,
-    /// The cut that made it begin, and which end of it did.
+    /// The band whose start or end began this interval, and the name of that field.
     pub(super) begins: (usize, &'static str),
-    /// The cuts that stood when it began.
+    /// The bands that were active at the start.
     pub(super) bands: BTreeSet<usize>,
     /// Nodes of the island.
     members: BTreeSet<usize>,
 }
 
-/// Where a node stands in every cut that touches it: nodes that stand alike in all of them share an island.
+/// A node's (band, side) pairs in every active partition. Nodes with equal pairs share an island.
 type Standing = BTreeSet<(usize, usize)>;
 
 /// The islands of each row over time; a node that no cut touches is in none.
@@ -49,7 +47,7 @@ pub(super) fn stretches(record: &RunRecord, rows: &[usize]) -> Vec<Stretch> {
                 open.remove(band)
             };
         }
-        // A cut that was over at once stands for no time.
+        // Ignore bands of zero length.
         open.retain(|band| record.bands[*band].to_us > *at);
         let to_us = times.get(place + 1).copied().unwrap_or(*at);
         let islands = coloured(islands(record, &open), &mut known);
@@ -79,14 +77,14 @@ pub(super) fn stretches(record: &RunRecord, rows: &[usize]) -> Vec<Stretch> {
     done
 }
 
-/// The islands that the open cuts leave, by their nodes.
+/// The nodes of each island under the `open` bands.
 fn islands(record: &RunRecord, open: &BTreeSet<usize>) -> Vec<BTreeSet<usize>> {
     let mut standings: BTreeMap<usize, Standing> = BTreeMap::new();
     for index in open {
         let band = &record.bands[*index];
         for (side, nodes) in band.sides.iter().enumerate() {
             for node in nodes {
-                // Nodes that stand alone hear not even each other.
+                // Isolated nodes cannot even reach each other.
                 let side = if is_alone(band) { *node as usize } else { side };
                 standings.entry(*node as usize).or_default().insert((*index, side));
             }
@@ -101,12 +99,12 @@ fn islands(record: &RunRecord, open: &BTreeSet<usize>) -> Vec<BTreeSet<usize>> {
     islands
 }
 
-/// Whether a cut leaves each of its nodes alone: it has one side, which nobody else is cut from.
+/// Returns true if a partition isolates each of its nodes: it has only one side, or the shape `isolate`.
 fn is_alone(band: &Band) -> bool {
     band.sides.len() == 1 || band.words.starts_with("isolate")
 }
 
-/// A colour for each island: the one it had before if no other has it now.
+/// Assigns each island a colour, reusing its previous one if that is free.
 fn coloured(
     islands: Vec<BTreeSet<usize>>,
     known: &mut BTreeMap<BTreeSet<usize>, usize>,

@@ -1,13 +1,13 @@
-//! What the `fault` sections of a file may say.
+//! The format of the `fault` sections.
 
 use super::network::LATENCY;
 use super::{BEHAVIOURS, NODES};
 use crate::scenario::shape::{Field, Shape, Variant, may, must};
 
-/// A share of which zero would make the fault one that never fires.
+/// A non-zero fraction. With zero, the fault would never fire.
 const SOME: Shape = Shape::Number(0.000_001, 1.0);
 
-/// What nodes may do that leave the protocol: everything but to be honest.
+/// Every behaviour except `honest`.
 const HOSTILITIES: &[&str] = match BEHAVIOURS {
     [_, hostile @ ..] => hostile,
     [] => &[],

@@ -1,9 +1,9 @@
-//! What the sections `network` and `topology` of a file may say.
+//! The format of the `network` and `topology` sections.
 
 use super::SHARE;
 use crate::scenario::shape::{Shape, Variant, may, must};
 
-/// How long frames travel.
+/// A latency distribution.
 pub(super) const LATENCY: Shape = Shape::Tagged {
     tag: "distribution",
     common: &[],
@@ -54,7 +54,7 @@ const LINK: Shape = Shape::Table(&[
     may("bandwidth", Shape::Bandwidth, "Bandwidth per direction."),
 ]);
 
-/// What links are like.
+/// Link properties.
 pub(super) const NETWORK: Shape = Shape::Table(&[
     may(
         "preset",
@@ -70,7 +70,7 @@ pub(super) const NETWORK: Shape = Shape::Table(&[
     may("link", Shape::List(&LINK), "Overrides between selected nodes."),
 ]);
 
-/// Who has whose address at the start.
+/// The addresses that each node knows at the start.
 pub(super) const TOPOLOGY: Shape = Shape::Tagged {
     tag: "kind",
     common: &[],

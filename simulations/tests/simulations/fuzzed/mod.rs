@@ -1,14 +1,14 @@
-//! What is fuzzed here: scenario files.
+//! The fuzz target for scenario files.
 
 use starling_simulations::scenario::{NODES_MAX, load_text};
 
-/// A target: its name, which is also that of its corpus, and what it does.
+/// A fuzz target's name, which is also that of its corpus, and its function.
 pub type Target = (&'static str, fn(&[u8]));
 
 /// Every target of this crate.
 pub const TARGETS: [Target; 1] = [("scenario", scenario)];
 
-/// What loads can be written out, loads again and is the same; what does not has a reason.
+/// A valid scenario must survive a round trip through TOML, and an invalid one must have an error message.
 pub fn scenario(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     match load_text("fuzzed.toml", text, None) {

@@ -1,4 +1,4 @@
-//! A batch at one node: many small edits in one request.
+//! Bulk write throughput at one node: many small edits in one request.
 
 use std::error::Error;
 use std::path::Path;
@@ -8,13 +8,13 @@ use starling_api::document::BatchLine;
 
 use super::{DOCUMENTS, Node, Outcome, SPACE, batch, spent, value};
 
-/// Lines of one bulk measurement: small edits, and new documents.
+/// Lines per measurement, for small edits and for new documents.
 const BULK_EDITS: u64 = 60_000;
 const BULK_NEW: u64 = 20_000;
-/// Fewest small edits a second in bulk.
+/// Minimum small edits per second.
 const BULK_RATE_MIN: f64 = 30_000.0;
 
-/// New documents, and small edits of several kinds.
+/// Measures batches of new documents and of several kinds of small edit.
 pub(super) async fn bulk(program: &Path, directory: &Path) -> Outcome<bool> {
     println!("a batch at one node");
     let node = Node::start(program, directory.join("bulk")).await?;
@@ -44,7 +44,7 @@ pub(super) async fn bulk(program: &Path, directory: &Path) -> Outcome<bool> {
     Ok(held)
 }
 
-/// Sends a batch, and answers how many lines a second were done.
+/// Sends a batch and returns its throughput in lines per second.
 async fn rate(node: &Node, what: &str, lines: Vec<BatchLine>) -> Outcome<f64> {
     let (count, before, began) = (lines.len() as f64, spent(node).await?, Instant::now());
     batch(&node.client(), lines).await?;

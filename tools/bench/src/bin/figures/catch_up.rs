@@ -1,4 +1,5 @@
-//! A node that has nothing joins one that has much: until every document was read, and its own writes meanwhile.
+//! Catch-up of an empty node: the time from joining until every document has been read, and its write latency
+//! meanwhile.
 
 use std::error::Error;
 use std::fs::{self, DirBuilder, Permissions};
@@ -22,23 +23,23 @@ use starling_bench::support::{self, Clock, median};
 
 const AUTHORS: u8 = 10;
 const DOCUMENTS: u64 = 100;
-/// Changes of each document, and of them under one signature.
+/// Changes per document, and per signature.
 const CHANGES: u64 = 1_000;
 const RUN: u64 = 10;
-/// What the founder calls the space.
+/// The name that the founder gives the space.
 pub(super) const SPACE: &str = "bench";
-/// Times that a new node joins; the middle one counts.
+/// Number of joins measured. The median is reported.
 const ROUNDS: usize = 5;
-/// Documents read at a time.
+/// Concurrent document reads.
 const READERS: u64 = 4;
-/// Between two looks at how much has come.
+/// Interval for polling progress.
 const LOOK_EVERY: Duration = Duration::from_millis(2);
-/// Least share of automerge's rate on the same changes.
+/// Minimum fraction of Automerge's rate on the same changes.
 const SHARE_MIN: f64 = 0.25;
-/// Between two writes of the joining node, and how many it makes at rest, to compare with.
+/// Interval between the joining node's writes, and the number of baseline writes after it has caught up.
 const WRITE_PERIOD: Duration = Duration::from_millis(2);
 const WRITES_AT_REST: u64 = 1_000;
-/// Longest that 99 of 100 writes take meanwhile: nobody sees a page wait for a write of 50 ms.
+/// Maximum p99 write latency during catch-up. A user does not notice a delay of 50 ms.
 const WRITE_MAX: Duration = Duration::from_millis(50);
 
 pub(super) async fn catch_up(program: &Path, directory: &Path) -> Outcome<bool> {
@@ -106,7 +107,7 @@ fn written(place: &Path) -> Outcome<Vec<History>> {
     Ok(histories)
 }
 
-/// Changes that a node holds.
+/// The number of changes that a node holds.
 pub(super) async fn held(client: &Client) -> Outcome<u64> {
     Ok(client.spaces().await?.items.iter().map(|space| space.changes).sum())
 }
@@ -122,7 +123,7 @@ async fn read_all(node: &Node) -> Outcome<()> {
     try_join_all(readers).await.map(drop)
 }
 
-/// Small writes of a new node while everything comes, and at rest.
+/// Measures a new node's small writes during and after catch-up.
 async fn writes(program: &Path, directory: &Path, ticket: &str) -> Outcome<bool> {
     println!("  writes of a new node, one each {WRITE_PERIOD:?}");
     let node = Node::start(program, directory.join("new")).await?;

@@ -1,4 +1,4 @@
-//! What a flood of writes in one space costs the writes of another, and what that leaves of the flood.
+//! Fairness between spaces: write latency in one space during a flood of writes to another, and the flood's throughput.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -11,15 +11,15 @@ use tokio::time::sleep;
 use super::{DOCUMENTS, Node, Outcome, SPACE, fill, judged, percentile, shown, value};
 
 const QUIET: &str = "quiet";
-/// Turns alone and beside the flood, so that a machine that is slow for a while slows both.
+/// Rounds with and without the flood. They alternate, so that a temporarily slow machine affects both.
 const TURNS: u64 = 4;
-/// Writes to the quiet space at one turn, their spacing, and its documents.
+/// Writes to the quiet space per round, their interval, and its number of documents.
 const WRITES: u64 = 500;
 const PERIOD: Duration = Duration::from_millis(20);
 const QUIET_DOCUMENTS: u64 = 50;
-/// Writes before a turn alone that do not count: meanwhile ends what the flood set going.
+/// Warm-up writes before a round without the flood, during which the flood's background work ends.
 const UNCOUNTED: u64 = 100;
-/// Lines of one batch of the flood.
+/// Lines per batch of the flood.
 const FLOOD_BATCH: u64 = 5_000;
 
 pub(super) async fn fairness(program: &Path, directory: &Path) -> Outcome<bool> {
@@ -39,7 +39,7 @@ pub(super) async fn fairness(program: &Path, directory: &Path) -> Outcome<bool> 
         beside.extend(quietly(&client, WRITES).await?);
         flooded += node.figure("starling_writes_total", "").await? - before - WRITES as f64;
         flooding += began.elapsed();
-        // A flood that ended early has dropped its end; its thread tells why.
+        // If the flood ended early, the receiver is gone and joining the thread returns the error.
         enough.send(()).ok();
         flood.join().map_err(|_| "the flood panicked")??;
     }
@@ -48,7 +48,7 @@ pub(super) async fn fairness(program: &Path, directory: &Path) -> Outcome<bool> 
     Ok(judged("p99 beside the flood", percentile(&beside, 99), 2 * percentile(&alone, 99)))
 }
 
-/// What each of so many writes to the quiet space took.
+/// Writes to the quiet space and returns each latency.
 async fn quietly(client: &Client, writes: u64) -> Outcome<Vec<Duration>> {
     let mut samples = Vec::new();
     for sample in 0..writes {
@@ -60,8 +60,8 @@ async fn quietly(client: &Client, writes: u64) -> Outcome<Vec<Duration>> {
     Ok(samples)
 }
 
-/// Batch after batch until told to stop, on a thread with nothing else to do: whoever floods is another program than
-/// whoever waits, and what it does itself must not be counted as waiting for the node.
+/// Sends batches until signalled to stop. It runs on its own thread, like a separate client, so that its CPU time does
+/// not count as latency of the quiet writes.
 fn flood(client: &Client, until: oneshot::Receiver<()>) -> Result<(), String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.map_err(|error| error.to_string())?.block_on(async {

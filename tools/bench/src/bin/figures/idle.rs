@@ -1,4 +1,4 @@
-//! What nodes take that have nothing to do: memory, and bytes on the network.
+//! Memory use and network traffic of idle nodes.
 
 use std::fs;
 use std::time::Duration;
@@ -10,17 +10,17 @@ use tokio::time::sleep;
 
 use super::{Node, Outcome, PATIENCE, SPACE, fill, value};
 
-/// How long the cluster idles.
+/// Idle time of the short measurement.
 const IDLE: Duration = Duration::from_secs(60);
-/// Nodes of the fleet whose traffic is counted for longer, and how long.
+/// Fleet size and idle time of the long traffic measurement.
 pub(super) const FLEET: usize = 10;
 const FLEET_IDLE: Duration = Duration::from_secs(600);
-/// Most bytes a second that an idle node sends, and receives.
+/// Maximum bytes per second of an idle node, in each direction.
 const BYTES_MAX: f64 = 1_000.0;
-/// Most memory of an idle node with the registry of MIME types.
+/// Maximum memory of an idle node that holds the registry of MIME types.
 const KIB_MAX: u64 = 60 * 1024;
 
-/// Memory and traffic shortly after much was written.
+/// Measures memory and traffic shortly after a bulk write.
 pub(super) async fn idle(nodes: &[Node]) -> Outcome<bool> {
     println!("{} nodes with the registry of MIME types, idle for {IDLE:?}", nodes.len());
     let records = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../cli/data/mime-db.ndjson"))?;
@@ -60,7 +60,7 @@ pub(super) async fn traffic(nodes: &[Node]) -> Outcome<bool> {
     Ok(held)
 }
 
-/// Waits until every node holds what this one does.
+/// Waits until every node has all of this node's changes.
 async fn everywhere(client: &Client) -> Outcome<()> {
     let wait = Wait { doc: None, nodes: Nodes::All, timeout_ms: PATIENCE.as_millis() as u64 };
     if client.wait(SPACE, &wait).await?.satisfied {
@@ -70,7 +70,7 @@ async fn everywhere(client: &Client) -> Outcome<()> {
     }
 }
 
-/// Bytes a second that each node receives and sends in that time, as libp2p counts them.
+/// Bytes per second that each node receives and sends during `time`, as counted by libp2p.
 async fn rates(nodes: &[Node], time: Duration) -> Outcome<Vec<(f64, f64)>> {
     let mut before = Vec::new();
     for node in nodes {

@@ -1,5 +1,4 @@
-//! What it takes to look: the commands an operator waits for, on a node of many documents, and what a live
-//! picture costs while it is open.
+//! Latency of the inspection commands on a node with many documents, and the CPU use of `top`.
 
 use std::io::{BufRead, BufReader, Read as _};
 use std::path::Path;
@@ -14,21 +13,21 @@ use tokio::time::{interval, sleep, timeout};
 
 use super::{Node, Outcome, PATIENCE, SPACE, TICKS_PER_SECOND, batch, fill, judged, pair, shown, value};
 
-/// Documents of the node that is looked at.
+/// Documents on the inspected node.
 const DOCUMENTS: u64 = 100_000;
-/// Lines of one batch while they are written.
+/// Lines per batch while writing them.
 const FILL: u64 = 20_000;
-/// Changes of the document whose past is told.
+/// Changes in the document used for `history` and `blame`.
 const CHANGES: u64 = 10_000;
-/// Samples of a command, each a process of its own as a person starts it.
+/// Samples per command. Each starts a new process, as a user would.
 const SAMPLES: usize = 50;
-/// Samples of a command that tells of ten thousand changes.
+/// Samples of `history` and `blame`.
 const PAST_SAMPLES: usize = 10;
-/// Documents in which the nodes differ that are compared.
+/// Documents in which the compared nodes differ.
 const DIFFERENT: u64 = 10;
-/// How often nodes are parted for a comparison that sees them differ.
+/// Maximum attempts to partition the nodes and compare them before anti-entropy removes the difference.
 const PARTINGS: usize = 10;
-/// How long the live picture is open, and how often something changes meanwhile.
+/// The time for which `top` runs, and the interval between writes meanwhile.
 const TOP: Duration = Duration::from_secs(60);
 const TOP_PERIOD: Duration = Duration::from_millis(10);
 
@@ -45,7 +44,7 @@ fn command(program: &Path, node: &Node, words: &[&str]) -> Command {
     command
 }
 
-/// How long a command takes to its end.
+/// Times a command until it exits.
 fn whole(program: &Path, node: &Node, words: &[&str]) -> Outcome<Duration> {
     let began = Instant::now();
     let done = command(program, node, words).stdout(Stdio::null()).status()?;
@@ -53,7 +52,7 @@ fn whole(program: &Path, node: &Node, words: &[&str]) -> Outcome<Duration> {
     if done.success() { Ok(took) } else { Err(format!("{words:?} ended with {done}").into()) }
 }
 
-/// How long a command takes to its first line.
+/// Times a command until its first line of output.
 fn first_line(program: &Path, node: &Node, words: &[&str]) -> Outcome<Duration> {
     let began = Instant::now();
     let mut running = command(program, node, words).stdout(Stdio::piped()).spawn()?;
@@ -80,7 +79,7 @@ pub(super) async fn looks(program: &Path, directory: &Path) -> Outcome<bool> {
     batch(&client, edits.collect()).await?;
     let mut held = true;
     let p50 = |words: &[&str], samples: usize, took: fn(&Path, &Node, &[&str]) -> Outcome<Duration>| {
-        // The first one also warms what every later one finds warm.
+        // The first run only warms the caches.
         took(program, &node, words)?;
         let mut all = (0..samples).map(|_| took(program, &node, words)).collect::<Outcome<Vec<_>>>()?;
         Ok::<_, Box<dyn std::error::Error>>(shown(&words.join(" "), &mut all))
@@ -97,7 +96,7 @@ pub(super) async fn looks(program: &Path, directory: &Path) -> Outcome<bool> {
     Ok(held)
 }
 
-/// A comparison of two nodes right after they met again.
+/// Measures a comparison of two nodes right after they reconnect.
 async fn comparison(node: &Node, other: &Node) -> Outcome<bool> {
     let (client, name) = (node.client(), other.client().status().await?.key);
     alike(node, &name).await?;
@@ -112,7 +111,7 @@ async fn comparison(node: &Node, other: &Node) -> Outcome<bool> {
             let began = Instant::now();
             let item = client.compare(SPACE, &compare).await?.items.remove(0);
             match item.outcome {
-                // They have not met yet.
+                // They have not reconnected yet.
                 Found::Unasked { .. } => sleep(Duration::from_millis(5)).await,
                 Found::Equal(_) => break None,
                 Found::Differs(told) => break Some((told, began.elapsed())),
@@ -131,7 +130,7 @@ async fn comparison(node: &Node, other: &Node) -> Outcome<bool> {
     Err("repair was always faster than the comparison".into())
 }
 
-/// Waits until two nodes hold the same.
+/// Waits until two nodes have converged.
 async fn alike(node: &Node, name: &str) -> Outcome<()> {
     let (client, compare) =
         (node.client(), Compare { nodes: vec![name.to_owned()], doc: None, timeout_ms: None });
@@ -149,13 +148,13 @@ struct Top(Child);
 
 impl Drop for Top {
     fn drop(&mut self) {
-        // One that ended by itself needs no killing.
+        // The kill may fail if the process has already exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-/// What the live picture costs while the node is busy.
+/// Measures the CPU use of `top` while the node is busy.
 pub(super) async fn top(program: &Path, directory: &Path) -> Outcome<bool> {
     println!("top for {TOP:?}, a change each {TOP_PERIOD:?}");
     let node = Node::start(program, directory.join("top")).await?;

@@ -1,13 +1,23 @@
-//! Measures a built `starling`: durable writes, the same load on etcd and Redis, bulk writes, writes to one
-//! space beside a flood in another, the way of a write to a watcher at another node, how a new node catches up, memory
-//! and idle traffic, a start on a large store, the commands that inspect. What it prints is what `docs/performance.md` tells, with
-//! the machine it ran on.
+//! End-to-end benchmarks of a built `starling`. `docs/performance.md` records their output and the machine used.
 //!
-//! `cargo run --release -p starling-bench -F drivers -- PROGRAM DIRECTORY [FIGURE…]`, where PROGRAM is
-//! the `starling` to measure, DIRECTORY lies on the disk to measure and FIGURE is `writes`, `peers`, `bulk`,
-//! `fairness`, `watch`, `catch_up`, `idle`, `traffic`, `open`, `inspect` or `top`; without one all but `peers`, which
-//! needs `etcd` and `redis-server`, are measured. Ends 1 if a figure misses its bound. `shops`, and `trace`, which
-//! reads stdin, run only when they are named.
+//! Run with `cargo run --release -p starling-bench -F drivers -- PROGRAM DIRECTORY [NAME…]`. PROGRAM is the `starling`
+//! to measure, and DIRECTORY is on the disk to measure. Exits 1 if a measurement misses its bound.
+//!
+//! | NAME | Measures |
+//! | --- | --- |
+//! | `writes` | Durable writes |
+//! | `bulk` | Bulk writes |
+//! | `fairness` | Writes to one space during a flood in another |
+//! | `watch` | Latency from a write to a watcher at another node |
+//! | `catch_up` | Catch-up of a new node |
+//! | `idle`, `traffic` | Idle memory and traffic |
+//! | `open` | Startup on a large store |
+//! | `inspect`, `top` | The inspection commands |
+//! | `peers` | The same load on etcd and Redis; needs `etcd` and `redis-server` |
+//! | `shops` | One document with many writers and a long history |
+//! | `trace` | Reopening a real editing history, read from stdin |
+//!
+//! Without a NAME, all run except `peers`, `shops` and `trace`.
 
 mod bulk;
 mod catch_up;
@@ -43,17 +53,17 @@ const SPACE: &str = "figures";
 const DOCUMENTS: u64 = 1_000;
 /// Bytes of a value.
 const VALUE_BYTES: usize = 100;
-/// Samples of one client; the plain append takes turns with it, so that another user of the disk slows both.
-/// Several for each document: the first one also reads it from the store.
+/// Samples for one client. They alternate with raw appends, so that other disk load affects both. Each document gets
+/// several, because its first write also reads it from the store.
 const WRITES: u64 = 5_000;
 const TURN: u64 = 50;
-/// How long many clients write.
+/// Duration of the load with many clients.
 const LOAD: Duration = Duration::from_secs(5);
 /// Nodes of the cluster.
 const NODES: usize = 5;
-/// Nothing takes this long unless it never comes.
+/// A generous timeout for anything that should eventually happen.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Unit of processor times in `/proc`: Linux shows it to programs as 100 everywhere.
+/// The unit of CPU times in `/proc`. Linux always reports it to programs as 100.
 const TICKS_PER_SECOND: f64 = 100.0;
 
 struct Node {
@@ -69,7 +79,7 @@ impl Node {
         Ok(node)
     }
 
-    /// Kills it, and starts it again on what it left.
+    /// Kills the node and restarts it on the same data directory.
     async fn start_again(&mut self, program: &Path) -> Outcome<()> {
         self.process.kill()?;
         self.process.wait()?;
@@ -90,7 +100,7 @@ impl Node {
         Ok(process)
     }
 
-    /// Waits until it answers and listens.
+    /// Waits until the node responds and listens.
     async fn ready(&self) -> Outcome<()> {
         let client = self.client();
         timeout(PATIENCE, async {
@@ -110,7 +120,7 @@ impl Node {
         Ok(summed(&self.client().metrics().await?, name, label))
     }
 
-    /// Processor time of all its threads so far.
+    /// The node's total CPU time so far.
     fn processor_seconds(&self) -> Outcome<f64> {
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.process.id()))?;
         let fields = stat.rsplit(") ").next().ok_or("no fields")?.split(' ').skip(11).take(2);
@@ -118,12 +128,12 @@ impl Node {
         Ok(ticks / TICKS_PER_SECOND)
     }
 
-    /// Processor time of each of its threads so far, by name and place in `/proc`.
+    /// The CPU time of each thread so far, by name and path in `/proc`.
     fn threads(&self) -> Outcome<BTreeMap<(String, PathBuf), Duration>> {
         let mut threads = BTreeMap::new();
         for thread in fs::read_dir(format!("/proc/{}/task", self.process.id()))? {
             let thread = thread?.path();
-            // One may end meanwhile.
+            // A thread may exit during the scan.
             let [Ok(name), Ok(times)] =
                 ["comm", "schedstat"].map(|file| fs::read_to_string(thread.join(file)))
             else {
@@ -144,14 +154,14 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // One that ended by itself needs no killing.
+        // The kill may fail if the process has already exited.
         let _ = self.process.kill();
         let _ = self.process.wait();
         let _ = fs::remove_dir_all(&self.directory);
     }
 }
 
-/// The sum of all figures of a node whose name and labels contain these.
+/// Sums the metrics whose lines start with `name` and contain `label`.
 fn summed(metrics: &str, name: &str, label: &str) -> f64 {
     let lines = metrics.lines().filter(|line| line.starts_with(name) && line.contains(label));
     lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum()
@@ -184,7 +194,7 @@ fn judged(what: &str, reached: Duration, bound: Duration) -> bool {
     held
 }
 
-// One thread: what is measured is the node, not how the client's own tasks wake each other.
+// A single thread keeps wakeups between the client's own tasks out of the measurements.
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Outcome<()> {
     let mut arguments = std::env::args_os().skip(1);
@@ -313,7 +323,7 @@ async fn load(node: &Node, clients: u64) -> Outcome<Vec<Duration>> {
     Ok(try_join_all(clients).await?.concat())
 }
 
-/// What a node has spent so far, in seconds.
+/// A node's cumulative times, in seconds.
 struct Spent {
     steps: f64,
     commits: f64,

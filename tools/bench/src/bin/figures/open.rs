@@ -1,4 +1,4 @@
-//! How long a node takes to start on a large store, and what memory it has then.
+//! A node's startup time and memory on a large store.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -12,13 +12,13 @@ const DOCUMENTS: u64 = 10_000;
 const CHANGES: u64 = 100;
 /// Documents in one batch.
 const FILLED: u64 = 500;
-/// Starts that are measured; the middle one counts.
+/// Number of starts measured. The median is reported.
 const STARTS: usize = 3;
 const OPEN_MAX: Duration = Duration::from_secs(5);
 const KIB_MAX: u64 = 200 * 1024;
 
-/// From the start of the process to its first answer, out of a cold page cache: a store gives up what the
-/// cache holds of it whenever it is opened.
+/// Measures the time from process start to the first response. The page cache is cold, because a store evicts its file
+/// from the cache whenever it is opened.
 pub(super) async fn open(program: &Path, directory: &Path) -> Outcome<bool> {
     println!("a start on {DOCUMENTS} documents of {CHANGES} changes each");
     let mut node = Node::start(program, directory.join("open")).await?;

@@ -38,7 +38,7 @@ const WATCHED: u64 = 100;
 /// Idle time before each watched write, so that it does not queue behind the previous one.
 const WATCH_PAUSE: Duration = Duration::from_millis(25);
 
-/// A server that ends with its owner.
+/// A server process that is killed on drop.
 struct Server(Child);
 
 impl Server {
@@ -52,13 +52,13 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // One that ended by itself needs no killing.
+        // The kill may fail if the process has already exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-/// Waits until something answers.
+/// Retries `attempt` until it succeeds or times out.
 async fn once_ready<T>(mut attempt: impl AsyncFnMut() -> Outcome<T>) -> Outcome<T> {
     let ready = timeout(PATIENCE, async {
         loop {

@@ -1,7 +1,7 @@
-//! The way of a write at one node to a watcher at another.
+//! Latency from a write at one node to a watcher at another.
 //!
-//! The commits of both nodes follow one another before a watcher may see a change, and what they take is the
-//! disk's. So what is judged is the rest of the way; `peers` has the whole of it beside an etcd watch.
+//! Both nodes commit in sequence before the watcher sees a change, and commit time depends on the disk. The bounds
+//! therefore apply to the latency without the two commits. `peers` compares the full latency with an etcd watch.
 
 use std::error::Error;
 use std::fs::File;
@@ -20,15 +20,16 @@ use super::{
 };
 
 const SAMPLES: u64 = 1_000;
-/// Between two writes.
+/// Interval between writes.
 const PERIOD: Duration = Duration::from_millis(100);
-/// Between a look at the nodes and the write: one that was just asked is quicker than one at rest.
+/// Pause between reading the metrics and writing, because a node that has just served a request is faster than an idle
+/// one.
 const REST: Duration = Duration::from_millis(50);
-/// Longest that half of the writes, and 99 of 100, take beyond both commits.
+/// Maximum p50 and p99 latency, excluding both commits.
 const P50_MAX: Duration = Duration::from_millis(2);
 const P99_MAX: Duration = Duration::from_millis(10);
 
-/// Judges five nodes. Two show what of it is that five take turns on the cores of one machine.
+/// Checks the bounds with five nodes, then repeats with two to show the effect of five sharing one machine's cores.
 pub(super) async fn watch(program: &Path, directory: &Path) -> Outcome<bool> {
     let rests = ways(&cluster(program, directory).await?).await?;
     let held = judged("p50 beyond both commits", percentile(&rests, 50), P50_MAX)
@@ -38,7 +39,7 @@ pub(super) async fn watch(program: &Path, directory: &Path) -> Outcome<bool> {
     Ok(held)
 }
 
-/// What each sample took beyond the commits of both nodes, in order.
+/// Returns the latencies excluding both commits, sorted.
 async fn ways(nodes: &[Node]) -> Outcome<Vec<Duration>> {
     println!("a write on A to a watcher on B, {} nodes, one each {PERIOD:?}, {SAMPLES} samples", nodes.len());
     let (a, b) = (&nodes[0], &nodes[1]);
@@ -56,7 +57,7 @@ async fn ways(nodes: &[Node]) -> Outcome<Vec<Duration>> {
         puts.push(put);
         ways.push(way);
         rests.push(way.saturating_sub(after.0.one_since(&before.0) + after.1.one_since(&before.1)));
-        // At the same pace: a disk and a processor that rest in between are slower than busy ones.
+        // Append at the same pace, because a disk and CPU that idle in between are slower than busy ones.
         appends.push(append(&mut file)?);
     }
     shown("append of 400 bytes and fdatasync, same pace", &mut appends);
@@ -66,7 +67,7 @@ async fn ways(nodes: &[Node]) -> Outcome<Vec<Duration>> {
     Ok(rests)
 }
 
-/// One write, until it is acknowledged and until the watcher is told of it.
+/// Times one write until its acknowledgement, and until the watcher receives it.
 pub(super) async fn one_way(
     writer: &Client,
     watch: &mut Watch<'_>,
@@ -84,7 +85,7 @@ pub(super) async fn one_way(
     timeout(PATIENCE, try_join(put, seen)).await?
 }
 
-/// The commits of a node so far.
+/// A node's cumulative commit time and count.
 struct Commits {
     seconds: f64,
     count: f64,
@@ -100,7 +101,7 @@ impl Commits {
         })
     }
 
-    /// What one took since then; where there were several, on average.
+    /// The mean commit time since `before`.
     fn one_since(&self, before: &Self) -> Duration {
         Duration::from_secs_f64((self.seconds - before.seconds) / (self.count - before.count).max(1.0))
     }

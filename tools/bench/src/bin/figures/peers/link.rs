@@ -6,10 +6,10 @@ use std::sync::mpsc::sync_channel;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Reads in flight in one direction. When they are reached, TCP flow control stops the sender.
+/// Maximum reads in flight in one direction. Beyond it, TCP flow control stops the sender.
 const IN_FLIGHT_MAX: usize = 4_096;
 
-/// Where a server listens, and where its peers connect.
+/// The port on which a server listens, and the port to which its peers connect.
 pub(super) struct Link {
     pub(super) listen: u16,
     pub(super) advertise: u16,

@@ -1,4 +1,4 @@
-//! Redis, as durable as it gets, and a client that sets keys.
+//! A Redis server with maximum durability, and a client that sets keys.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -35,7 +35,7 @@ impl Redis {
 pub(super) struct Connection(UnixStream);
 
 impl Connection {
-    /// Sets a key, and waits for the answer.
+    /// Sets a key and waits for the response.
     pub(super) async fn put(&mut self, key: &str, value: &str) -> Outcome<()> {
         let command =
             format!("*3\r\n$3\r\nSET\r\n${}\r\n{key}\r\n${}\r\n{value}\r\n", key.len(), value.len());
