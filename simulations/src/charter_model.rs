@@ -13,6 +13,7 @@
 //! instead of hashes, so the model does not measure cost.
 
 pub mod behaviour;
+#[doc(alias = "families")]
 pub mod casts;
 pub mod charter;
 pub mod clean;

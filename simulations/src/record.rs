@@ -133,6 +133,7 @@ pub struct Violation {
 }
 
 /// An expectation and its measured value.
+#[doc(alias = "expectation")]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Judged {
     /// Its key in the file, such as `converges_within`.
@@ -214,6 +215,7 @@ pub struct FaultSpan {
 }
 
 /// An interval during which a partition was active.
+#[doc(alias = "partition")]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Band {
     /// The fault that caused it.
@@ -268,6 +270,7 @@ impl RunRecord {
 
     /// Drops the time series and late writes, which only the HTML report and `explain` use. They make up most of a
     /// record, and thousands of runs would exhaust memory.
+    #[doc(alias = "drop_time_series")]
     pub fn forget_curves(&mut self) {
         self.bytes = self.bytes.pop().into_iter().collect();
         (self.lag, self.divergence, self.resources) = (Lag::default(), Vec::new(), Vec::new());

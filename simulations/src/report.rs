@@ -4,12 +4,14 @@
 //! self-contained HTML file. `junit`, `stored` and `trace` are machine-readable.
 
 pub mod explain;
+#[doc(alias = "formatting")]
 pub mod figures;
 pub mod junit;
 pub mod page;
 pub mod stored;
 pub mod terminal;
 pub mod trace;
+#[doc(alias = "descriptions")]
 pub mod words;
 
 use crate::record::{RunRecord, Verdict};
@@ -25,6 +27,7 @@ pub fn worst(records: &[RunRecord]) -> Option<&RunRecord> {
 }
 
 /// The severity of a run, as a sort key: its verdict, then its convergence time.
+#[doc(alias = "severity")]
 pub fn telling(record: &RunRecord) -> (Verdict, u64) {
     (record.verdict, record.timings.convergence_us.unwrap_or(u64::MAX))
 }

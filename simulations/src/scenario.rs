@@ -18,6 +18,7 @@ pub mod network;
 pub mod quantity;
 pub mod schema;
 pub mod selector;
+#[doc(alias = "built-in")]
 pub mod shipped;
 pub mod workload;
 

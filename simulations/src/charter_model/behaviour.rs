@@ -12,6 +12,7 @@ use super::set::Set;
 use std::collections::BTreeSet;
 
 /// Every closed set of records between `floor` and the whole history, smallest first.
+#[doc(alias = "closed_sets")]
 #[must_use]
 pub fn holdings(history: &History, floor: Known) -> Vec<Known> {
     let mut found = BTreeSet::from([floor]);

@@ -12,6 +12,7 @@ use super::rules::Defect;
 use super::set::Set;
 
 /// The classification of the changes in a set of records.
+#[doc(alias = "classification")]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Judgement {
     /// G: authorised changes that no fork excludes.
@@ -23,6 +24,7 @@ pub struct Judgement {
 }
 
 /// Classifies every change in `known`.
+#[doc(alias = "classify")]
 #[must_use]
 pub fn judge(charter: &Charter<'_>, known: &Known) -> Judgement {
     let verdict = charter.evaluate(known.statements);

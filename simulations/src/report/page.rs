@@ -18,6 +18,7 @@ use super::words;
 use crate::record::{RunRecord, Verdict};
 
 /// A summary of one run of the reported scenario.
+#[doc(alias = "run_summary")]
 #[derive(Clone, Debug)]
 pub struct Beside {
     /// Its seed.

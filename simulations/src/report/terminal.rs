@@ -18,6 +18,7 @@ pub enum Colour {
 }
 
 /// The files written for a run, as a command and a path that can be pasted into a shell.
+#[doc(alias = "output_files")]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Kept {
     /// The command that explains it, if it was stored.
@@ -27,6 +28,7 @@ pub struct Kept {
 }
 
 /// Sanitises `text` by replacing control characters other than newlines. Runs and scenarios may be untrusted.
+#[doc(alias = "sanitise")]
 pub fn harmless(text: &str) -> String {
     text.replace(|c: char| c.is_control() && c != '\n', "\u{fffd}")
 }

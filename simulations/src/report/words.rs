@@ -118,6 +118,7 @@ pub fn fault(record: &RunRecord, fault: &FaultRecord) -> String {
 
 /// Describes a fault and the affected nodes: its own description if that adds to the kind, otherwise the kind and the
 /// node names.
+#[doc(alias = "describe_fault")]
 pub fn what(record: &RunRecord, fault: &FaultRecord) -> String {
     let kind = fault.kind.replace('-', " ");
     if !fault.words.is_empty() && fault.words.replace('-', " ") != kind {
@@ -136,6 +137,7 @@ pub fn what(record: &RunRecord, fault: &FaultRecord) -> String {
 }
 
 /// Describes a fault's effect: `518 commits refused`, `1 process killed`.
+#[doc(alias = "fault_effect")]
 pub fn did(fault: &FaultRecord) -> String {
     if fault.fired != 1 {
         return format!("{} {}", count(fault.fired), fault.counted);

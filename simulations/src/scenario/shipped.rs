@@ -3,6 +3,7 @@
 use super::{Loaded, load_text};
 
 /// A built-in scenario.
+#[doc(alias = "built-in")]
 #[derive(Clone, Copy, Debug)]
 pub struct Shipped {
     /// Its name, which is also the file's stem.

@@ -8,6 +8,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 /// A source position.
+#[doc(alias = "position")]
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
     /// The file, as the user named it.
@@ -19,6 +20,7 @@ pub struct Place {
 }
 
 /// A validation error in a scenario, with its position.
+#[doc(alias = "diagnostic")]
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Complaint {
     /// The position of the error.
