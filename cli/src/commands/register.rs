@@ -112,9 +112,8 @@ impl Registration {
     }
 }
 
-/// The error has no code of its own, because released clients know it as `not-allowed`.
 fn is_joining(error: &ClientError) -> bool {
-    matches!(error, ClientError::Refused(problem) if problem.detail.starts_with("not joined yet"))
+    matches!(error, ClientError::Refused(problem) if problem.is_while_joining())
 }
 
 async fn check(command: &str, time_max: Duration) -> Result<(), String> {

@@ -99,15 +99,6 @@ fn decode_entries<C>(d: &mut Decoder<'_>, ctx: &mut C) -> Result<Vec<Accepted>, 
 }
 
 impl Amendment {
-    /// The frontier part that the amendment references, which must be in its causal past.
-    pub(super) fn part(&self) -> Option<StatementId> {
-        match self {
-            Self::Revoke(revoke) => revoke.frontier,
-            Self::Succession(succession) => succession.frontier,
-            Self::Frontier(part) => part.previous,
-        }
-    }
-
     pub(super) fn number(&self) -> u32 {
         match self {
             Self::Revoke(_) => 4,
@@ -136,7 +127,7 @@ impl Amendment {
 
     pub(super) fn sign_into(&self, signable: Signable) -> Signable {
         let signable = signable.number(u64::from(self.number()));
-        let signable = sign_option(signable, self.part().as_ref().map(|part| part.0.as_slice()));
+        let signable = sign_option(signable, self.kind().part().as_ref().map(|part| part.0.as_slice()));
         match self {
             Self::Revoke(Revoke { member, scope, .. }) => {
                 sign_option(signable.bytes(&member.0), scope.as_ref().map(|scope| scope.as_str().as_bytes()))

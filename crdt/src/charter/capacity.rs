@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use super::graph::Graph;
-use super::{Amendment, Charter, InsertError, Statement, StatementBody, VerifiedStatement};
+use super::{Charter, InsertError, Statement, StatementKind, VerifiedStatement};
 use crate::id::{AuthorKey, StatementId};
 use crate::limits::{
     REMOVALS_MAX, STATEMENTS_JOINS_MAX, STATEMENTS_MAX, STATEMENTS_RESERVE, STATEMENTS_STRUCK_MAX,
@@ -140,9 +140,14 @@ impl Charter {
 
     /// Any member can issue frontier parts, so they share the bound on joins.
     fn counts_as_join(&self, statement: &VerifiedStatement) -> bool {
-        match statement.amendment() {
-            Some(Amendment::Frontier(_)) => !self.is_admin(statement.issuer),
-            _ => matches!(statement.body, StatementBody::Join(_)),
+        match statement.kind() {
+            StatementKind::Frontier(_) => !self.is_admin(statement.issuer),
+            StatementKind::Join(_) => true,
+            StatementKind::Grant(_)
+            | StatementKind::Invite(_)
+            | StatementKind::CloseInvite(_)
+            | StatementKind::Revoke(_)
+            | StatementKind::Succession(_) => false,
         }
     }
 
@@ -158,15 +163,21 @@ impl Charter {
 }
 
 fn may_use_reserve(statement: &VerifiedStatement) -> bool {
-    match statement.amendment() {
-        Some(amendment) => !matches!(amendment, Amendment::Succession(_)),
-        None => matches!(statement.body, StatementBody::CloseInvite(_)),
+    match statement.kind() {
+        StatementKind::CloseInvite(_) | StatementKind::Revoke(_) | StatementKind::Frontier(_) => true,
+        StatementKind::Grant(_)
+        | StatementKind::Invite(_)
+        | StatementKind::Join(_)
+        | StatementKind::Succession(_) => false,
     }
 }
 
 fn is_removal(statement: &VerifiedStatement) -> bool {
-    match statement.amendment() {
-        Some(amendment) => !matches!(amendment, Amendment::Frontier(_)),
-        None => matches!(statement.body, StatementBody::CloseInvite(_)),
+    match statement.kind() {
+        StatementKind::CloseInvite(_) | StatementKind::Revoke(_) | StatementKind::Succession(_) => true,
+        StatementKind::Grant(_)
+        | StatementKind::Invite(_)
+        | StatementKind::Join(_)
+        | StatementKind::Frontier(_) => false,
     }
 }

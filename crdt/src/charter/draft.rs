@@ -2,7 +2,9 @@
 //! key that it does not hold.
 
 use super::statement::Content;
-use super::{Accepted, Amendment, FrontierPart, StatementBody, StatementError, VerifiedStatement};
+use super::{
+    Accepted, Amendment, FrontierPart, StatementBody, StatementError, StatementKind, VerifiedStatement,
+};
 use crate::id::{AuthorKey, SpaceId, StatementId};
 use crate::identity::{BadSignature, Identity};
 use crate::limits::{FRONTIER_PART_ENTRIES_MAX, TIPS_MAX};
@@ -25,7 +27,7 @@ impl Draft {
     /// Returns true for a frontier part, which has no effect by itself.
     #[must_use]
     pub fn is_frontier(&self) -> bool {
-        matches!(self.0.amendment.as_deref(), Some(Amendment::Frontier(_)))
+        matches!(self.0.kind(), StatementKind::Frontier(_))
     }
 
     /// The encoded statement, with a zero signature.

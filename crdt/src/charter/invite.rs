@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use minicbor::{Decode, Encode};
 
 use super::graph::Closure;
-use super::{Charter, Invite, Join, Label, StatementBody, Ticket, covers};
+use super::{Charter, Invite, Join, Label, StatementBody, StatementKind, Ticket, covers};
 use crate::id::{AuthorKey, SpaceId, StatementId};
 use crate::identity::{Identity, Signature};
 use crate::time::WallTime;
@@ -82,8 +82,8 @@ impl InviteState {
 /// Updates the invite states for the statement at `position`.
 pub(super) fn apply(charter: &mut Charter, position: usize) {
     let statement = charter.graph.statement(position);
-    match &statement.body {
-        StatementBody::Invite(invite) => {
+    match statement.kind() {
+        StatementKind::Invite(invite) => {
             let state = InviteState {
                 statement: statement.id(),
                 issuer: statement.issuer,
@@ -94,12 +94,16 @@ pub(super) fn apply(charter: &mut Charter, position: usize) {
             };
             charter.invites.insert(state.statement, state);
         }
-        StatementBody::Join(join) => {
+        StatementKind::Join(join) => {
             if let Some(state) = charter.invites.get_mut(&join.invite) {
                 state.joins.push((position, join.member));
             }
         }
-        StatementBody::Grant(_) | StatementBody::CloseInvite(_) => {}
+        StatementKind::Grant(_)
+        | StatementKind::CloseInvite(_)
+        | StatementKind::Revoke(_)
+        | StatementKind::Succession(_)
+        | StatementKind::Frontier(_) => {}
     }
 }
 

@@ -1,7 +1,7 @@
 //! The members of a space and the statements that admitted them.
 
 use super::authority::TitleId;
-use super::{Charter, Label, Right, StatementBody};
+use super::{Charter, Label, Right, StatementKind};
 use crate::id::{AuthorKey, StatementId};
 use crate::time::WallTime;
 
@@ -67,10 +67,14 @@ impl Charter {
 
     /// Returns the key that a grant or join in effect admits, or `None` for any other statement.
     pub(crate) fn admitted_by(&self, statement: StatementId) -> Option<AuthorKey> {
-        match &self.statement(statement)?.body {
-            StatementBody::Grant(grant) => Some(grant.member),
-            StatementBody::Join(join) => Some(join.member),
-            StatementBody::Invite(_) | StatementBody::CloseInvite(_) => None,
+        match self.statement(statement)?.kind() {
+            StatementKind::Grant(grant) => Some(grant.member),
+            StatementKind::Join(join) => Some(join.member),
+            StatementKind::Invite(_)
+            | StatementKind::CloseInvite(_)
+            | StatementKind::Revoke(_)
+            | StatementKind::Succession(_)
+            | StatementKind::Frontier(_) => None,
         }
     }
 }
@@ -89,18 +93,22 @@ pub(super) fn member(charter: &Charter, key: AuthorKey, titles: &[TitleId]) -> O
 }
 
 fn name_in(charter: &Charter, position: usize) -> Option<Label> {
-    match &charter.graph.statement(position).body {
-        StatementBody::Grant(grant) => grant.name.clone(),
-        StatementBody::Join(join) => Some(join.name.clone()),
-        StatementBody::Invite(_) | StatementBody::CloseInvite(_) => None,
+    match charter.graph.statement(position).kind() {
+        StatementKind::Grant(grant) => grant.name.clone(),
+        StatementKind::Join(join) => Some(join.name.clone()),
+        StatementKind::Invite(_)
+        | StatementKind::CloseInvite(_)
+        | StatementKind::Revoke(_)
+        | StatementKind::Succession(_)
+        | StatementKind::Frontier(_) => None,
     }
 }
 
 fn admission(charter: &Charter, position: usize) -> (Admitted, WallTime) {
     let statement = charter.graph.statement(position);
     let (id, by) = (statement.id(), statement.issuer);
-    let invite = match &statement.body {
-        StatementBody::Join(join) => charter.invite(join.invite),
+    let invite = match statement.kind() {
+        StatementKind::Join(join) => charter.invite(join.invite),
         _ => None,
     };
     let admitted = match invite {

@@ -4,14 +4,14 @@
 //! secret's key cannot be rotated.
 
 use super::authority::TitleId;
-use super::{Charter, Grant, Member, Role, Statement, StatementBody};
+use super::{Charter, Grant, Member, Role, StatementKind, VerifiedStatement};
 use crate::id::{AuthorKey, StatementId};
 
 /// A grant on the whole space with this name marks its key as offline. Only an admin can issue one.
 pub const OFFLINE_KEY_NAME: &str = "(offline key)";
 
-pub(super) fn marked_by(statement: &Statement) -> Option<AuthorKey> {
-    let StatementBody::Grant(Grant { member, prefix: None, name: Some(name), .. }) = &statement.body else {
+pub(super) fn marked_by(statement: &VerifiedStatement) -> Option<AuthorKey> {
+    let StatementKind::Grant(Grant { member, prefix: None, name: Some(name), .. }) = statement.kind() else {
         return None;
     };
     (name.as_str() == OFFLINE_KEY_NAME).then_some(*member)
@@ -39,8 +39,8 @@ impl Charter {
 
     /// The latest join of `member` that was approved with a bootstrap secret's own key.
     pub(crate) fn self_approved_join(&self, member: AuthorKey) -> Option<StatementId> {
-        let joins = self.statements().filter(|statement| match &statement.body {
-            StatementBody::Join(join) => join.member == member && join.invite_key == statement.issuer,
+        let joins = self.statements().filter(|statement| match statement.kind() {
+            StatementKind::Join(join) => join.member == member && join.invite_key == statement.issuer,
             _ => false,
         });
         joins.last().map(|statement| statement.id())

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::authority::TitleId;
-use super::{Accepted, Amendment, Charter, MissingTips, Role, VerifiedStatement};
+use super::{Accepted, Charter, MissingTips, Role, StatementKind, VerifiedStatement};
 use crate::history::ItemKey;
 use crate::id::{AuthorKey, DocumentName, StatementId};
 
@@ -51,8 +51,8 @@ impl Charter {
 
     /// The last change of an item that a standing revocation accepted. Of rival branches, the longer one.
     pub(crate) fn pin(&self, document: &DocumentName, item: ItemKey) -> Option<Accepted> {
-        let covers = |at: &usize| match self.graph.statement(*at).amendment() {
-            Some(Amendment::Revoke(revoke)) => {
+        let covers = |at: &usize| match self.graph.statement(*at).kind() {
+            StatementKind::Revoke(revoke) => {
                 revoke.scope.as_ref().is_none_or(|scope| document.as_str().starts_with(scope.as_str()))
             }
             _ => false,
@@ -126,21 +126,19 @@ impl Charter {
 
     /// Indexes the frontier of the statement at `at`, if it has one.
     pub(super) fn index_frontier(&mut self, at: usize) {
-        if !matches!(
-            self.graph.statement(at).amendment(),
-            Some(Amendment::Revoke(_) | Amendment::Succession(_))
-        ) {
+        if !matches!(self.graph.statement(at).kind(), StatementKind::Revoke(_) | StatementKind::Succession(_))
+        {
             return;
         }
-        let previous = |at: &usize| self.graph.position(self.graph.statement(*at).amendment()?.part()?);
+        let previous = |at: &usize| self.graph.position(self.graph.statement(*at).kind().part()?);
         let parts = std::iter::successors(previous(&at), previous).collect();
         self.frontiers.insert(at, parts);
     }
 
     /// The entries of a frontier part; none for any other statement.
     pub(super) fn entries(&self, at: usize) -> &[Accepted] {
-        match self.graph.statement(at).amendment() {
-            Some(Amendment::Frontier(part)) => &part.entries,
+        match self.graph.statement(at).kind() {
+            StatementKind::Frontier(part) => &part.entries,
             _ => &[],
         }
     }

@@ -5,7 +5,7 @@ use std::ops::Deref;
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Decoder, Encode};
 
-use super::{Amendment, Label, Prefix, Role};
+use super::{Amendment, Label, Prefix, Role, StatementKind};
 use crate::bounded::decode_sorted;
 use crate::codec::{CodecError, Signable, decode, encode};
 use crate::id::{AuthorKey, SpaceId, StatementId};
@@ -408,7 +408,7 @@ impl Content {
     pub(super) fn verify(self) -> Result<VerifiedStatement, BadSignature> {
         let (statement, signable) = (&self.statement, self.signable());
         verify(statement.issuer, &signable, &statement.signature)?;
-        if let StatementBody::Join(join) = &statement.body {
+        if let StatementKind::Join(join) = self.kind() {
             join.verify(statement.space)?;
         }
         Ok(VerifiedStatement { id: StatementId(signable.hash()), content: self })
@@ -422,8 +422,7 @@ impl Content {
 
 /// A statement whose signatures were checked.
 ///
-/// Check [`Self::amendment`] before `body`: for an amendment, `body` is the close of an all-zero invite, which has no
-/// effect.
+/// Match on [`Self::kind`], not on `body`, which is a placeholder for an [`Amendment`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct VerifiedStatement {
     id: StatementId,
@@ -431,6 +430,12 @@ pub struct VerifiedStatement {
 }
 
 impl VerifiedStatement {
+    /// The statement's kind and content.
+    #[must_use]
+    pub fn kind(&self) -> StatementKind<'_> {
+        self.content.kind()
+    }
+
     /// The content, if [`StatementBody`] does not list its kind.
     #[must_use]
     pub fn amendment(&self) -> Option<&Amendment> {

@@ -1,10 +1,10 @@
 //! Authorisation of a statement, which depends only on its closure.
 
-use super::authority::{Act, Authorised};
+use super::authority::{Act, Authorised, TitleId};
 use super::graph::Closure;
 use super::{
-    Amendment, Charter, CloseInvite, Grant, Invite, InviteState, Join, MissingTips, Prefix, Revoke, Right,
-    Role, StatementBody, VerifiedStatement,
+    Accepted, Charter, CloseInvite, Grant, Invite, InviteState, Join, MissingTips, Prefix, Revoke, Right,
+    Role, StatementKind, Succession, VerifiedStatement,
 };
 use crate::id::{AuthorKey, StatementId};
 use crate::limits::TITLE_KEYS_MAX;
@@ -60,58 +60,60 @@ impl Charter {
     pub(super) fn judge(&self, statement: &VerifiedStatement) -> Result<Authorised, VoidReason> {
         let cited = self.cited(&statement.tips).map_err(|_| VoidReason::CitesVoid)?;
         let issuer = statement.issuer;
-        if let Some(amendment) = statement.amendment() {
-            return self.judge_amendment(issuer, amendment, &cited);
-        }
-        let (act, prefix) = match &statement.body {
-            StatementBody::Grant(Grant { member, role, prefix, .. }) => {
+        let before = self.last_cited_entry(statement.kind(), &cited)?;
+        let (act, prefix) = match statement.kind() {
+            StatementKind::Grant(Grant { member, role, prefix, .. }) => {
                 (Act::Grant { member: *member, right: Right { role: *role, prefix: prefix.clone() } }, prefix)
             }
-            StatementBody::Invite(Invite { role, prefix, .. }) => (Act::Invite { role: *role }, prefix),
-            StatementBody::CloseInvite(CloseInvite { invite }) => {
+            StatementKind::Invite(Invite { role, prefix, .. }) => (Act::Invite { role: *role }, prefix),
+            StatementKind::CloseInvite(CloseInvite { invite }) => {
                 let (invite, state) = self.invite_within(*invite, &cited)?;
                 (Act::Close { invite }, &state.invite().prefix)
             }
-            StatementBody::Join(join) => return self.judge_join(issuer, join, &cited),
+            StatementKind::Join(join) => return self.judge_join(issuer, join, &cited),
+            StatementKind::Revoke(Revoke { member, scope, .. }) => {
+                (Act::Revoke { member: *member, scope: scope.clone() }, scope)
+            }
+            StatementKind::Succession(succession) => {
+                return self.judge_succession(issuer, succession, &cited);
+            }
+            StatementKind::Frontier(part) => {
+                if before.zip(part.entries.first()).is_some_and(|(before, first)| before.item >= first.item) {
+                    return Err(VoidReason::CitesVoid);
+                }
+                return Authorised::by(Act::Frontier, self.authority.support(issuer, &cited, |_| true));
+            }
         };
         self.judge_admin(issuer, act, prefix.as_ref(), &cited)
     }
 
-    fn judge_amendment(
+    /// Checks that the frontier part which a statement references is in its causal past, and returns its last entry.
+    fn last_cited_entry(
         &self,
-        issuer: AuthorKey,
-        amendment: &Amendment,
+        kind: StatementKind<'_>,
         cited: &Closure,
-    ) -> Result<Authorised, VoidReason> {
+    ) -> Result<Option<&Accepted>, VoidReason> {
         let last_entry = |part| {
             let part = self.graph.position(part).filter(|part| cited.contains(*part));
             part.and_then(|part| self.entries(part).last()).ok_or(VoidReason::CitesVoid)
         };
-        let before = amendment.part().map(last_entry).transpose()?;
+        kind.part().map(last_entry).transpose()
+    }
+
+    fn judge_succession(
+        &self,
+        issuer: AuthorKey,
+        succession: &Succession,
+        cited: &Closure,
+    ) -> Result<Authorised, VoidReason> {
         let mut support = self.authority.support(issuer, cited, |_| true);
-        let act = match amendment {
-            Amendment::Revoke(Revoke { member, scope, .. }) => {
-                let act = Act::Revoke { member: *member, scope: scope.clone() };
-                return self.judge_admin(issuer, act, scope.as_ref(), cited);
-            }
-            Amendment::Succession(succession) => {
-                let to = succession.successor;
-                let is_named = self.genesis.is_founder(to)
-                    || self.authority.links_of(to).any(|link| cited.contains(link));
-                support
-                    .retain(|title| !is_named && self.authority.title(*title).chain.len() < TITLE_KEYS_MAX);
-                // Every host has a bootstrap secret's key, and rotating it would strike the joins that it approved.
-                support.retain(|title| !self.is_bootstrap_title(*title));
-                Act::Succession { from: issuer, to }
-            }
-            Amendment::Frontier(part) => {
-                if before.zip(part.entries.first()).is_some_and(|(before, first)| before.item >= first.item) {
-                    return Err(VoidReason::CitesVoid);
-                }
-                Act::Frontier
-            }
-        };
-        if support.is_empty() { Err(VoidReason::NotAdmin) } else { Ok(Authorised { act, support }) }
+        let to = succession.successor;
+        let is_named =
+            self.genesis.is_founder(to) || self.authority.links_of(to).any(|link| cited.contains(link));
+        support.retain(|title| !is_named && self.authority.title(*title).chain.len() < TITLE_KEYS_MAX);
+        // Every host has a bootstrap secret's key, and rotating it would strike the joins that it approved.
+        support.retain(|title| !self.is_bootstrap_title(*title));
+        Authorised::by(Act::Succession { from: issuer, to }, support)
     }
 
     /// The closure of `tips`.
@@ -164,5 +166,12 @@ impl Charter {
         }
         let right = Right { role: *role, prefix: prefix.clone() };
         Ok(Authorised { act: Act::Join { member: join.member, right, invite, witness }, support })
+    }
+}
+
+impl Authorised {
+    /// Authorises an act unless no title supports it.
+    fn by(act: Act, support: Vec<TitleId>) -> Result<Self, VoidReason> {
+        if support.is_empty() { Err(VoidReason::NotAdmin) } else { Ok(Self { act, support }) }
     }
 }

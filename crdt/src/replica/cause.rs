@@ -7,6 +7,7 @@ use crate::entry::{TOO_MANY_NAMES, TOO_MANY_PUTS};
 
 /// The action in [`Refusal::NotAllowed`] when a removed node tries to write.
 pub const WRITE_AFTER_REMOVAL: &str = "write: its membership in this space was revoked";
+const TOO_MANY_SPACES: &str = "spaces";
 
 /// A specific cause of a [`Refusal`], from [`Refusal::specific_cause`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -18,6 +19,8 @@ pub enum RefusalCause {
     TooManyEntries,
     /// Expiring entries are being put too often.
     TooManyEntryPuts,
+    /// This node has reached its limit of spaces.
+    TooManySpaces,
 }
 
 impl From<RefusalCause> for Refusal {
@@ -26,6 +29,7 @@ impl From<RefusalCause> for Refusal {
             RefusalCause::Revoked => Self::NotAllowed { action: WRITE_AFTER_REMOVAL },
             RefusalCause::TooManyEntries => Self::TooMany { what: TOO_MANY_NAMES },
             RefusalCause::TooManyEntryPuts => Self::TooMany { what: TOO_MANY_PUTS },
+            RefusalCause::TooManySpaces => Self::TooMany { what: TOO_MANY_SPACES },
         }
     }
 }
@@ -37,6 +41,7 @@ impl Refusal {
             Self::NotAllowed { action: WRITE_AFTER_REMOVAL } => Some(RefusalCause::Revoked),
             Self::TooMany { what: TOO_MANY_NAMES } => Some(RefusalCause::TooManyEntries),
             Self::TooMany { what: TOO_MANY_PUTS } => Some(RefusalCause::TooManyEntryPuts),
+            Self::TooMany { what: TOO_MANY_SPACES } => Some(RefusalCause::TooManySpaces),
             _ => None,
         }
     }
@@ -48,7 +53,12 @@ mod tests {
 
     #[test]
     fn a_cause_survives_its_refusal() {
-        for cause in [RefusalCause::Revoked, RefusalCause::TooManyEntries, RefusalCause::TooManyEntryPuts] {
+        for cause in [
+            RefusalCause::Revoked,
+            RefusalCause::TooManyEntries,
+            RefusalCause::TooManyEntryPuts,
+            RefusalCause::TooManySpaces,
+        ] {
             assert_eq!(Refusal::from(cause).specific_cause(), Some(cause));
         }
         assert_eq!(Refusal::NotAllowed { action: "write this document" }.specific_cause(), None);

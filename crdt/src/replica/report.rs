@@ -10,7 +10,7 @@ use super::space::Space;
 use super::spaces::Spaces;
 use super::status::{ConnectionReport, LastWord, MemberReport, PeerReport, SpaceReport, Status};
 use super::sync::sessions::Connected;
-use crate::charter::{Amendment, Label, Member};
+use crate::charter::{Label, Member, StatementKind};
 use crate::id::{AuthorKey, Position, SpaceId};
 use crate::presence::{Progress, Reason, Sighting, State};
 use crate::time::Moment;
@@ -66,11 +66,13 @@ impl Reporter<'_> {
         let own = self.own;
         let removal = space.charter.removal_of(own).filter(|_| space.ticket.is_none())?;
         let by = self.name_of(removal.issuer).unwrap_or_else(|| format!("{:.8}", removal.issuer));
-        let how = match removal.amendment() {
-            Some(Amendment::Revoke(revoke)) if revoke.member == own => format!("by {by}"),
-            Some(Amendment::Succession(_)) if removal.issuer == own => "by a key rotation".to_owned(),
-            Some(_) => format!("by {by}, together with the key that admitted it"),
-            None => format!("by {by}, who closed its ticket without knowing of this node"),
+        let how = match removal.kind() {
+            StatementKind::Revoke(revoke) if revoke.member == own => format!("by {by}"),
+            StatementKind::Succession(_) if removal.issuer == own => "by a key rotation".to_owned(),
+            StatementKind::CloseInvite(_) => {
+                format!("by {by}, who closed its ticket without knowing of this node")
+            }
+            _ => format!("by {by}, together with the key that admitted it"),
         };
         Some(format!("revoked {how} (statement {:.12})", removal.id()))
     }

@@ -199,6 +199,10 @@ pub struct Problem {
     pub candidates: Vec<String>,
 }
 
+/// Marks a problem of a node that is still joining. Released clients rely on the problem's code and on this text, so
+/// neither can change.
+const JOINING_PREFIX: &str = "not joined yet: ";
+
 impl Problem {
     /// Creates a problem from a code and a description of this occurrence.
     #[must_use]
@@ -226,6 +230,19 @@ impl Problem {
     pub fn with_candidates(mut self, candidates: Vec<String>) -> Self {
         self.candidates = candidates;
         self
+    }
+
+    /// Marks the problem as caused by a join that has not finished.
+    #[must_use]
+    pub fn while_joining(mut self) -> Self {
+        self.detail = format!("{JOINING_PREFIX}{}", self.detail);
+        self
+    }
+
+    /// Returns true if the node has not finished joining, so that the request may succeed later.
+    #[must_use]
+    pub fn is_while_joining(&self) -> bool {
+        self.detail.starts_with(JOINING_PREFIX)
     }
 
     /// The exit code of a command that fails with this problem.

@@ -12,9 +12,10 @@ use starling_api::{
     charter::{CharterChange, Grant, Revoke, Statements, Submitted},
     space::Role,
 };
+use starling_crdt::charter::StatementKind;
 use starling_crdt::{
     admin::{Plan, PlanError, Planner, Removal},
-    charter::{self, Admitted, Amendment, Charter, Draft, InviteState, Label, Prefix, VerifiedStatement},
+    charter::{self, Admitted, Charter, Draft, InviteState, Label, Prefix, VerifiedStatement},
     feature::Feature,
     id::{AuthorKey, SpaceId, StatementId},
     replica::Command,
@@ -152,7 +153,7 @@ fn plan_removal(planner: &Planner<'_>, roster: &Roster, asked: &Revoke) -> Plann
         .transpose()?;
     let named = removal.members.clone();
     let is_revoked =
-        |key| matches!(removed_by(charter, key), Some(Amendment::Revoke(revoke)) if revoke.member == key);
+        |key| matches!(removed_by(charter, key), Some(StatementKind::Revoke(revoke)) if revoke.member == key);
     removal.members.retain(|key| asked.reject_from.is_some() || !is_revoked(*key));
 
     let plan = planner.remove(&removal)?;
@@ -214,8 +215,8 @@ fn describe(plan: &Plan, roster: &Roster, named: impl IntoIterator<Item = Author
     change
 }
 
-fn removed_by(charter: &Charter, key: AuthorKey) -> Option<&Amendment> {
-    charter.removal_of(key)?.amendment()
+fn removed_by(charter: &Charter, key: AuthorKey) -> Option<StatementKind<'_>> {
+    Some(charter.removal_of(key)?.kind())
 }
 
 fn find_member(charter: &Charter, roster: &Roster, text: &str) -> Result<AuthorKey, ServiceError> {
@@ -224,7 +225,7 @@ fn find_member(charter: &Charter, roster: &Roster, text: &str) -> Result<AuthorK
             .statements()
             .filter(|statement| statement.issuer == key && charter.stands(statement.id()));
         !charter.is_member(key)
-            && own.any(|statement| matches!(statement.amendment(), Some(Amendment::Succession(_))))
+            && own.any(|statement| matches!(statement.kind(), StatementKind::Succession(_)))
     };
     roster.exactly(text, has_rotated)
 }

@@ -2,7 +2,12 @@
 
 use starling_api::{Code, Problem};
 use starling_crdt::{
-    address::Address, document::EditError, entry, limits::SPACES_MAX, replica::Refusal, store::StoreError,
+    address::Address,
+    document::EditError,
+    entry,
+    limits::SPACES_MAX,
+    replica::{Refusal, RefusalCause},
+    store::StoreError,
     view::ReadFault,
 };
 
@@ -70,14 +75,13 @@ impl From<Refusal> for ServiceError {
     fn from(refusal: Refusal) -> Self {
         let detail = refusal.to_string();
         let new = |code| Problem::new(code, detail.clone());
+        let cause = refusal.specific_cause();
         let problem = match refusal {
             Refusal::UnknownSpace(_) => {
                 new(Code::UnknownSpace).with_hint("`starling space list` shows the spaces of this node")
             }
-            Refusal::NotAllowed { action: starling_crdt::replica::WRITE_AFTER_REMOVAL } => new(
-                Code::NotAllowed,
-            )
-            .with_hint("`starling charter` shows by whom; an admin can readmit it with `starling grant`"),
+            Refusal::NotAllowed { .. } if cause == Some(RefusalCause::Revoked) => new(Code::NotAllowed)
+                .with_hint("`starling charter` shows by whom; an admin can readmit it with `starling grant`"),
             Refusal::NotAllowed { .. } => new(Code::NotAllowed).with_hint(OTHER_ROLE),
             Refusal::Issue(IssueError::Void(VoidReason::NotAdmin)) => {
                 Problem::new(Code::NotAllowed, "only an admin of the space may invite others").with_hint(
@@ -100,12 +104,12 @@ impl From<Refusal> for ServiceError {
                 "restart this node with a larger --space-quota, or write on another node; reads still work",
             ),
             Refusal::CharterFull => new(Code::LimitReached),
-            Refusal::TooMany { what: "spaces" } => Problem::new(
+            Refusal::TooMany { .. } if cause == Some(RefusalCause::TooManySpaces) => Problem::new(
                 Code::LimitReached,
                 format!("this node has reached its limit of {SPACES_MAX} spaces"),
             )
             .with_hint("leave a space (`starling space leave`), or use another node"),
-            Refusal::TooMany { what: entry::TOO_MANY_NAMES } => Problem::new(
+            Refusal::TooMany { .. } if cause == Some(RefusalCause::TooManyEntries) => Problem::new(
                 Code::LimitReached,
                 format!(
                     "this node has reached its limit of {} expiring entries in the space",
@@ -115,7 +119,7 @@ impl From<Refusal> for ServiceError {
             .with_hint(
                 "reuse names or put entries on other nodes; a name counts until 30 s after its TTL ends",
             ),
-            Refusal::TooMany { what: entry::TOO_MANY_PUTS } => Problem::new(
+            Refusal::TooMany { .. } if cause == Some(RefusalCause::TooManyEntryPuts) => Problem::new(
                 Code::Busy,
                 format!(
                     "this node may put {} expiring entries per second in the space",
@@ -200,7 +204,7 @@ mod tests {
             (Refusal::RequestIdReused("a".into()), Code::RequestIdReused, 400),
             (Refusal::UnknownAddress { seeds: Vec::new() }, Code::UnknownPeer, 404),
             (Refusal::TooMany { what: "waits" }, Code::Busy, 503),
-            (Refusal::TooMany { what: "spaces" }, Code::LimitReached, 507),
+            (RefusalCause::TooManySpaces.into(), Code::LimitReached, 507),
             (Refusal::Issue(IssueError::Void(VoidReason::NotAdmin)), Code::NotAllowed, 403),
             (Refusal::SpaceFull { bytes: 9, most: 8 }, Code::SpaceFull, 507),
             (Refusal::Store(StoreError::Full), Code::StorageFull, 507),

@@ -105,14 +105,14 @@ impl Readiness {
             return Ok(());
         };
         let hint = if spaces.iter().any(is_refused) { REFUSED_HINT } else { HINT };
-        Err(Problem::new(Code::Busy, format!("not joined yet: {reason}")).with_hint(hint).into())
+        Err(Problem::new(Code::Busy, reason).while_joining().with_hint(hint).into())
     }
 
     /// Points out an unfinished join where it is the likely cause of an error. The code stays the same.
     pub(super) fn explain(&self, space: SpaceId, mut error: ServiceError) -> ServiceError {
         let plausible = matches!(error.code(), Code::UnknownDocument | Code::UnknownHeads | Code::NotAllowed);
         if plausible && self.is_unsynced(space) {
-            error.0.detail = format!("not joined yet: {}", error.0.detail);
+            *error.0 = error.0.while_joining();
             let refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner).contains(&space);
             let hint = if refused { REFUSED_HINT } else { HINT };
             error.0.hint = Some(hint.to_owned());

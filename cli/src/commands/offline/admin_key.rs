@@ -8,7 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use starling_api::charter::{CharterChange, Grant, Revoke, Statements};
-use starling_crdt::charter::{Amendment, Draft, Prefix, StatementBody, VerifiedStatement};
+use starling_crdt::charter::{Draft, Prefix, StatementKind, VerifiedStatement};
 use starling_crdt::identity::Identity;
 use starling_node::bootstrap::Issuer;
 use starling_node::identity;
@@ -96,15 +96,15 @@ impl AdminKey {
 
 impl Intent<'_> {
     fn covers(self, statement: &VerifiedStatement) -> bool {
-        match (self, statement.amendment(), &statement.body) {
-            (Self::Remove(allowed), Some(Amendment::Revoke(revoke)), _) => {
+        match (self, statement.kind()) {
+            (Self::Remove(allowed), StatementKind::Revoke(revoke)) => {
                 revoke.member != statement.issuer && allowed.keys.contains(&revoke.member)
             }
-            (Self::Remove(_), Some(Amendment::Frontier(_)), _) => true,
-            (Self::Remove(allowed), None, StatementBody::CloseInvite(close)) => {
+            (Self::Remove(_), StatementKind::Frontier(_)) => true,
+            (Self::Remove(allowed), StatementKind::CloseInvite(close)) => {
                 allowed.invites.contains(&close.invite)
             }
-            (Self::Grant(asked), None, StatementBody::Grant(grant)) => {
+            (Self::Grant(asked), StatementKind::Grant(grant)) => {
                 asked.member.parse() == Ok(grant.member)
                     && asked.role.is_some_and(|role| role.to_string() == grant.role.name())
                     && asked.prefix.as_deref() == grant.prefix.as_ref().map(Prefix::as_str)
@@ -120,6 +120,8 @@ mod tests {
     use starling_crdt::charter::{self, Drafts};
     use starling_crdt::id::{AuthorKey, SpaceId};
     use starling_crdt::time::WallTime;
+
+    use starling_crdt::charter::{Amendment, StatementBody};
 
     use super::*;
 

@@ -4,6 +4,7 @@ use crate::address::Address;
 use crate::charter::{Genesis, Invite, JoinRefused, JoinRequest, Label, StatementBody, Ticket};
 use crate::id::{AuthorKey, SpaceId, StatementId};
 use crate::limits::{ADDRESSES_MAX, EXCHANGE_CHUNK_BYTES, SPACES_MAX};
+use crate::replica::cause::RefusalCause;
 use crate::replica::core::Core;
 use crate::replica::effect::{Effect, Refusal, Reply};
 use crate::replica::input::LocalRequest;
@@ -46,9 +47,9 @@ impl Core {
             return Err(Refusal::KnownSpace(id));
         }
         if self.spaces.len() >= SPACES_MAX {
-            return Err(Refusal::TooMany { what: "spaces" });
+            return Err(RefusalCause::TooManySpaces.into());
         }
-        let index = self.spaces.allocate_index().ok_or(Refusal::TooMany { what: "spaces" })?;
+        let index = self.spaces.allocate_index().ok_or(RefusalCause::TooManySpaces)?;
         let own = self.identity.key();
         let space = Space::new(genesis, index, key, ticket, own, step.now);
         step.transaction.put(Table::Spaces, id.0.to_vec(), &space.record());

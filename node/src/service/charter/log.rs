@@ -4,8 +4,9 @@ use starling_api::{
     charter::{CharterEntry, CharterPage, CharterQuery, InviteItem, InviteList},
     space::Role,
 };
+use starling_crdt::charter::StatementKind;
 use starling_crdt::{
-    charter::{Amendment, Charter, InviteState, OFFLINE_KEY_NAME, Prefix, StatementBody, VerifiedStatement},
+    charter::{Charter, InviteState, OFFLINE_KEY_NAME, Prefix, VerifiedStatement},
     id::AuthorKey,
     time::WallTime,
 };
@@ -74,30 +75,28 @@ fn entry(charter: &Charter, roster: &Roster, statement: &VerifiedStatement) -> O
     let under = |prefix: &Option<Prefix>| {
         prefix.as_ref().map_or_else(String::new, |prefix| format!(" under {prefix}"))
     };
-    let (kind, member, summary) = match (statement.amendment(), &statement.body) {
-        (Some(Amendment::Revoke(revoke)), _) => {
+    let (kind, member, summary) = match statement.kind() {
+        StatementKind::Revoke(revoke) => {
             ("revoke", Some(revoke.member), format!("revoked {}{}", who(revoke.member), under(&revoke.scope)))
         }
-        (Some(Amendment::Succession(next)), _) => (
+        StatementKind::Succession(next) => (
             "rotate",
             Some(next.successor),
             format!("rotated key {:.8} to {:.8}", statement.issuer, next.successor),
         ),
-        (Some(_), _) => return None,
-        (None, StatementBody::Grant(grant)) => (
+
+        StatementKind::Grant(grant) => (
             "grant",
             Some(grant.member),
             format!("granted {}{} to {}", grant.role, under(&grant.prefix), who(grant.member)),
         ),
-        (None, StatementBody::Invite(invite)) => {
+        StatementKind::Invite(invite) => {
             let is_overrun = charter.invite(statement.id()).is_some_and(InviteState::is_overrun);
             let overrun = if is_overrun { " (more joined than allowed)" } else { "" };
             ("invite", None, format!("invited {}s{}{overrun}", invite.role, under(&invite.prefix)))
         }
-        (None, StatementBody::CloseInvite(close)) => {
-            ("close", None, format!("closed invite {:.12}", close.invite))
-        }
-        (None, StatementBody::Join(join)) => {
+        StatementKind::CloseInvite(close) => ("close", None, format!("closed invite {:.12}", close.invite)),
+        StatementKind::Join(join) => {
             let name = join.name.as_str();
             (
                 "join",
@@ -105,6 +104,8 @@ fn entry(charter: &Charter, roster: &Roster, statement: &VerifiedStatement) -> O
                 format!("admitted {name} ({:.8}) by invite {:.12}", join.member, join.invite),
             )
         }
+        // Frontier parts have no effect of their own.
+        _ => return None,
     };
     let mut entry = signed_by(roster, statement.issuer, statement.time, kind, summary);
     (entry.statement, entry.stands) = (statement.id().to_string(), charter.stands(statement.id()));
