@@ -35,6 +35,7 @@ pub(crate) mod patch;
 pub(crate) mod peers;
 pub(crate) mod put;
 pub(crate) mod quarantine;
+mod reader;
 pub(crate) mod readmit;
 pub(crate) mod register;
 pub(crate) mod resolve;

@@ -8,8 +8,8 @@ use starling_api::past::{BlameItem, BlamePage, BlameQuery, Writer, WrittenValue}
 
 use crate::args::Global;
 use crate::commands::history::name;
-use crate::commands::{moment, offline};
-use crate::connect::Session;
+use crate::commands::moment;
+use crate::commands::reader::Reader;
 use crate::failure::Outcome;
 use crate::output::{Colour, Output};
 
@@ -35,23 +35,16 @@ pub(crate) struct BlameArgs {
 
 impl BlameArgs {
     /// Returns the query for the first page.
-    pub(crate) fn query(&self) -> BlameQuery {
+    fn query(&self) -> BlameQuery {
         BlameQuery { pointer: self.pointer.clone(), at: self.at.clone(), skip: None, limit: Some(PAGE_ITEMS) }
     }
 }
 
 pub(crate) async fn run(global: &Global, args: BlameArgs, out: &mut Output) -> Outcome {
-    let session = match Session::open(global) {
-        Ok(session) => session,
-        Err(failure) => match offline::directory(global, &failure) {
-            Some(directory) => return offline::past::blame(global, directory, &args, out),
-            None => return Err(failure),
-        },
-    };
-    let space = session.space().await?;
+    let reader = Reader::open(global).await?;
     let (mut printer, mut query) = (Printer::default(), args.query());
     loop {
-        let page = session.client.blame(&space, &args.doc, &query).await?;
+        let page = reader.blame(&args.doc, &query).await?;
         if !printer.page(page, &mut query, out)? {
             break;
         }
@@ -62,19 +55,14 @@ pub(crate) async fn run(global: &Global, args: BlameArgs, out: &mut Output) -> O
 
 /// Prints values page by page.
 #[derive(Default)]
-pub(crate) struct Printer {
+struct Printer {
     seen: u64,
     begun: bool,
 }
 
 impl Printer {
     /// Prints one page and advances `query`. Returns true if another page follows.
-    pub(crate) fn page(
-        &mut self,
-        page: BlamePage,
-        query: &mut BlameQuery,
-        out: &mut Output,
-    ) -> io::Result<bool> {
+    fn page(&mut self, page: BlamePage, query: &mut BlameQuery, out: &mut Output) -> io::Result<bool> {
         if out.is_json() && !self.begun {
             out.raw(&format!("{{\"heads\":{},\"items\":[", serde_json::to_string(&page.heads)?))?;
         }
@@ -131,7 +119,7 @@ impl Printer {
         out.pieces(&[(Some(Colour::Dim), &line)])
     }
 
-    pub(crate) fn end(self, out: &mut Output) -> io::Result<()> {
+    fn end(self, out: &mut Output) -> io::Result<()> {
         if out.is_json() { out.raw("]}\n") } else { Ok(()) }
     }
 }

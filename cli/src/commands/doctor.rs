@@ -1,8 +1,10 @@
 //! `starling doctor`: diagnoses a node, its host and its peers.
 
-pub(crate) mod check;
-pub(crate) mod online;
-pub(crate) mod reach;
+mod check;
+mod files;
+mod online;
+mod reach;
+mod targets;
 
 use std::io;
 use std::path::Path;
@@ -18,13 +20,12 @@ use starling_api::{Client, ClientError, ExitCode as Exit, NodeAddress};
 
 use crate::args::{Global, duration};
 use crate::commands::counted;
-use crate::commands::offline;
 use crate::connect::{SOCKET_OPENED_BY, Session, data_directory};
 use crate::failure::{Failure, Outcome};
 use crate::output::{Colour, Output};
 use crate::wrap::wrapped;
 use check::{Check, Kind, State};
-use offline::doctor::Directory;
+use files::Directory;
 use reach::{Prober, Target};
 
 /// Minimum width for printing a message beside its check name.
@@ -63,7 +64,7 @@ struct Report {
 
 pub(crate) async fn run(global: &Global, args: DoctorArgs, out: &mut Output) -> Outcome {
     let prober = Prober::new(args.timeout);
-    let asked = targets(&args.address)?;
+    let asked = join_targets(&args.address)?;
     let report = match Session::open(global) {
         Ok(session) => running(session, asked, &prober, args.timeout.max(NODE_TIME_MAX)).await?,
         Err(failure) if global.node.is_some() => return Err(failure),
@@ -85,7 +86,7 @@ fn targets(addresses: &[String]) -> Result<Vec<Target>, Failure> {
     let mut targets = Vec::new();
     for text in addresses {
         targets
-            .extend(offline::doctor::targets(text).map_err(|reason| {
+            .extend(targets::join_targets(text).map_err(|reason| {
                 Failure::usage(format!("invalid node address `{text}`")).because(reason)
             })?);
     }
@@ -170,7 +171,7 @@ async fn mdns_enabled(client: &Client) -> Option<bool> {
 /// Returns the socket's parent directory if that is a data directory.
 fn own_directory(address: &NodeAddress) -> Option<&Path> {
     match address {
-        NodeAddress::Unix(path) => path.parent().filter(|directory| offline::doctor::is_of_a_node(directory)),
+        NodeAddress::Unix(path) => path.parent().filter(|directory| files::is_of_a_node(directory)),
         NodeAddress::Http { .. } => None,
     }
 }
@@ -183,7 +184,7 @@ async fn stopped(
     prober: &Prober,
 ) -> Result<Report, Failure> {
     let path = data_directory(global)?;
-    let path = Some(path.as_path()).filter(|path| offline::doctor::is_of_a_node(path));
+    let path = Some(path.as_path()).filter(|path| files::is_of_a_node(path));
     let node = match path {
         _ if failure.exit() == Exit::NotAllowed => {
             check::ANSWERS.failed(failure.told()).mended_by(SOCKET_OPENED_BY)

@@ -14,9 +14,9 @@ use starling_api::listing::{Item, ListingQuery};
 use starling_api::{Client, Code};
 
 use crate::args::Global;
-use crate::commands::offline;
+use crate::commands::offline::read::StoppedSpace;
 use crate::commands::pages::Pages;
-use crate::connect::Session;
+use crate::commands::reader::Reader;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Output, Printed, progress};
 use files::Directory;
@@ -60,25 +60,21 @@ enum ExportFormat {
 
 pub(crate) async fn run(global: &Global, args: ExportArgs, out: &mut Output) -> Outcome {
     args.check()?;
-    let session = match Session::open(global) {
-        Ok(session) => session,
-        Err(failure) => match offline::directory(global, &failure) {
-            Some(directory) => return offline::export::run(global, directory, &args, out),
-            None => return Err(failure),
-        },
+    let (client, space) = match Reader::open(global).await? {
+        Reader::Running { client, space } => (client, space),
+        Reader::Stopped(store) => return from_store(&store, &args, out),
     };
-    let space = session.space().await?;
     let mut sink = Sink::open(&args, out)?;
     let wanted = sink.wanted();
     let mut query = args.query();
     query.values = wanted == Wanted::Value;
-    let mut pages = Pages::of(&session.client, &space, query, None);
+    let mut pages = Pages::of(&client, &space, query, None);
     let bar = progress(None, "exported");
     loop {
         let items = match pages.next_items().await {
             // A 0.1 node is asked for each value separately.
             Err(error) if error.is_unknown_parameter("values") => {
-                pages = Pages::of(&session.client, &space, args.query(), None);
+                pages = Pages::of(&client, &space, args.query(), None);
                 pages.next_items().await?
             }
             page => page?,
@@ -86,8 +82,7 @@ pub(crate) async fn run(global: &Global, args: ExportArgs, out: &mut Output) -> 
         let Some(items) = items else { break };
         for group in items.chunks(CONCURRENT_READS) {
             // A group ends before it is printed, so a slow reader of the output cannot make a request time out.
-            let contents =
-                join_all(group.iter().map(|item| read(&session.client, &space, item, wanted))).await;
+            let contents = join_all(group.iter().map(|item| read(&client, &space, item, wanted))).await;
             for (item, content) in group.iter().zip(contents) {
                 match content {
                     Ok(content) => sink.document(&item.document.name, content)?,
@@ -100,6 +95,22 @@ pub(crate) async fn run(global: &Global, args: ExportArgs, out: &mut Output) -> 
         }
     }
     bar.finish_and_clear();
+    sink.end()
+}
+
+fn from_store(store: &StoppedSpace, args: &ExportArgs, out: &mut Output) -> Outcome {
+    let mut sink = Sink::open(args, out)?;
+    store.list(args.query(), None, |items| {
+        for item in items {
+            let name = &item.document.name;
+            let content = match sink.wanted() {
+                Wanted::Value => Content::Value(store.export_value(name)?),
+                Wanted::Automerge => Content::Automerge(store.export_file(name)?),
+            };
+            sink.document(name, content)?;
+        }
+        Ok(())
+    })?;
     sink.end()
 }
 
@@ -118,7 +129,7 @@ fn is_gone(error: &ClientError) -> bool {
 
 impl ExportArgs {
     /// Selects the documents. Expiring entries are never exported.
-    pub(crate) fn query(&self) -> ListingQuery {
+    fn query(&self) -> ListingQuery {
         let mut query = ListingQuery::default();
         (query.prefix, query.filter) = (self.prefix.clone(), self.filter.clone());
         query
@@ -204,7 +215,7 @@ impl<'a> Sink<'a> {
         Ok(())
     }
 
-    pub(crate) fn end(self) -> Outcome {
+    fn end(self) -> Outcome {
         if self.directory.is_none() && self.format == ExportFormat::Json {
             self.out.raw(if self.count == 0 { "{}\n" } else { "}\n" })?;
         }

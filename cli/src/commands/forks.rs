@@ -9,8 +9,8 @@ use starling_api::ExitCode as Exit;
 use starling_api::evidence::{ForkItem, ForksPage, ForksQuery};
 
 use crate::args::Global;
-use crate::commands::{counted, offline};
-use crate::connect::Session;
+use crate::commands::counted;
+use crate::commands::reader::Reader;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Colour, Output, note};
 
@@ -38,30 +38,23 @@ pub(crate) struct ForksArgs {
 
 impl ForksArgs {
     /// Returns the query for the first page.
-    pub(crate) fn query(&self) -> ForksQuery {
+    fn query(&self) -> ForksQuery {
         ForksQuery { doc: self.doc.clone(), after: None }
     }
 }
 
 pub(crate) async fn run(global: &Global, args: ForksArgs, out: &mut Output) -> Outcome {
-    let session = match Session::open(global) {
-        Ok(session) => session,
-        Err(failure) => match offline::directory(global, &failure) {
-            Some(directory) => return offline::past::forks(global, directory, &args, out),
-            None => return Err(failure),
-        },
-    };
-    let space = session.space().await?;
+    let reader = Reader::open(global).await?;
     let (mut printer, mut query) = (Printer::new(&args), args.query());
     while printer.asks() {
-        let page = session.client.forks(&space, &query).await?;
+        let page = reader.forks(&query).await?;
         printer.page(page, &mut query, out)?;
     }
     printer.end(out)
 }
 
 /// Prints forks page by page, and keeps a proof for `--export`.
-pub(crate) struct Printer<'a> {
+struct Printer<'a> {
     args: &'a ForksArgs,
     found: u64,
     /// The first matching fork, if `--export` was given.
@@ -70,21 +63,16 @@ pub(crate) struct Printer<'a> {
 }
 
 impl<'a> Printer<'a> {
-    pub(crate) fn new(args: &'a ForksArgs) -> Self {
+    fn new(args: &'a ForksArgs) -> Self {
         Self { args, found: 0, proof: None, ended: false }
     }
 
     /// Returns true if another page is needed.
-    pub(crate) fn asks(&self) -> bool {
+    fn asks(&self) -> bool {
         !self.ended
     }
 
-    pub(crate) fn page(
-        &mut self,
-        page: ForksPage,
-        query: &mut ForksQuery,
-        out: &mut Output,
-    ) -> io::Result<()> {
+    fn page(&mut self, page: ForksPage, query: &mut ForksQuery, out: &mut Output) -> io::Result<()> {
         let wanted = |item: &ForkItem| {
             self.args.actor.as_ref().is_none_or(|actor| item.actor.starts_with(&actor.to_ascii_lowercase()))
         };
@@ -100,7 +88,7 @@ impl<'a> Printer<'a> {
         Ok(())
     }
 
-    pub(crate) fn end(self, out: &mut Output) -> Outcome {
+    fn end(self, out: &mut Output) -> Outcome {
         if let Some(path) = &self.args.export {
             out.flush()?;
             return self.export(path);

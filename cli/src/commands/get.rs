@@ -9,8 +9,8 @@ use starling_api::client::{Read, ReadOptions};
 use starling_api::document::Document;
 
 use crate::args::Global;
-use crate::commands::{moment, offline};
-use crate::connect::Session;
+use crate::commands::moment;
+use crate::commands::reader::Reader;
 use crate::failure::{Failure, Outcome};
 use crate::output::Output;
 
@@ -40,16 +40,15 @@ pub(crate) struct GetArgs {
 }
 
 pub(crate) async fn run(global: &Global, args: GetArgs, out: &mut Output) -> Outcome {
-    let session = match Session::open(global) {
-        Ok(session) => session,
-        Err(failure) => match offline::directory(global, &failure) {
-            Some(directory) => return offline::read::get(global, directory, &args, out),
-            None => return Err(failure),
-        },
+    let (client, space) = match Reader::open(global).await? {
+        Reader::Running { client, space } => (client, space),
+        Reader::Stopped(store) => {
+            print(&args, &store.get(&args.doc, args.at.as_deref(), args.pointer.as_deref())?, out)?;
+            return Ok(Exit::Done);
+        }
     };
-    let space = session.space().await?;
     let options = ReadOptions { at: args.at.clone(), pointer: args.pointer.clone(), unless_etag: None };
-    match session.client.read(&space, &args.doc, &options).await? {
+    match client.read(&space, &args.doc, &options).await? {
         Read::Found(document) if args.heads && document.etag.is_none() => {
             return Err(Failure::failed("an expiring entry has no heads"));
         }
@@ -63,7 +62,7 @@ pub(crate) async fn run(global: &Global, args: GetArgs, out: &mut Output) -> Out
     Ok(Exit::Done)
 }
 
-pub(crate) fn print(args: &GetArgs, document: &Document, out: &mut Output) -> io::Result<()> {
+fn print(args: &GetArgs, document: &Document, out: &mut Output) -> io::Result<()> {
     if args.heads {
         return if out.is_json() { out.json(&document.heads) } else { out.line(&document.heads.to_string()) };
     }

@@ -8,8 +8,8 @@ use starling_api::charter::{KeptRun, LateChanges, LateQuery};
 use starling_api::past::{ChangeItem, Deed, DeedKind, HistoryPage, HistoryQuery, Writer};
 
 use crate::args::Global;
-use crate::commands::{moment, offline};
-use crate::connect::Session;
+use crate::commands::moment;
+use crate::commands::reader::Reader;
 use crate::failure::Outcome;
 use crate::output::{Colour, Output, note};
 
@@ -55,21 +55,13 @@ impl HistoryArgs {
 }
 
 pub(crate) async fn run(global: &Global, args: HistoryArgs, out: &mut Output) -> Outcome {
-    let session = match Session::open(global) {
-        Ok(session) => session,
-        Err(failure) => match offline::directory(global, &failure) {
-            Some(directory) => return offline::past::history(global, directory, &args, out),
-            None => return Err(failure),
-        },
-    };
-    let space = session.space().await?;
+    let reader = Reader::open(global).await?;
     let mut printer = Printer::new(&args, LateChanges::default());
     let mut query = args.query();
     while printer.asks(&mut query) {
-        let page = session.client.history(&space, args.doc.as_deref(), &query).await?;
+        let page = reader.history(args.doc.as_deref(), &query).await?;
         if printer.seen == 0 && !page.items.is_empty() {
-            // An older node does not have this route.
-            printer.late = session.client.late_changes(&space, &args.late_query()).await.unwrap_or_default();
+            printer.late = reader.late_changes(&args.late_query()).await;
         }
         printer.page(page, &mut query, out)?;
     }

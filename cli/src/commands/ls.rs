@@ -6,9 +6,8 @@ use starling_api::listing::{Item, ListingQuery};
 use starling_api::{ExitCode as Exit, Position};
 
 use crate::args::Global;
-use crate::commands::offline;
 use crate::commands::pages::Pages;
-use crate::connect::Session;
+use crate::commands::reader::Reader;
 use crate::failure::Outcome;
 use crate::output::Output;
 
@@ -39,7 +38,7 @@ pub(crate) struct LsArgs {
 }
 
 impl LsArgs {
-    pub(crate) fn query(&self) -> ListingQuery {
+    fn query(&self) -> ListingQuery {
         let mut query = ListingQuery::default();
         (query.prefix, query.filter) = (self.prefix.clone(), self.filter.clone());
         (query.deleted, query.values, query.entries) = (self.deleted, self.values, true);
@@ -48,25 +47,26 @@ impl LsArgs {
 }
 
 pub(crate) async fn run(global: &Global, args: LsArgs, out: &mut Output) -> Outcome {
-    let session = match Session::open(global) {
-        Ok(session) => session,
-        Err(failure) => match offline::directory(global, &failure) {
-            Some(directory) => return offline::read::ls(global, directory, &args, out),
-            None => return Err(failure),
-        },
-    };
-    let space = session.space().await?;
-    let mut pages = Pages::of(&session.client, &space, args.query(), args.limit);
     let mut printer = Printer::new(&args);
-    while let Some(items) = pages.next_items().await? {
-        printer.page(items, out)?;
-    }
-    printer.end(pages.position(), out)?;
+    let position = match Reader::open(global).await? {
+        Reader::Running { client, space } => {
+            let mut pages = Pages::of(&client, &space, args.query(), args.limit);
+            while let Some(items) = pages.next_items().await? {
+                printer.page(items, out)?;
+            }
+            pages.position().cloned()
+        }
+        Reader::Stopped(store) => {
+            store.list(args.query(), args.limit, |items| Ok(printer.page(items, out)?))?;
+            Some(store.position())
+        }
+    };
+    printer.end(position.as_ref(), out)?;
     Ok(Exit::Done)
 }
 
 /// Prints a listing page by page.
-pub(crate) struct Printer {
+struct Printer {
     long: bool,
     count: bool,
     values: bool,
@@ -75,12 +75,12 @@ pub(crate) struct Printer {
 }
 
 impl Printer {
-    pub(crate) fn new(args: &LsArgs) -> Self {
+    fn new(args: &LsArgs) -> Self {
         Self { long: args.long, count: args.count, values: args.values, seen: 0, rows: Vec::new() }
     }
 
     /// Prints one page. On a terminal the table is buffered until the end, because column widths depend on every row.
-    pub(crate) fn page(&mut self, items: Vec<Item>, out: &mut Output) -> std::io::Result<()> {
+    fn page(&mut self, items: Vec<Item>, out: &mut Output) -> std::io::Result<()> {
         for item in items {
             self.seen += 1;
             match (self.count, out.is_json(), self.long || self.values) {
@@ -100,7 +100,7 @@ impl Printer {
         Ok(())
     }
 
-    pub(crate) fn end(self, position: Option<&Position>, out: &mut Output) -> std::io::Result<()> {
+    fn end(self, position: Option<&Position>, out: &mut Output) -> std::io::Result<()> {
         match (self.count, out.is_json()) {
             (true, true) => out.json(&json!({ "count": self.seen })),
             (true, false) => out.line(&self.seen.to_string()),

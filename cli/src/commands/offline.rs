@@ -2,23 +2,23 @@
 //!
 //! Their output matches a running node's, except for data that only a running node has. They never touch a store that
 //! is in use. Only `verify --repair`, `restore`, `compact` and `id rotate` modify the store.
+//!
+//! Other commands use this module, and it imports none of them.
 
 pub(crate) mod admin_key;
 pub(crate) mod backup;
 pub(crate) mod bootstrap;
 pub(crate) mod compact;
 pub(crate) mod config;
-pub(crate) mod doctor;
-pub(crate) mod export;
 pub(crate) mod id;
-pub(crate) mod past;
 mod proof;
 pub(crate) mod read;
 mod rebuild;
 pub(crate) mod restore;
 pub(crate) mod rotate;
+pub(crate) mod settings;
 pub(crate) mod starting;
-mod stopped;
+pub(super) mod stopped;
 pub(crate) mod verify;
 
 use std::fs::{self, File};
@@ -103,7 +103,7 @@ fn is_at(held: &File, path: &Path) -> bool {
     held.is_ok_and(|held| fs::symlink_metadata(path).map(place).is_ok_and(|there| there == held))
 }
 
-fn store_path(directory: &Path) -> PathBuf {
+pub(super) fn store_path(directory: &Path) -> PathBuf {
     directory.join(STORE_FILE)
 }
 

@@ -7,8 +7,8 @@ use starling_api::ExitCode as Exit;
 use starling_api::evidence::{QuarantineItem, QuarantinePage, QuarantineQuery};
 
 use crate::args::Global;
-use crate::commands::{counted, offline};
-use crate::connect::Session;
+use crate::commands::counted;
+use crate::commands::reader::Reader;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Colour, Output, note};
 
@@ -29,23 +29,16 @@ pub(crate) struct QuarantineArgs {
 
 impl QuarantineArgs {
     /// Returns the query for the first page.
-    pub(crate) fn query(&self) -> QuarantineQuery {
+    fn query(&self) -> QuarantineQuery {
         QuarantineQuery { doc: self.doc.clone(), after: None }
     }
 }
 
 pub(crate) async fn run(global: &Global, args: QuarantineArgs, out: &mut Output) -> Outcome {
-    let session = match Session::open(global) {
-        Ok(session) => session,
-        Err(failure) => match offline::directory(global, &failure) {
-            Some(directory) => return offline::past::quarantine(global, directory, &args, out),
-            None => return Err(failure),
-        },
-    };
-    let space = session.space().await?;
+    let reader = Reader::open(global).await?;
     let (mut printer, mut query) = (Printer::default(), args.query());
     while printer.asks() {
-        let page = session.client.quarantine(&space, &query).await?;
+        let page = reader.quarantine(&query).await?;
         printer.page(page, &mut query, out)?;
     }
     printer.end(&args, out)
@@ -53,18 +46,18 @@ pub(crate) async fn run(global: &Global, args: QuarantineArgs, out: &mut Output)
 
 /// Prints quarantined changes page by page.
 #[derive(Default)]
-pub(crate) struct Printer {
+struct Printer {
     found: u64,
     ended: bool,
 }
 
 impl Printer {
     /// Returns true if another page is needed.
-    pub(crate) fn asks(&self) -> bool {
+    fn asks(&self) -> bool {
         !self.ended
     }
 
-    pub(crate) fn page(
+    fn page(
         &mut self,
         page: QuarantinePage,
         query: &mut QuarantineQuery,
@@ -81,7 +74,7 @@ impl Printer {
         Ok(())
     }
 
-    pub(crate) fn end(self, args: &QuarantineArgs, out: &mut Output) -> Outcome {
+    fn end(self, args: &QuarantineArgs, out: &mut Output) -> Outcome {
         if self.found == 0 && out.is_terminal() && !out.is_json() {
             out.line(&format!(
                 "no quarantined changes in {}",

@@ -10,9 +10,9 @@ use starling_api::space::Space;
 use starling_api::status::{Distance, FullStatus, Status, StoreStatus};
 
 use crate::args::Global;
-use crate::commands::offline::{self, read::StoppedStatus};
+use crate::commands::offline::read::{self, StoppedStatus};
+use crate::commands::reader::Target;
 use crate::commands::{age, bytes, counted, members};
-use crate::connect::Session;
 use crate::failure::Outcome;
 use crate::output::{Colour, Output};
 
@@ -36,12 +36,12 @@ struct Fleet {
 }
 
 pub(crate) async fn run(global: &Global, args: StatusArgs, out: &mut Output) -> Outcome {
-    let session = match Session::open(global) {
-        Ok(session) => session,
-        Err(failure) => match offline::directory(global, &failure) {
-            Some(directory) => return offline::read::status(directory, out),
-            None => return Err(failure),
-        },
+    let session = match Target::find(global)? {
+        Target::Running(session) => session,
+        Target::Stopped(directory) => {
+            print_stopped(&read::status(directory)?, out)?;
+            return Ok(Exit::Done);
+        }
     };
     let status = session.client.full_status().await?;
     if !args.all {
@@ -111,7 +111,7 @@ pub(crate) fn print(full: &FullStatus, out: &mut Output) -> io::Result<()> {
 }
 
 /// Prints the status of a stopped node.
-pub(crate) fn print_stopped(status: &StoppedStatus, out: &mut Output) -> io::Result<()> {
+fn print_stopped(status: &StoppedStatus, out: &mut Output) -> io::Result<()> {
     if out.is_json() {
         return out.json(status);
     }

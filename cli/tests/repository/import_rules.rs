@@ -149,6 +149,8 @@ struct Confined {
 const CLI_ON_THE_CORE: &[&str] = &[
     "cli/src/commands/up.rs",
     "cli/src/commands/demo",
+    "cli/src/commands/doctor/files.rs",
+    "cli/src/commands/doctor/targets.rs",
     "cli/src/commands/offline.rs",
     "cli/src/commands/offline/",
 ];
@@ -157,6 +159,8 @@ const CLI_ON_THE_CORE: &[&str] = &[
 const CLI_ON_DOCUMENT_RULES: &[&str] = &[
     "cli/src/commands/up.rs",
     "cli/src/commands/demo",
+    "cli/src/commands/doctor/files.rs",
+    "cli/src/commands/doctor/targets.rs",
     "cli/src/commands/offline.rs",
     "cli/src/commands/offline/",
     "cli/src/import/",

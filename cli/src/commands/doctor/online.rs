@@ -10,7 +10,8 @@ use starling_api::warning::NOT_JOINED;
 
 use super::check::{CHARTER, Check, MEMBERS, PEERS, ROOM, STORE, State, VERSIONS};
 use super::reach::Target;
-use crate::commands::{age, counted, offline};
+use super::targets::join_targets;
+use crate::commands::{age, counted};
 
 /// A node's target number of connections.
 const DEGREE: usize = 12;
@@ -243,7 +244,7 @@ pub(super) fn unconnected(spaces: &[(&Space, MemberList)], peers: &PeerList) -> 
             continue;
         }
         let addresses = member.addresses.iter().filter(|text| !taken.contains(text));
-        let of_member = addresses.filter_map(|text| offline::doctor::targets(text).ok()).flatten();
+        let of_member = addresses.filter_map(|text| join_targets(text).ok()).flatten();
         targets.extend(
             of_member.filter(Target::is_tcp).take(ADDRESSES_MAX).map(|target| target.of(&member.name)),
         );

@@ -5,8 +5,8 @@ use serde::Serialize;
 use starling_api::ExitCode as Exit;
 use starling_node::config::{ConfigError, Explained, Origin, Setting};
 
+use super::settings::Settings;
 use crate::args::Global;
-use crate::commands::up::Settings;
 use crate::failure::{Failure, Outcome};
 use crate::output::Output;
 

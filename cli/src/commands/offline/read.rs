@@ -1,13 +1,17 @@
-//! `get`, `ls` and `status` on a stopped node.
+//! Reads a stopped node's store, with the same result types as the API.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use serde::Serialize;
+use serde_json::Value;
+use starling_api::Position;
+use starling_api::charter::{LateChanges, LateQuery};
+use starling_api::document::Document;
+use starling_api::listing::{Item, ListingQuery};
 use starling_api::space::Space;
 use starling_api::status::StoreStatus;
-use starling_api::{ExitCode as Exit, Position};
-use starling_crdt::view::ReadFault;
+use starling_crdt::id::{DocumentName, SpaceId};
 use starling_node::inspect::Inspector;
 use starling_node::node::bytes_on_disk;
 use starling_node::service::ServiceError;
@@ -15,12 +19,8 @@ use starling_node::service::read::{self, Selection};
 
 use super::stopped::StoppedNode;
 use super::{id, store_path};
-use crate::args::Global;
-use crate::commands::get::{self, GetArgs};
-use crate::commands::ls::{LsArgs, Printer};
-use crate::commands::status;
-use crate::failure::{Failure, Outcome};
-use crate::output::{Output, hint, note};
+use crate::failure::Failure;
+use crate::output::{hint, note};
 
 /// The status of a stopped node. Shared fields have the same form as in a running node's status.
 #[derive(Serialize)]
@@ -41,49 +41,14 @@ pub(crate) struct StoppedStatus {
     pub(crate) store: StoreStatus,
 }
 
-/// `starling get` on a stopped node.
-pub(crate) fn get(global: &Global, directory: &Path, args: &GetArgs, out: &mut Output) -> Outcome {
-    let node = open(directory)?;
-    let space = node.space(global.space.as_deref())?;
-    let name = read::document_name(&args.doc)?;
-    let selection = Selection::parse(args.at.as_deref(), args.pointer.as_deref())?;
-    let mut inspector = Inspector::new(&node.reader, space, BTreeMap::new());
-    let found = read::get(&mut inspector, &name, &selection);
-    for (name, poison) in inspector.take_unbuilt() {
-        hint(&format!("{} changes of {name} could not be applied and are not shown", poison.len()));
-    }
-    get::print(args, &found?.to_document()?, out)?;
-    Ok(Exit::Done)
-}
-
-/// `starling ls` on a stopped node.
-pub(crate) fn ls(global: &Global, directory: &Path, args: &LsArgs, out: &mut Output) -> Outcome {
-    let node = open(directory)?;
-    let space = node.space(global.space.as_deref())?;
-    let mut printer = Printer::new(args);
-    let (mut query, mut left) = (args.query(), args.limit.unwrap_or(u64::MAX));
-    while left > 0 {
-        query.limit = u32::try_from(left).ok();
-        let page = read::list(&node.reader, space, &query)?;
-        left = left.saturating_sub(page.items.len() as u64);
-        printer.page(page.items, out)?;
-        query.after = page.next;
-        if query.after.is_none() {
-            break;
-        }
-    }
-    printer.end(Some(&Position(node.position.clone())), out)?;
-    Ok(Exit::Done)
-}
-
-/// `starling status` on a stopped node.
-pub(crate) fn status(directory: &Path, out: &mut Output) -> Outcome {
+/// Reads the status of a stopped node.
+pub(crate) fn status(directory: &Path) -> Result<StoppedStatus, Failure> {
     let node = open(directory)?;
     let identity = id::known(directory)?;
     let bytes = store_path(directory)
         .metadata()
         .map_err(|error| Failure::failed("cannot determine the store's size").caused_by(&error))?;
-    let status = StoppedStatus {
+    Ok(StoppedStatus {
         running: false,
         version: env!("CARGO_PKG_VERSION"),
         key: identity.map(|key| key.to_string()),
@@ -95,18 +60,106 @@ pub(crate) fn status(directory: &Path, out: &mut Output) -> Outcome {
             grown: None,
             position: Position(node.position.clone()),
         },
-    };
-    status::print_stopped(&status, out)?;
-    Ok(Exit::Done)
+    })
 }
 
-pub(super) fn open(directory: &Path) -> Result<StoppedNode, Failure> {
+/// One space of a stopped node.
+pub(crate) struct StoppedSpace {
+    node: StoppedNode,
+    space: SpaceId,
+}
+
+impl StoppedSpace {
+    /// Opens the space named `wanted`, or the only one.
+    pub(crate) fn open(directory: &Path, wanted: Option<&str>) -> Result<Self, Failure> {
+        let node = open(directory)?;
+        Ok(Self { space: node.space(wanted)?, node })
+    }
+
+    pub(crate) fn position(&self) -> Position {
+        Position(self.node.position.clone())
+    }
+
+    /// Names announced in heartbeats are available only on a running node.
+    pub(crate) fn inspector(&self) -> Inspector<'_> {
+        Inspector::new(&self.node.reader, self.space, BTreeMap::new())
+    }
+
+    pub(crate) fn late_changes(&self, query: &LateQuery) -> Option<LateChanges> {
+        read::late_changes(&self.node.reader, self.space, query).ok()
+    }
+
+    pub(crate) fn get(
+        &self,
+        name: &str,
+        at: Option<&str>,
+        pointer: Option<&str>,
+    ) -> Result<Document, Failure> {
+        let (name, selection) = (document_name(name)?, Selection::parse(at, pointer)?);
+        let mut inspector = self.inspector();
+        let found = read::get(&mut inspector, &name, &selection);
+        for (name, poison) in inspector.take_unbuilt() {
+            hint(&format!("{} changes of {name} could not be applied and are not shown", poison.len()));
+        }
+        Ok(found?.to_document()?)
+    }
+
+    /// Passes each page of a listing to `each`, up to `limit` items in all.
+    pub(crate) fn list(
+        &self,
+        mut query: ListingQuery,
+        limit: Option<u64>,
+        mut each: impl FnMut(Vec<Item>) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let mut left = limit.unwrap_or(u64::MAX);
+        while left > 0 {
+            query.limit = u32::try_from(left).ok();
+            let page = read::list(&self.node.reader, self.space, &query)?;
+            left = left.saturating_sub(page.items.len() as u64);
+            each(page.items)?;
+            query.after = page.next;
+            if query.after.is_none() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads a document's value for an export.
+    pub(crate) fn export_value(&self, name: &str) -> Result<Value, Failure> {
+        let name = document_name(name)?;
+        let seen =
+            self.node.reader.recent(self.space, &name, |view, _| view.document().read(None, None), |_| true);
+        let (value, poison) = seen.map_err(ServiceError::from)?;
+        let value = value.map_err(|error| Failure::failed("cannot read a document").caused_by(&error))?;
+        report_unexported(&name, poison.len());
+        serde_json::from_str(&value.to_text())
+            .map_err(|error| Failure::failed("cannot convert a document to JSON").caused_by(&error))
+    }
+
+    /// Reads a document as an Automerge file.
+    pub(crate) fn export_file(&self, name: &str) -> Result<Vec<u8>, Failure> {
+        let name = document_name(name)?;
+        let (file, poison) = read::automerge_file(&self.node.reader, self.space, &name)?;
+        report_unexported(&name, poison.len());
+        Ok(file.bytes)
+    }
+}
+
+/// Parses a document name as a running node would.
+pub(crate) fn document_name(name: &str) -> Result<DocumentName, Failure> {
+    Ok(read::document_name(name)?)
+}
+
+fn report_unexported(name: &DocumentName, changes: usize) {
+    if changes > 0 {
+        hint(&format!("{changes} changes of {name} could not be applied and are not exported"));
+    }
+}
+
+fn open(directory: &Path) -> Result<StoppedNode, Failure> {
     let node = StoppedNode::open(directory)?;
     // Print this for scripts too, because the data may be stale.
     note("the node is not running; reading from its store");
     Ok(node)
-}
-
-pub(super) fn fault(fault: ReadFault) -> Failure {
-    ServiceError::from(fault).into()
 }

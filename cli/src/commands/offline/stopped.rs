@@ -17,11 +17,11 @@ use super::{starting, store_path};
 use crate::failure::Failure;
 
 /// A stopped node's store.
-pub(super) struct StoppedNode {
+pub(crate) struct StoppedNode {
     /// The document reader.
     pub(super) reader: Reader,
     /// The position of the last commit.
-    pub(super) position: String,
+    pub(crate) position: String,
     spaces: BTreeMap<SpaceId, String>,
     // Keeps the store open for the reader.
     _store: RedbStore,
@@ -29,7 +29,7 @@ pub(super) struct StoppedNode {
 
 impl StoppedNode {
     /// Opens the store of a data directory.
-    pub(super) fn open(directory: &Path) -> Result<Self, Failure> {
+    pub(crate) fn open(directory: &Path) -> Result<Self, Failure> {
         if starting::is_claimed(directory) {
             return Err(Failure::new(Exit::TryLater, "store-unavailable", "the node is starting")
                 .next("try again in a moment"));
@@ -58,7 +58,7 @@ impl StoppedNode {
     }
 
     /// Summarises each space from the point of view of the member `own`.
-    pub(super) fn reports(&self, own: Option<AuthorKey>) -> Result<Vec<Space>, Failure> {
+    pub(crate) fn reports(&self, own: Option<AuthorKey>) -> Result<Vec<Space>, Failure> {
         self.spaces.keys().map(|id| Ok(read::space_summary(&self.reader, *id, own)?)).collect()
     }
 }

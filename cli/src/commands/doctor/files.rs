@@ -1,7 +1,6 @@
 //! The `doctor` checks of files: the data directory, identity, store and configuration.
 //!
-//! They write nothing and never touch a store that is in use. Checks of a running node and of the network are in
-//! `commands::doctor`.
+//! They write nothing and never touch a store that is in use.
 
 use std::fs;
 use std::io;
@@ -10,17 +9,16 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use rustix::fs::{Access, access};
-use starling_crdt::charter::Ticket;
 use starling_node::config::{ConfigOverrides, Explained, Origin};
 use starling_node::identity::{self, IDENTITY_FILE, IdentityError};
-use starling_node::network::address;
 
-use super::stopped::StoppedNode;
-use super::{id, store_path};
+use super::check::{CLOCK, CONFIGURATION, Check, DIRECTORY, IDENTITY, STORE};
+use super::online::{charter, room};
+use super::reach::Target;
+use super::targets::join_targets;
 use crate::commands::counted;
-use crate::commands::doctor::check::{CLOCK, CONFIGURATION, Check, DIRECTORY, IDENTITY, STORE};
-use crate::commands::doctor::online::{charter, room};
-use crate::commands::doctor::reach::Target;
+use crate::commands::offline::stopped::StoppedNode;
+use crate::commands::offline::{id, store_path};
 
 /// Tolerance for a modification time in the future, since a file server has its own clock.
 const CLOCK_LEEWAY: Duration = Duration::from_secs(60);
@@ -44,26 +42,6 @@ pub(crate) struct Configured {
 /// Returns true if the directory holds an identity or a store.
 pub(crate) fn is_of_a_node(directory: &Path) -> bool {
     directory.join(IDENTITY_FILE).exists() || store_path(directory).exists()
-}
-
-/// Resolves a `join` value, an address or a ticket, to probe targets.
-pub(crate) fn targets(text: &str) -> Result<Vec<Target>, String> {
-    let texts = if text.contains("starling-ticket") {
-        let ticket = Ticket::parse(text).map_err(|error| error.to_string())?;
-        ticket.addresses.iter().map(|address| address.as_str().to_owned()).collect()
-    } else {
-        vec![text.to_owned()]
-    };
-    let mut targets = Vec::new();
-    for text in texts {
-        let found = address::parse(&text).map_err(|error| error.to_string())?;
-        targets.extend(found.into_iter().map(|found| Target {
-            name: None,
-            address: found.address,
-            peer_id: found.peer.as_ref().map(address::peer_id_text),
-        }));
-    }
-    Ok(targets)
 }
 
 impl<'a> Directory<'a> {
@@ -201,7 +179,7 @@ impl<'a> Directory<'a> {
         }
         let config = explained.config;
         // Invalid addresses are already among the faults.
-        let seeds = config.join.iter().filter_map(|text| targets(text).ok()).flatten().collect();
+        let seeds = config.join.iter().filter_map(|text| join_targets(text).ok()).flatten().collect();
         (checks, Configured { seeds, listen: config.listen, mdns: config.mdns })
     }
 }

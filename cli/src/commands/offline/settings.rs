@@ -1,0 +1,114 @@
+//! The configuration flags that `starling up` and `starling config` share.
+
+use std::path::PathBuf;
+
+use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
+use starling_node::config::{
+    ByteSize, ConfigError, ConfigOverrides, Extras, HttpAddress, LogFormat, NodeName, Profile,
+};
+
+use crate::args::Global;
+
+/// The configuration keys, as flags.
+#[derive(Debug, Args)]
+pub(crate) struct Settings {
+    /// Node name (default: the host name).
+    #[arg(long)]
+    name: Option<NodeName>,
+    /// Address to listen on for peers, such as /ip4/0.0.0.0/tcp/4710. Repeatable. Port 0 picks a free port.
+    #[arg(long, value_name = "MULTIADDR")]
+    listen: Vec<String>,
+    /// Address to advertise instead of the detected ones, for example behind a port forward. Repeatable.
+    #[arg(long, value_name = "MULTIADDR")]
+    advertise: Vec<String>,
+    /// Ticket of a space to join, or address of a peer to stay connected to. Repeatable.
+    #[arg(long, value_name = "TICKET|MULTIADDR|HOST[:PORT]")]
+    join: Vec<String>,
+    /// Also serve the HTTP API on this address, such as 127.0.0.1:4711. Beyond loopback it needs --tls-cert or
+    /// --behind-proxy.
+    #[arg(long, value_name = "ADDR", value_parser = HttpAddress::parse_any)]
+    http: Option<HttpAddress>,
+    /// Disable mDNS discovery on the local network.
+    #[arg(long)]
+    no_mdns: bool,
+    /// Network profile: lan, wan (no mDNS) or local (loopback, free ports, no mDNS).
+    #[arg(long, value_name = "PROFILE")]
+    profile: Option<Profile>,
+    /// Maximum size of each space's history on this node, such as 2GiB (default: unlimited).
+    #[arg(long, value_name = "SIZE")]
+    space_quota: Option<ByteSize>,
+    /// Size of the document cache, such as 64MiB (default: 256MiB).
+    #[arg(long, value_name = "SIZE")]
+    documents_memory: Option<ByteSize>,
+    /// Configuration file (default: starling.toml in the data directory, if present).
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// API socket path (default: api.sock in the data directory).
+    #[arg(long, value_name = "PATH")]
+    api_socket: Option<PathBuf>,
+    /// Group that may also use the API socket.
+    #[arg(long, value_name = "GROUP")]
+    api_socket_group: Option<String>,
+    /// Log filter, such as info or starling_node=debug. Logs go to stderr.
+    #[arg(long, value_name = "FILTER")]
+    log_level: Option<String>,
+    /// Log format: text or json.
+    #[arg(long, value_name = "FORMAT")]
+    log_format: Option<LogFormat>,
+    #[command(flatten)]
+    pub(crate) extras: ExtraFlags,
+}
+
+/// The values given for the flags of [`Extras::KEYS`].
+#[derive(Debug)]
+pub(crate) struct ExtraFlags(pub(crate) Vec<(&'static str, String)>);
+
+impl Args for ExtraFlags {
+    fn augment_args(command: Command) -> Command {
+        command.args(Extras::KEYS.iter().map(|key| {
+            let flag = Arg::new(key.name).long(key.name.replace('_', "-"));
+            let flag = flag.value_name(key.value_name).help(key.help.trim_end_matches('.'));
+            if key.value_name == "BOOL" { flag.num_args(0..=1).default_missing_value("true") } else { flag }
+        }))
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl FromArgMatches for ExtraFlags {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let given = |name: &'static str| Some((name, matches.get_one::<String>(name)?.clone()));
+        Ok(Self(Extras::KEYS.iter().filter_map(|key| given(key.name)).collect()))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        self.0.extend(Self::from_arg_matches(matches)?.0);
+        Ok(())
+    }
+}
+
+impl Settings {
+    /// Returns the overrides from flags, falling back to the environment.
+    pub(crate) fn overrides(&self, global: &Global) -> Result<ConfigOverrides, ConfigError> {
+        let environment = ConfigOverrides::from_environment(|name| std::env::var_os(name))?;
+        Ok(ConfigOverrides {
+            config: self.config.clone(),
+            data_dir: global.data_dir.clone(),
+            name: self.name.clone(),
+            listen: self.listen.clone(),
+            advertise: self.advertise.clone(),
+            join: self.join.clone(),
+            http: self.http,
+            api_socket: self.api_socket.clone(),
+            api_socket_group: self.api_socket_group.clone(),
+            mdns: if self.no_mdns { Some(false) } else { environment.mdns },
+            profile: self.profile,
+            space_quota: self.space_quota,
+            documents_memory: self.documents_memory,
+            log_level: self.log_level.clone(),
+            log_format: self.log_format,
+        })
+    }
+}

@@ -1,0 +1,96 @@
+//! Reads a space through the node's API, or from its store if the node is stopped.
+
+use std::path::Path;
+
+use starling_api::Client;
+use starling_api::charter::{LateChanges, LateQuery};
+use starling_api::evidence::{ForksPage, ForksQuery, QuarantinePage, QuarantineQuery};
+use starling_api::past::{BlamePage, BlameQuery, HistoryPage, HistoryQuery};
+
+use super::offline;
+use super::offline::read::{StoppedSpace, document_name};
+use crate::args::Global;
+use crate::connect::Session;
+use crate::failure::Failure;
+
+/// The node that a reading command addresses.
+pub(super) enum Target<'a> {
+    Running(Session),
+    /// The data directory of a stopped node.
+    Stopped(&'a Path),
+}
+
+impl<'a> Target<'a> {
+    pub(super) fn find(global: &'a Global) -> Result<Self, Failure> {
+        match Session::open(global) {
+            Ok(session) => Ok(Self::Running(session)),
+            Err(failure) => offline::directory(global, &failure).map(Self::Stopped).ok_or(failure),
+        }
+    }
+}
+
+/// One space of a running or a stopped node.
+pub(super) enum Reader {
+    Running { client: Client, space: String },
+    Stopped(Box<StoppedSpace>),
+}
+
+impl Reader {
+    pub(super) async fn open(global: &Global) -> Result<Self, Failure> {
+        Ok(match Target::find(global)? {
+            Target::Running(session) => {
+                Self::Running { space: session.space().await?, client: session.client }
+            }
+            Target::Stopped(directory) => {
+                Self::Stopped(Box::new(StoppedSpace::open(directory, global.space.as_deref())?))
+            }
+        })
+    }
+
+    /// Reads one page of a document's history, or of the space's.
+    pub(super) async fn history(
+        &self,
+        document: Option<&str>,
+        query: &HistoryQuery,
+    ) -> Result<HistoryPage, Failure> {
+        match self {
+            Self::Running { client, space } => Ok(client.history(space, document, query).await?),
+            Self::Stopped(store) => match document {
+                Some(name) => store.inspector().history(&document_name(name)?, query),
+                None => store.inspector().space_history(query),
+            }
+            .map_err(|problem| (*problem).into()),
+        }
+    }
+
+    /// Returns nothing on an error, since an older node lacks this route.
+    pub(super) async fn late_changes(&self, query: &LateQuery) -> LateChanges {
+        match self {
+            Self::Running { client, space } => client.late_changes(space, query).await.unwrap_or_default(),
+            Self::Stopped(store) => store.late_changes(query).unwrap_or_default(),
+        }
+    }
+
+    pub(super) async fn blame(&self, document: &str, query: &BlameQuery) -> Result<BlamePage, Failure> {
+        match self {
+            Self::Running { client, space } => Ok(client.blame(space, document, query).await?),
+            Self::Stopped(store) => {
+                store.inspector().blame(&document_name(document)?, query).map_err(|problem| (*problem).into())
+            }
+        }
+    }
+
+    pub(super) async fn quarantine(&self, query: &QuarantineQuery) -> Result<QuarantinePage, Failure> {
+        match self {
+            Self::Running { client, space } => Ok(client.quarantine(space, query).await?),
+            Self::Stopped(store) => store.inspector().quarantine(query).map_err(|problem| (*problem).into()),
+        }
+    }
+
+    pub(super) async fn forks(&self, query: &ForksQuery) -> Result<ForksPage, Failure> {
+        match self {
+            Self::Running { client, space } => Ok(client.forks(space, query).await?),
+            Self::Stopped(store) => store.inspector().forks(query).map_err(|problem| (*problem).into()),
+        }
+    }
+}
