@@ -15,11 +15,11 @@ use crate::store::Table;
 use crate::store::tables::gossip_key_key;
 use crate::time::WallTime;
 
-/// Addresses of other members that a ticket can carry.
+/// Maximum number of other members' addresses in a ticket.
 const TICKET_PEERS_MAX: usize = 2;
 
 impl Core {
-    /// Makes a space with this node as its founder.
+    /// Creates a space with this node as its founder.
     pub(crate) fn create_space(
         &mut self,
         step: &mut Step<'_>,
@@ -68,7 +68,7 @@ impl Core {
         Ok(())
     }
 
-    /// Takes a ticket: holds its space, dials its addresses, and asks members to witness.
+    /// Starts a join: adds the ticket's space, dials its addresses and asks peers to witness the join.
     pub(crate) fn join(&mut self, step: &mut Step<'_>, ticket: Box<Ticket>) -> Result<Reply, Refusal> {
         let space = ticket.genesis.space_id();
         self.peers.add_seeds(step.now.monotonic, ticket.addresses.clone());
@@ -93,7 +93,7 @@ impl Core {
         Ok(Reply::Joining { space, joined })
     }
 
-    /// Opens an invite and makes its ticket.
+    /// Issues an invite and returns its ticket.
     pub(crate) fn invite(&mut self, step: &mut Step<'_>, request: LocalRequest) -> Result<Reply, Refusal> {
         let LocalRequest::Invite { space, role, prefix, uses, expires_in, secret } = request else {
             return Err(Refusal::Internal);
@@ -107,10 +107,10 @@ impl Core {
         let held = self.space(space)?;
         let (genesis, key) = (held.charter.genesis().clone(), held.key.initial().clone());
         let mut addresses = self.peers.announced_addresses();
-        // Relays serve members only, but the holder of a ticket can join at the relay itself.
+        // Relays serve only members, but the ticket holder can join at the relay itself.
         addresses.iter_mut().for_each(Address::strip_circuit);
         let members = || self.repair.peers().iter().filter(|(key, _)| held.charter.is_member(**key));
-        // Nobody has dialled this node, so it may be behind NAT without knowing it yet.
+        // No member has dialled this node, so it may be behind NAT. Add other members' addresses.
         if members().all(|(_, peer)| !peer.inbound) {
             let dialled = members().map(|(_, peer)| &peer.address).filter(|address| !address.is_relayed());
             let new = Vec::from_iter(
@@ -122,7 +122,7 @@ impl Core {
         Ok(Reply::Ticket(Box::new(Ticket::new(genesis, key, id, &secret, addresses))))
     }
 
-    /// Signs, stores and gossips a statement of this node.
+    /// Signs, stores and gossips a statement by this node.
     fn issue(
         &mut self,
         step: &mut Step<'_>,
@@ -136,7 +136,7 @@ impl Core {
         Ok(id)
     }
 
-    /// Witnesses a join, if it may be. Returns the statements that make the joiner a member.
+    /// Witnesses a join if the charter allows it. Returns as many of the charter's statements as fit in one response.
     pub(crate) fn witness(
         &mut self,
         step: &mut Step<'_>,
@@ -168,7 +168,7 @@ impl Core {
         Ok(fitting.collect())
     }
 
-    /// Leaves a space, whoever else holds it.
+    /// Leaves a space without checking that another node has a copy.
     pub(crate) fn leave_space(&mut self, step: &mut Step<'_>, id: SpaceId) -> Result<(), Refusal> {
         let space = self.space(id)?;
         let (index, topic) = (space.index, space.topic);
@@ -196,7 +196,7 @@ impl Core {
     }
 }
 
-/// Why a join was not witnessed.
+/// The reason a join was not witnessed.
 pub(crate) enum WitnessFault {
     UnknownSpace,
     Refused(JoinRefused),

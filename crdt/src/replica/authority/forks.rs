@@ -1,7 +1,8 @@
-//! Stores and spreads fork proofs, so that every node cuts an equivocating actor at the same place (invariant 6).
+//! Fork proofs: stores and spreads them, so that every node cuts an equivocating actor at the same sequence number
+//! (invariant 6).
 //!
-//! A new proof goes to every connected member. A member that missed it gets it when it sends something that the proof
-//! cuts, which anti-entropy makes it do: cut changes are left out of this node's items.
+//! A new proof is sent to every connected member. A member that missed it receives it after sending a change that the
+//! proof cuts. Anti-entropy ensures that this happens: this node's items omit cut changes, so it requests them.
 
 mod evict;
 mod reissue;
@@ -23,7 +24,8 @@ use crate::store::{StoreError, StoreRead, Table};
 use crate::time::Moment;
 
 impl Core {
-    /// Stores a proof unless an earlier fork of the actor is known or there is no room. Returns whether it was stored.
+    /// Stores a proof, unless the actor is already cut at or before `seq` or the quota is exceeded. Returns true if it
+    /// was stored.
     pub(crate) fn store_proof(
         &mut self,
         step: &mut Step<'_>,
@@ -55,7 +57,7 @@ impl Core {
             cuts: Some(true),
         });
         let bytes = (space.proof_bytes + proof.len() as u64).saturating_sub(replaced_bytes);
-        // A small change can be contradicted by a large one, so proofs get no more than the changes leave.
+        // A proof can be much larger than the change it contradicts, so proofs are limited to the unused quota.
         let room = self.options.space_bytes_max.map(|most| most.saturating_sub(space.bytes));
         if bytes > PROOF_BYTES_WITHOUT_ROOM_MAX && room.is_some_and(|room| bytes > room) {
             step.count(Counted::Refused("proofs_full"), 1);
@@ -73,7 +75,7 @@ impl Core {
         Ok(true)
     }
 
-    /// Handles a proof that a member sent.
+    /// Handles a proof received from a member.
     pub(crate) fn take_proof(
         &mut self,
         step: &mut Step<'_>,
@@ -99,7 +101,8 @@ impl Core {
         Ok(())
     }
 
-    /// Follows up on a delta for a document with a proven fork, after it was admitted as far as it can be.
+    /// Post-processes an admitted delta if its document has a proven fork: queues proofs for the sender, and schedules
+    /// recovery and review as needed.
     pub(crate) fn note_forked_delta(&mut self, step: &mut Step<'_>, from: AuthorKey, delta: &VerifiedDelta) {
         let (id, document, actor) = (delta.delta().space, &delta.delta().document, delta.delta().actor);
         let Some(space) = self.spaces.get_mut(&id).filter(|space| space.forks.affects(document)) else {
@@ -114,7 +117,7 @@ impl Core {
                 .into_iter()
                 .for_each(|(actor, _)| space.forks.owe(from, document, actor));
         }
-        // Until the pinned change is here, a longer rival branch is the better guess.
+        // Until the pinned change arrives, a longer rival branch is more likely to be the pinned one.
         let tip = history.tip(actor).map_or(0, |(seq, _)| seq);
         let is_rival =
             delta.chunks().iter().any(|chunk| history.check(chunk).is_err_and(|misfit| misfit.is_fork()));
@@ -134,7 +137,7 @@ impl Core {
             .map(|due| self.repair.after_backoff(due))
     }
 
-    /// Sends the proofs that are owed, and recovers one document of each space.
+    /// Sends pending proofs, and recovers at most one document per space.
     pub(crate) fn forks_tick(&mut self, step: &mut Step<'_>) -> Result<(), StoreError> {
         let now = self.now;
         let forked: Vec<_> =
@@ -148,7 +151,7 @@ impl Core {
             }
             let Some((document, losers)) = due else { continue };
             if self.fullness(id).is_some() {
-                // The next sweep finds the document again, and there may be room by then.
+                // The space is full. The next sweep finds the document again.
                 self.spaces.entry(id).and_modify(|space| space.review.retry_later(now));
                 continue;
             }
@@ -163,7 +166,7 @@ impl Core {
         Ok(())
     }
 
-    /// One at a time for each peer, since a proof can take 2 MiB.
+    /// Queues at most one proof per peer, because a proof can be 2 MiB.
     fn send_proofs(&mut self, step: &Step<'_>, id: SpaceId) -> Result<(), StoreError> {
         let Some(space) = self.spaces.get_mut(&id) else { return Ok(()) };
         let mut due = Vec::new();

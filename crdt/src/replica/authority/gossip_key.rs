@@ -1,9 +1,11 @@
-//! Rotates the gossip key after a removal, so that removed keys and withdrawn tickets stop reading.
+//! Gossip key rotation, which stops removed members and holders of withdrawn tickets from reading gossip.
 //!
-//! A key covers one exact set of standing removals. A node whose set changes draws a random key at once and sends it
-//! to its connected members; among keys for the same set the lowest hash wins. Keys are sent to and taken from only
-//! those who are members under that set, so nobody whom it removes holds or chooses its key. The topic never changes.
-//! Gossip lost while keys differ is repaired by anti-entropy.
+//! Each key belongs to one exact set of effective removals. When that set changes, a node immediately generates a
+//! random key and sends it to its connected members. Among keys for the same set, the lowest hash wins. Keys are
+//! exchanged only between nodes that are members under that set, so a removed node can neither learn nor choose the
+//! key.
+//!
+//! The topic never changes. Anti-entropy recovers gossip that is lost while keys differ.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,10 +26,10 @@ use crate::store::tables::{SpaceIndex, gossip_key_key, record};
 use crate::store::{StoreError, StoreRead, Table};
 use crate::time::Moment;
 
-/// Least time between two attempts to agree with a member whose gossip does not decrypt.
+/// Minimum interval between resends of the key to a member whose gossip does not decrypt.
 const RESEND_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A rotated key as it is stored.
+/// The stored form of a rotated key.
 #[derive(Encode, Decode)]
 #[cbor(map)]
 struct KeyRecord {
@@ -51,19 +53,19 @@ pub(crate) struct GossipKey {
 
 /// The result of comparing a member's key with this node's.
 pub(crate) enum KeyOffer {
-    /// The member knows other removals, so the charters need a sync.
+    /// The member has a different set of removals, so the charters need a sync.
     OtherRemovals,
     Adopted,
     Declined,
 }
 
-/// The explanation for gossip that does not decrypt.
+/// The likely cause of gossip that does not decrypt.
 pub(crate) enum KeyMismatch {
     /// No rotation explains it.
     Unexplained,
     /// The sender has yet to receive the current key.
     KeyNotSent,
-    /// The sender was sent the key, so it probably knows other removals.
+    /// The key was sent, so the sender probably has a different set of removals.
     KeySent,
 }
 
@@ -80,7 +82,7 @@ impl GossipKey {
         &self.initial
     }
 
-    /// Restores a rotated key. A damaged row is ignored, and [`Self::refresh`] then draws a new key.
+    /// Restores a rotated key. A corrupt row is ignored, and [`Self::refresh`] then generates a new key.
     pub(crate) fn load(
         &mut self,
         store: &dyn StoreRead,
@@ -97,7 +99,7 @@ impl GossipKey {
         Ok(())
     }
 
-    /// Draws a new key unless the current one covers the standing removals.
+    /// Generates a new key unless the current one covers the effective removals.
     pub(crate) fn refresh(&mut self, charter: &Charter, rng: &mut ChaCha8Rng) {
         let removals = charter.removals();
         let covers =
@@ -138,7 +140,7 @@ impl GossipKey {
         }
     }
 
-    /// Handles the key that a member uses. If this node's key wins, the member is sent it again.
+    /// Handles a key received from a member. If this node's key wins, it is resent to the member.
     pub(crate) fn on_offer(
         &mut self,
         space: SpaceId,

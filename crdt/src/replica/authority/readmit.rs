@@ -1,4 +1,5 @@
-//! Readmits changes that a revocation excluded, and writes changes that do not build on the whole view.
+//! Readmission of changes that a revocation excluded, and the single-use actors that readmission and fork recovery
+//! write with.
 
 use std::num::NonZeroU64;
 
@@ -54,13 +55,14 @@ impl Core {
         self.write_beside(step, document, &incarnation, endorsement.raw_bytes().to_vec())
     }
 
-    /// An actor for changes that do not build on the whole view, as those of the usual actor must.
+    /// Creates an actor for changes that build on only part of the view. The regular actor's changes must build on all
+    /// of it.
     pub(crate) fn single_use_actor(&mut self, id: SpaceId) -> Result<VerifiedIncarnation, Refusal> {
         let tips = self.space(id)?.charter.tips_for(self.identity.key());
         Ok(VerifiedIncarnation::sign(&self.identity, id, (self.nonces)(), tips))
     }
 
-    /// Signs a change of such an actor, admits it like a remote one and publishes it.
+    /// Signs a change by a single-use actor, admits it like a remote change and publishes it.
     pub(crate) fn write_beside(
         &mut self,
         step: &mut Step<'_>,

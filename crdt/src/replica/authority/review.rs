@@ -1,8 +1,10 @@
-//! Decides which changes of a document count under the charter's removals and the proven forks.
+//! Document review: quarantines or restores changes according to the charter's removals and the proven forks.
 //!
-//! A late change stays in history and is replicated like any other, since a member may turn out to have built on it.
-//! Only its quarantine row comes and goes. A document is reviewed before this node writes to it (invariant 15), at the
-//! end of a step that admitted a late change, and by a sweep after the removals changed.
+//! A *late* change is one that its author's removal does not accept. It stays in history and is replicated like any
+//! other, because a member may turn out to have built on it. A review only adds or removes its quarantine row.
+//!
+//! A document is reviewed before this node writes to it (invariant 15), at the end of a step that admitted a late
+//! change, and by a background sweep after the removals change.
 
 mod judge;
 pub(crate) mod state;
@@ -22,20 +24,20 @@ use crate::store::tables::{FORKED, QuarantineRecord, REVOKED, SpaceIndex, record
 use crate::store::{StoreError, StoreRead, Table};
 use crate::time::Moment;
 
-/// Changes of one document that one review logs. `starling quarantine` lists the others.
+/// Maximum number of quarantined changes logged per review of a document. `starling quarantine` lists them all.
 const LOGGED_MAX: usize = 8;
 
-/// Documents reviewed in one step. Each may have its history loaded and verified.
+/// Maximum number of documents that a sweep reviews per step. Each may need its history loaded and verified.
 const PAGE_DOCUMENTS: usize = 64;
-/// Changes after which a step reviews no further document.
+/// A sweep starts no further review in a step once it has covered this many changes.
 const PAGE_CHANGES: u64 = 2_000;
 
-/// Why a valid change does not count.
+/// The reason a valid change is excluded from the view.
 #[derive(Clone, Copy)]
 pub(crate) enum Exclusion {
-    /// This removal does not accept it, and no standing change depends on it.
+    /// This removal does not accept the change, and no change in the view depends on it.
     Revoked(StatementId),
-    /// It lies on a cut branch or depends on one.
+    /// The change is on a cut branch or depends on one.
     Forked,
 }
 
@@ -54,7 +56,7 @@ impl Exclusion {
 }
 
 impl Core {
-    /// Reviews a document if it may be out of date.
+    /// Reviews a document if it is marked or a sweep is pending.
     pub(crate) fn review_if_due(
         &mut self,
         step: &mut Step<'_>,
@@ -70,7 +72,7 @@ impl Core {
         Ok(())
     }
 
-    /// Has a document reviewed before this step ends, if anything in its space can exclude valid changes.
+    /// Marks a document for review at the end of this step, if the space has removals or the document has a fork.
     pub(crate) fn mark_for_review(&self, step: &mut Step<'_>, id: SpaceId, document: &DocumentName) {
         if self
             .spaces
@@ -116,12 +118,12 @@ impl Core {
             let space = self.spaces.get_mut(&id).filter(|_| changes < PAGE_CHANGES);
             let Some(document) = space.and_then(|space| space.review.queue.pop_first()) else { break };
             if !self.has_history(step, id, &document)? {
-                // It is queued again when it is loaded.
+                // The document is queued again once it has loaded.
                 continue;
             }
             self.review(step, id, &document).map_err(store_error)?;
             if let Some(space) = self.spaces.get_mut(&id).filter(|space| space.forks.affects(&document)) {
-                // A restart may have interrupted its recovery, or a new pin may need the other branch.
+                // A restart may have interrupted its recovery, or a new pin may require the other branch.
                 space.forks.recover(self.now, &document, []);
             }
             changes += self.loaded_history(id, &document).map_or(0, |history| history.changes());
@@ -138,7 +140,7 @@ impl Core {
         self.load_for_review(step, id, document, &[])?;
         let is_forked = self.space(id)?.forks.affects(document);
         if is_forked {
-            // Items must not run ahead of what is stored.
+            // Store pending local changes first: items must not get ahead of the store.
             self.sign_run(step, id, document)?;
         }
         let space = self.spaces.get_mut(&id).ok_or(Refusal::UnknownSpace(id))?;
@@ -156,7 +158,7 @@ impl Core {
         self.exclude(step, id, document, &excluded)
     }
 
-    /// Makes the quarantine hold `excluded`, the invalid changes, and what depends on either.
+    /// Sets the quarantine to `excluded`, the invalid changes and the descendants of both.
     fn exclude(
         &mut self,
         step: &mut Step<'_>,
@@ -209,12 +211,12 @@ impl Core {
         id: SpaceId,
         document: &DocumentName,
     ) -> Result<(), Refusal> {
-        // The view is rebuilt from the store, so the open run must be there.
+        // The view is rebuilt from the store, so store pending local changes first.
         self.sign_run(step, id, document)?;
         self.documents.invalidate_view(&self.document_key(id, document)?);
         let history = self.loaded_history(id, document)?;
         let shown = history.view_heads().last().and_then(|head| history.actor_of(head));
-        // Watchers and listings should not credit the document to an author whose change just left it.
+        // Watchers and listings should not credit an author whose change was just excluded.
         let shown = shown.and_then(|actor| self.stored_incarnation(step, id, actor).ok().flatten());
         let author = shown.map_or(self.identity.key(), |incarnation| incarnation.author());
         step.touch(id, document, Touch { author, time: step.now.wall });
@@ -222,7 +224,7 @@ impl Core {
     }
 }
 
-/// A document's quarantine. A damaged row reads as one without a reason of its own.
+/// Reads a document's quarantine rows. A corrupt row is treated as a change that only depends on a quarantined one.
 pub(crate) fn quarantine_rows(
     store: &dyn StoreRead,
     index: SpaceIndex,

@@ -1,4 +1,5 @@
-//! Authority: statements that arrive, spaces made and joined, invites, witnessing.
+//! Charter statements: inserts local and remote ones, and applies their effects on membership, review and the gossip
+//! key.
 
 use super::gossip_key::{KeyMismatch, KeyOffer};
 use crate::budget::{Offence, Usage};
@@ -20,7 +21,8 @@ impl Core {
         id: SpaceId,
         statements: Vec<VerifiedStatement>,
     ) -> Result<(), Refusal> {
-        // A removal rotates the key, and its receivers still have the one from before.
+        // Encrypt with the key from before these statements: a removal rotates it, but receivers still have the old
+        // one.
         let (topic, key) = self.space(id).map(|space| (space.topic, space.key.current().clone()))?;
         for statement in statements {
             let charter = &self.space(id)?.charter;
@@ -36,7 +38,7 @@ impl Core {
         Ok(())
     }
 
-    /// Handles a statement that came by gossip.
+    /// Handles a gossiped statement.
     pub(crate) fn take_statement(
         &mut self,
         step: &mut Step<'_>,
@@ -55,7 +57,7 @@ impl Core {
                 self.peers.offend(step, from, Offence::VoidStatement, "void_statement");
                 Verdict::Ignore
             }
-            // Whoever heard of it from this node would hold it against it.
+            // Do not forward a void statement: receivers would penalise this node.
             Ok(Inserted::Known) if !has_effect => Verdict::Ignore,
             Ok(Inserted::Known | Inserted::New { .. }) => Verdict::Accept,
             Ok(Inserted::Waiting { .. }) => {
@@ -66,7 +68,7 @@ impl Core {
         }
     }
 
-    /// Takes statements of a peer.
+    /// Inserts statements received from a peer in a sync session.
     pub(crate) fn take_statements(
         &mut self,
         step: &mut Step<'_>,
@@ -95,7 +97,7 @@ impl Core {
         }
     }
 
-    /// Takes statements that a peer brings unasked.
+    /// Handles statements that a peer pushes. The peer need not be a member yet.
     pub(crate) fn take_brought(
         &mut self,
         step: &mut Step<'_>,
@@ -120,7 +122,7 @@ impl Core {
         Response::Done
     }
 
-    /// Takes a statement into the charter and everything that follows from it.
+    /// Inserts a statement into the charter, stores every statement that takes effect and applies the consequences.
     pub(crate) fn insert_statement(
         &mut self,
         step: &mut Step<'_>,
@@ -155,7 +157,7 @@ impl Core {
             }
             return Ok(inserted);
         }
-        // One by one: to look at everybody each time would take minutes where thousands come at once.
+        // Add members individually: a full recomputation per statement would take minutes for thousands of joins.
         let admitted: Vec<_> = effective.iter().filter_map(|id| space.charter.admitted_by(*id)).collect();
         for member in admitted.iter().filter(|key| space.charter.is_member(**key)) {
             space.presence.add_member(step.now.monotonic, *member);
@@ -172,7 +174,7 @@ impl Core {
         if space.charter.revision() > 0 && space.charter.titles_of(own) != titles {
             space.own = None;
         }
-        // Whoever is new has not heard this node's last beacon.
+        // A new member has not received this node's last heartbeat.
         space.presence.speak_soon(step.now.monotonic, &mut self.rng);
         space.views.check_soon(step.now.monotonic, &mut self.rng);
         let joined = space.ticket.as_ref().is_some_and(|ticket| space.charter.has_joined(own, ticket.invite));
@@ -214,7 +216,7 @@ impl Core {
         }
     }
 
-    /// Handles the gossip key that a member uses.
+    /// Handles a gossip key received from a member.
     pub(crate) fn take_key(&mut self, id: SpaceId, member: AuthorKey, covers: [u8; 32], key: EpochKey) {
         let now = self.now;
         let Some(space) = self.spaces.get_mut(&id) else { return };
@@ -244,7 +246,7 @@ impl Core {
     }
 }
 
-/// Why a statement was not taken.
+/// The reason a statement was not inserted.
 pub(crate) enum StatementFault {
     Full,
     Store(StoreError),

@@ -36,12 +36,12 @@ pub(crate) struct Membership<'a> {
 /// The result of handling a gossiped heartbeat.
 pub(crate) enum Heartbeat {
     Ignored,
-    /// Its author is not a known member, so this node may lack a join.
+    /// The author is not a known member, so this node may be missing a join.
     OfStranger,
     Accepted {
         author: AuthorKey,
         statements_differ: bool,
-        /// The author's item fingerprint, if it is worth comparing with.
+        /// The author's item fingerprint, if it is non-zero and differs from this node's.
         other_items: Option<u64>,
     },
 }
@@ -55,10 +55,10 @@ impl Membership<'_> {
             let space = *space;
             from = Bound::Excluded(space);
             let changes = held.presence.tick(now);
-            // Before it is witnessed a node is nobody in the space; then it speaks at once.
+            // A node sends no heartbeats until its join is witnessed, and then sends one immediately.
             let belongs = held.presence.belongs();
             if belongs {
-                // As its beacons say it.
+                // Must match the fingerprint in `facts`.
                 let documents = if self.doubted { [0; 8] } else { held.items.fingerprint().to_be_bytes() };
                 held.presence.notice(now, self.rng, (held.charter.fingerprint(), documents));
             }
@@ -79,11 +79,11 @@ impl Membership<'_> {
         }
     }
 
-    /// Makes and gossips this node's beacon in a space.
+    /// Signs and gossips this node's heartbeat in a space.
     pub(crate) fn speak(&mut self, step: &mut Step<'_>, space_id: SpaceId, leaving: bool) {
         let facts = self.facts(space_id, step.commit - 1);
         let Some((space, facts)) = self.spaces.get_mut(&space_id).zip(facts) else { return };
-        // A beacon that can vouch for nothing is not to be followed by another one.
+        // Probe the store after a failed commit, so that the next heartbeat can carry a fingerprint.
         step.tries_store |= self.doubted;
         let beacon = if leaving {
             space.presence.farewell(step.now, self.identity, facts)
@@ -101,7 +101,7 @@ impl Membership<'_> {
             version: self.options.version.clone(),
             addresses: self.peers.announced_addresses(),
             statements: space.charter.fingerprint(),
-            // Others take it for a word that all of it is durable here.
+            // Peers treat the fingerprint as confirmation that all items are durable here.
             documents: if self.doubted { [0; 8] } else { space.items.fingerprint().to_be_bytes() },
             document_count: space.documents,
             change_count: space.changes,
@@ -109,7 +109,7 @@ impl Membership<'_> {
         })
     }
 
-    /// Handles a beacon that came by gossip.
+    /// Handles a gossiped heartbeat.
     pub(crate) fn take_beacon(
         &mut self,
         step: &mut Step<'_>,
@@ -127,10 +127,10 @@ impl Membership<'_> {
             return Heartbeat::Ignored;
         }
         match space.presence.member(author) {
-            // A beacon that is no news says nothing.
+            // Ignore a stale heartbeat, but correct its author if it is the sender.
             Some(seen) if !seen.is_news(beacon.counter) => {
                 if from == author {
-                    // Its clock may have been set back, and with it the number.
+                    // The author's clock, and with it the counter, may have been set back.
                     space.presence.on_clock(author, beacon.time, step.now.wall);
                 }
                 if from == author
@@ -143,7 +143,7 @@ impl Membership<'_> {
             }
             Some(_) => {}
             None => {
-                // Its join may not have reached this node yet.
+                // The author's join may not have reached this node yet.
                 return Heartbeat::OfStranger;
             }
         }
@@ -152,7 +152,7 @@ impl Membership<'_> {
             return Heartbeat::Ignored;
         }
         let theirs = u64::from_be_bytes(beacon.facts.documents);
-        // Who holds nothing asks by itself, and who can vouch for nothing says the same.
+        // Zero means that the author has no items or had a failed commit. Neither calls for a sync from here.
         let documents_differ = theirs != 0 && theirs != space.items.fingerprint();
         let statements_differ = beacon.facts.statements != space.charter.fingerprint();
         let heard = beacon.clone();
@@ -164,22 +164,22 @@ impl Membership<'_> {
         Heartbeat::Accepted { author, statements_differ, other_items: documents_differ.then_some(theirs) }
     }
 
-    /// Sets this node's addresses. A new relay is announced at once: it may be the only way to reach this node.
+    /// Sets this node's addresses. A new relay is announced promptly, because it may be the only route to this node.
     pub(crate) fn set_addresses(&mut self, now: Moment, addresses: Vec<Address>) {
         if self.peers.set_listening(addresses) {
             self.spaces.values_mut().for_each(|space| space.presence.speak_soon(now, self.rng));
         }
     }
 
-    /// Handles the first message on a connection. The connection alone proves little: one that the other side refuses
-    /// is also open for a moment, and would make the member flap.
+    /// Handles the first message on a connection. A connection alone does not mark the member alive: one that the peer
+    /// rejects is also open briefly, and would make the member flap.
     pub(crate) fn on_first_message(&mut self, step: &mut Step<'_>, peer: AuthorKey) {
         for space in self.spaces.keys().copied().collect::<Vec<_>>() {
             self.presence_up(step, space, peer);
         }
     }
 
-    /// Handles a greeting, which shows that the peer still holds the space.
+    /// Handles a greeting, which shows that the peer still has the space.
     pub(crate) fn on_greeting(
         &mut self,
         step: &mut Step<'_>,
@@ -199,7 +199,7 @@ impl Membership<'_> {
         for space in self.spaces.keys().copied().collect::<Vec<_>>() {
             let Some(held) = self.spaces.get_mut(&space) else { continue };
             held.views.on_peer_down(peer);
-            // An unused connection proves nothing. Often it only lost the race between TCP and QUIC.
+            // Closing an unused connection changes no state. Often it only lost the race between TCP and QUIC.
             if held.presence.is_connected(peer) {
                 let change = held.presence.on_peer_down(step.now.monotonic, self.rng, peer);
                 self.member_changes(step, space, change);
@@ -207,7 +207,7 @@ impl Membership<'_> {
         }
     }
 
-    /// Handles members that have not answered a confirmation request.
+    /// Handles members that have not acknowledged a confirmation request.
     pub(crate) fn on_unanswered(
         &mut self,
         step: &mut Step<'_>,
@@ -239,7 +239,7 @@ impl Membership<'_> {
         let now = step.now.monotonic;
         for change in changes {
             self.peers.want(now, self.spaces, change.author);
-            // Unless a heartbeat caused the change, the neighbours may see it differently.
+            // Unless a heartbeat caused the change, neighbours may disagree, so compare views.
             if !change.is_doubt()
                 && change.reason != Reason::Heard
                 && let Some(held) = self.spaces.get_mut(&space)

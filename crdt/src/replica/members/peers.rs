@@ -1,6 +1,6 @@
-//! Connection policy and peer discipline: addresses, dials, blocks, rate limits and protocol violations.
+//! Peer management: addresses, dials, blocks, rate limits and penalties for protocol violations.
 //!
-//! The sync state of connected peers is in [`Repair`], and the liveness of members in each space's `presence`.
+//! The sync state of connected peers is in `sync::sessions`, and the liveness of members in each space's `presence`.
 
 mod persist;
 mod seeds;
@@ -24,7 +24,7 @@ use crate::replica::spaces::Spaces;
 use crate::replica::step::Step;
 use crate::time::{Moment, Now};
 
-/// Everything the replica knows about peers, across spaces.
+/// Connection policy and rate limits for all peers, across spaces.
 pub(crate) struct Peers {
     connect: ConnectPolicy,
     budget: Budget,
@@ -58,7 +58,7 @@ impl Peers {
         &self.listening
     }
 
-    /// The own addresses that fit into a heartbeat or a ticket.
+    /// Returns as many of this node's addresses as fit in a heartbeat or a ticket.
     pub(crate) fn announced_addresses(&self) -> Vec<Address> {
         self.listening.iter().take(ADDRESSES_MAX).cloned().collect()
     }
@@ -78,7 +78,7 @@ impl Peers {
         self.connect.on_peer_up(now, rng, peer, &direction);
     }
 
-    /// Records the remote address of that connection.
+    /// Records the remote address of a peer's first connection.
     pub(crate) fn on_route(
         &mut self,
         now: Moment,
@@ -122,7 +122,7 @@ impl Peers {
         }
     }
 
-    /// Records whether a peer reports enough other connections to spare this one.
+    /// Records a peer's report of whether it has enough other connections to spare this one.
     pub(crate) fn on_connectivity(&mut self, now: Moment, peer: AuthorKey, is_well_connected: bool) {
         self.connect.on_connectivity(now, peer, is_well_connected);
     }
@@ -132,7 +132,7 @@ impl Peers {
         self.members_changed = true;
     }
 
-    /// Passes changed memberships to the connection policy and the shell. Returns true if there were any.
+    /// Passes membership changes to the connection policy and the shell. Returns true if there were any.
     pub(crate) fn update_members(&mut self, step: &mut Step<'_>, spaces: &Spaces) -> bool {
         if !std::mem::take(&mut self.members_changed) {
             return false;
@@ -146,21 +146,21 @@ impl Peers {
         true
     }
 
-    /// Tells the connect policy about one member: whoever is away in every space it shares with this
-    /// node may be behind a partition. Whoever said farewell is not.
+    /// Updates one member in the connection policy. A member that is away in every shared space may be behind a
+    /// partition. One that announced its departure is not.
     pub(crate) fn want(&mut self, now: Moment, spaces: &Spaces, member: AuthorKey) {
         let mut seen = spaces.values().filter_map(|space| space.presence.member(member)).peekable();
         if seen.peek().is_none() {
             self.connect.unwant(now, member);
         } else {
-            // Nobody knows yet what became of those that are only remembered.
+            // A state restored from the store is unconfirmed, so it counts as away.
             let away = |seen: &Sighting| seen.state == State::Away || seen.reason == Reason::Remembered;
             let away = seen.all(away);
             self.connect.want(now, member, away);
         }
     }
 
-    /// Opens and closes the connections that the policy asks for.
+    /// Opens and closes connections as the policy requires.
     pub(crate) fn tick(&mut self, step: &mut Step<'_>, rng: &mut ChaCha8Rng) {
         let now = step.now.monotonic;
 
@@ -176,7 +176,7 @@ impl Peers {
                 }
             });
         }
-        // Blocks that ran out are lifted in the network as well.
+        // Lift expired blocks in the network layer too.
         let over = blocked.into_iter().filter(|peer| !self.connect.is_blocked(now, *peer));
         step.effects.extend(over.map(Effect::Unblock));
     }
@@ -192,7 +192,7 @@ impl Peers {
         self.budget.charge(now, peer, usage)
     }
 
-    /// Charges for a request. A peer that keeps sending while it is over its limit commits a violation.
+    /// Charges a request to the peer's budget. Continuing to send while over the limit is a protocol violation.
     pub(crate) fn charge_request(
         &mut self,
         step: &mut Step<'_>,
@@ -222,7 +222,7 @@ impl Peers {
         Ok(Reply::Done)
     }
 
-    /// Notes what a peer did wrong, and does about it what the budget says.
+    /// Records a protocol violation, and disconnects or blocks the peer if its penalty points require it.
     pub(crate) fn offend(
         &mut self,
         step: &mut Step<'_>,
@@ -235,14 +235,15 @@ impl Peers {
             OffenceAction::Ignore => {}
             OffenceAction::Disconnect => step.effects.push(Effect::Disconnect { peer, reason: code }),
             OffenceAction::Block(time) => {
-                // A full block list leaves the disconnection.
+                // Disconnect even if the block list is full.
                 step.effects.push(Effect::Disconnect { peer, reason: code });
                 self.block(step, peer, Some(time)).ok();
             }
         }
     }
 
-    /// Counts what was refused whoever looks at it, and holds it against the sender if it is an offence.
+    /// Handles a gossip frame that failed stateless validation. Penalises the sender for a protocol violation or too
+    /// many frames that do not decrypt.
     pub(crate) fn refuse_frame(
         &mut self,
         step: &mut Step<'_>,
@@ -257,7 +258,7 @@ impl Peers {
         if offence.is_some() { Verdict::Reject } else { Verdict::Ignore }
     }
 
-    /// Counts a refusal by its code, and holds it against `from` if it is an offence.
+    /// Counts a rejection under `code`, and penalises `from` if it is a protocol violation.
     pub(crate) fn refuse(
         &mut self,
         step: &mut Step<'_>,

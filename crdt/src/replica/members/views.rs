@@ -1,4 +1,5 @@
-//! Tells neighbours about members and fetched changes, so that news spreads soon after a heal or a restart.
+//! Exchanges membership views with neighbours and notifies them of fetched changes, so that both spread quickly after a
+//! partition heals or a node restarts.
 
 pub(crate) mod schedule;
 
@@ -66,7 +67,7 @@ impl Membership<'_> {
     }
 
     fn corrected(&mut self, step: &mut Step<'_>, space: SpaceId, by: AuthorKey, changes: Vec<StateChange>) {
-        // A suspicion spreads in this node's next heartbeat.
+        // Suspicions spread in this node's next heartbeat instead.
         if changes.iter().any(|change| change.to != State::Suspect)
             && let Some(held) = self.spaces.get_mut(&space)
         {

@@ -1,12 +1,12 @@
-//! Comparing with one live member: what differs, down to the change, without fetching any of it.
+//! Read-only comparison with one live member (`starling compare`): lists the differing items without fetching them.
 //!
-//! A comparison asks how the other node stands, finds the items that differ by the same ranges that repair
-//! uses, and ends with a second look that names what this node does not know. It only reads, at either side,
-//! and repair goes on meanwhile: so it tells between which states it was made, and leaves out what arrived
-//! before it ended.
+//! A comparison has three stages. It requests the peer's state, finds the differing items with the set reconciliation
+//! that anti-entropy uses, then requests the state again along with the names of items unknown here. Anti-entropy
+//! continues meanwhile, so the result includes both nodes' states before and after, and omits differences that were
+//! resolved before the end.
 //!
-//! Promises: bounded in time by what it was given, in memory by [`COMPARED_ITEMS_MAX`]; a name is told only
-//! if it fits its key, so the other side cannot invent any. Leaves out whom a name stands for.
+//! Time is bounded by the request's timeout and memory by [`COMPARED_ITEMS_MAX`]. A name from the peer is used only if
+//! it hashes to the item's key, so the peer cannot invent names. The caller resolves member names to keys.
 
 mod differences;
 pub(crate) mod outcome;
@@ -31,13 +31,13 @@ use crate::replica::step::Step;
 use crate::store::StoreError;
 use crate::time::Moment;
 
-/// After a question was lost or the other node was busy, whatever time it named.
+/// Bounds on the retry delay after a lost request or a "busy" response.
 const ASK_AGAIN: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 
 /// Time between attempts to connect to a member that is not a neighbour.
 const REACH_AGAIN: Duration = Duration::from_millis(500);
 
-/// What is to be compared.
+/// The parameters of a comparison.
 pub(crate) struct Wish {
     pub(crate) space: SpaceId,
     pub(crate) document: Option<DocumentName>,
@@ -45,33 +45,33 @@ pub(crate) struct Wish {
     pub(crate) timeout: Duration,
 }
 
-/// A comparison under way.
+/// A comparison in progress.
 struct Comparing {
     ticket: RequestTicket,
     wish: Wish,
     began: Moment,
     until: Moment,
-    /// When to ask next; absent while a question is out.
+    /// Time of the next request. `None` while one is in flight.
     ask_at: Option<Moment>,
     stage: Stage,
-    /// This node when the comparison began.
+    /// This node's state when the comparison began.
     ours: Held,
     round_trips: u32,
     sent: u64,
     received: u64,
 }
 
-/// What a comparison asks next.
+/// The next request of a comparison.
 enum Stage {
-    /// How the other node stands.
+    /// Request the peer's position and fingerprints.
     Look,
-    /// Which ranges differ.
+    /// Reconcile ranges to find the differing items.
     Ranges { theirs: Standing, run: Box<Reconciliation> },
-    /// How it stands now, and what the items are that this node does not know.
+    /// Request the peer's state again, with the names of items unknown here.
     Name { theirs: Standing, found: Found },
 }
 
-/// Which comparison a question was asked for.
+/// Identifies the comparison that a request in flight belongs to.
 #[derive(Clone, Copy)]
 pub(crate) struct Question(RequestTicket);
 
@@ -90,7 +90,7 @@ pub(crate) struct CompareContext<'a> {
 }
 
 impl Comparisons {
-    /// Starts to compare.
+    /// Starts a comparison.
     pub(crate) fn start(
         &mut self,
         step: &Step<'_>,
@@ -122,19 +122,19 @@ impl Comparisons {
         Ok(())
     }
 
-    /// Ends the comparison of a request that nobody waits for any more.
+    /// Cancels the comparison of a client that stopped waiting.
     pub(crate) fn cancel(&mut self, ticket: RequestTicket) {
         self.running.retain(|comparing| comparing.ticket != ticket);
     }
 
-    /// When a comparison has something to do next.
+    /// Returns the earliest time at which a comparison sends a request or times out.
     pub(crate) fn wakeup(&self) -> Option<Moment> {
         let due =
             |comparing: &Comparing| comparing.ask_at.map_or(comparing.until, |at| at.min(comparing.until));
         self.running.iter().map(due).min()
     }
 
-    /// Asks what is due, and ends comparisons whose time is over or whose peer is gone.
+    /// Sends the requests that are due, and ends comparisons that timed out or lost their peer.
     pub(crate) fn tick(&mut self, step: &mut Step<'_>, context: &mut CompareContext<'_>) {
         self.running.retain_mut(|comparing| match comparing.advance(step, context) {
             None => true,
@@ -145,14 +145,14 @@ impl Comparisons {
         });
     }
 
-    /// A question was not sent, or its peer is gone: it is asked again if the peer is there.
+    /// Schedules a retry of a request that failed or was never sent.
     pub(crate) fn retry(&mut self, now: Moment, Question(ticket): Question) {
         if let Some(comparing) = self.running.iter_mut().find(|comparing| comparing.ticket == ticket) {
             comparing.ask_at = Some(now + ASK_AGAIN.0);
         }
     }
 
-    /// Takes the answer to a question of a comparison.
+    /// Handles the response to a comparison's request.
     pub(crate) fn on_response(
         &mut self,
         step: &mut Step<'_>,
@@ -210,7 +210,7 @@ impl Comparisons {
 }
 
 impl Comparing {
-    /// Lets one comparison go on; gives the reply with which it ends.
+    /// Sends the next request if it is due. Returns the final reply if the comparison cannot continue.
     fn advance(
         &mut self,
         step: &mut Step<'_>,
@@ -235,7 +235,7 @@ impl Comparing {
             let request = match &mut self.stage {
                 Stage::Look => Request::Look(Look { space, items: Vec::new() }),
                 Stage::Ranges { run, .. } => {
-                    // A question that was lost is asked again as it was.
+                    // Resend a lost request unchanged.
                     let ranges = run.repeat_ranges().or_else(|| run.next_ranges()).unwrap_or_default();
                     Request::Reconcile { space, salt: run.salt(), ranges }
                 }
@@ -248,12 +248,12 @@ impl Comparing {
         None
     }
 
-    /// Asks the shell to connect to the other member; false if there is no point in waiting for that.
+    /// Asks the shell to connect to the member. Returns false if the comparison should not wait for a connection.
     fn reach(&mut self, step: &mut Step<'_>, context: &mut CompareContext<'_>) -> bool {
         let (now, peer) = (step.now.monotonic, self.wish.peer);
         let seen =
             context.sessions.spaces().get(&self.wish.space).and_then(|space| space.presence.member(peer));
-        // A live member is suspect for a moment whenever another one closes its connection with it.
+        // A live member is briefly suspect whenever a neighbour closes its connection to it.
         let may_answer = seen.is_some_and(|seen| {
             matches!(seen.state, State::Alive | State::Suspect) && seen.reason != Reason::Remembered
         }) && !context.peers.policy().is_blocked(now, peer);
@@ -267,7 +267,7 @@ impl Comparing {
         true
     }
 
-    /// Goes from one stage to the next; gives what was found at the end.
+    /// Applies a response and moves to the next stage. Returns the result if the comparison has ended.
     fn next_stage(
         &mut self,
         step: &mut Step<'_>,
@@ -309,7 +309,7 @@ impl Comparing {
         Ok(None)
     }
 
-    /// What a comparison found, as of now.
+    /// Builds the result against this node's current items.
     fn outcome(
         &self,
         step: &Step<'_>,

@@ -1,7 +1,9 @@
-//! Answers and forwards confirmation requests of members that are not neighbours.
+//! Write confirmation handlers: answers confirmation requests, forwards acknowledgements and drives this node's own
+//! waits.
 //!
-//! A request is gossiped. Each member that it names signs an acknowledgement, which goes back along the path of the
-//! request, so nodes on the way can drop it but not forge it. The asking side is in [`super::wait`].
+//! Neighbours send requests directly, and other members gossip them. Each member named in a gossiped request signs an
+//! acknowledgement, which returns along the request's path. Intermediate nodes can drop it but not forge it. The
+//! requesting side's state is in [`super::waits`].
 
 pub(crate) mod routes;
 
@@ -19,9 +21,9 @@ use crate::store::tables::document_record;
 use crate::store::{StoreError, StoreRead, Table};
 use crate::time::Moment;
 
-/// When to ask again what is held here while the last commit is in doubt: the questions have the store tried.
+/// Retry delay returned while the last commit is uncertain. Each request triggers a probe of the store.
 const DOUBT_RETRY_MS: u32 = 100;
-/// Documents of one question about which it is told whether they are held; the asker asks about the others again.
+/// Maximum number of documents answered per confirmation request. The requester asks again about the rest.
 pub(crate) const CONFIRMED_DOCUMENTS_MAX: usize = 64;
 
 impl Core {
@@ -43,8 +45,8 @@ impl Core {
         Verdict::Accept
     }
 
-    /// Answers the requests of the previous step. Called before any input is handled, so that an acknowledgement
-    /// describes committed state whichever step sends it.
+    /// Acknowledges the requests received in the previous step. Called before any input is handled, so that an
+    /// acknowledgement describes committed state whichever step sends it.
     pub(crate) fn acknowledge_requests(&mut self, step: &mut Step<'_>) {
         while let Some(space) = self.spaces.values_mut().find(|space| space.routes.has_unanswered()) {
             let id = space.id;
@@ -102,7 +104,7 @@ impl Core {
         }
     }
 
-    /// Ends the waits that are over, and asks neighbours about the others.
+    /// Finishes completed or expired waits, and sends confirmation requests to neighbours for the rest.
     pub(crate) fn wait_tick(&mut self, step: &mut Step<'_>) {
         let mut from = 0;
         while let Some(Departure { ticket, space, holders, resume_at }) =
@@ -116,8 +118,9 @@ impl Core {
         waits.ask_neighbours(step, &mut sessions);
     }
 
-    /// Tells what is durable here. What this very step takes in is durable when the answer leaves; what the store shows
-    /// after a commit that failed may not be.
+    /// Reports which of the requested changes are durable here. Changes admitted in this step count, because the
+    /// response is sent after the commit. After a failed commit the store may show data that is not durable, so the
+    /// response is "busy".
     pub(crate) fn confirm(
         &mut self,
         step: &mut Step<'_>,
@@ -131,7 +134,8 @@ impl Core {
             return Ok(Response::Busy { retry_after_ms: DOUBT_RETRY_MS });
         }
         let Some(space) = self.spaces.get(&id) else { return Ok(not_admitted()) };
-        // Who asks about everything may remove its own copy then, so a node that is to remove its own says no.
+        // The requester may delete its copy once the whole space is confirmed, so a node that is leaving must not
+        // confirm it.
         let keeps = !self.waits.is_to_leave(id);
         let mut held = vec![items.is_none_or(|items| keeps && items == space.items.fingerprint())];
         for DocumentHeads { document, heads } in documents.iter().take(CONFIRMED_DOCUMENTS_MAX) {
@@ -143,7 +147,8 @@ impl Core {
         Ok(Response::Confirmed(held))
     }
 
-    /// Whether a document has these changes. Its history is read only where nothing at hand tells, at the asker's cost.
+    /// Returns true if the document contains `heads`. Loads the history, at the cost of the peer's budget, only if the
+    /// cache and the document record cannot decide.
     fn holds(
         &mut self,
         step: &Step<'_>,

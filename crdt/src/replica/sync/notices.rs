@@ -1,6 +1,7 @@
-//! Notices that wait to be sent. Each peer has one in flight, and acknowledgements that wait meanwhile are merged.
+//! The outbox for notices (one-way requests). Each peer has at most one in flight, and queued acknowledgements are
+//! batched.
 //!
-//! Delivery is best effort: confirmation requests and views are repeated by their senders.
+//! Delivery is best effort: the senders of confirmation requests and views repeat them.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,10 +14,11 @@ use crate::id::{AuthorKey, SpaceId};
 use crate::limits::SPACES_MAX;
 use crate::replica::step::Step;
 
-/// Notices that wait for one peer: a view and some heartbeats for every space. Further ones are dropped.
+/// Maximum number of queued notices per peer, enough for a view and some heartbeats in every space. Further notices are
+/// dropped.
 const QUEUED_MAX: usize = 2 * SPACES_MAX;
 
-/// Attempts to tell a peer that this node depends on its connection, or no longer does.
+/// Maximum attempts to notify a peer that this node's "well connected" status changed.
 const SENDS_MAX: u8 = 4;
 
 /// One queue for each connected peer that has not refused a notice as unsupported.
@@ -27,9 +29,9 @@ pub(crate) struct Outbox(BTreeMap<AuthorKey, Queue>);
 struct Queue {
     notices: VecDeque<Notice>,
     in_flight: bool,
-    /// What the peer was last told about this node's connections.
+    /// The "well connected" status last sent to the peer.
     well_connected: bool,
-    /// How often it is still told so again if that is lost.
+    /// Remaining attempts to deliver that status.
     repeats: u8,
 }
 
@@ -48,7 +50,7 @@ impl Outbox {
         }
     }
 
-    /// How many notices wait for a peer; `None` if it takes none.
+    /// Returns the number of notices queued for a peer, or `None` if it is disconnected or does not support notices.
     pub(crate) fn queued(&self, peer: AuthorKey) -> Option<usize> {
         self.0.get(&peer).map(|queue| queue.notices.len())
     }
@@ -62,7 +64,7 @@ impl Outbox {
         }
     }
 
-    /// Drops the heartbeats that were queued for an earlier view of the peer.
+    /// Drops the heartbeats queued in reply to the peer's previous view.
     pub(crate) fn drop_heartbeats(&mut self, peer: AuthorKey, of: SpaceId) {
         if let Some(queue) = self.0.get_mut(&peer) {
             queue
@@ -71,12 +73,12 @@ impl Outbox {
         }
     }
 
-    /// Whether a notice pushed now would be the next to be sent.
+    /// Returns true if a notice pushed now would be first in the queue.
     pub(crate) fn is_idle(&self, peer: AuthorKey) -> bool {
         self.0.get(&peer).is_some_and(|queue| queue.notices.is_empty())
     }
 
-    /// The notice in flight was answered or lost.
+    /// Records that the notice in flight was answered or lost.
     pub(crate) fn settle(&mut self, peer: AuthorKey, is_answered: bool) {
         if let Some(queue) = self.0.get_mut(&peer) {
             queue.in_flight = false;
@@ -99,7 +101,7 @@ impl Outbox {
         }
     }
 
-    /// The notices to send now. A change in whether this node is well connected goes first.
+    /// Returns the next notice for each peer with none in flight. A changed "well connected" status goes first.
     fn take_ready(&mut self, well_connected: bool) -> Vec<(AuthorKey, Notice)> {
         let idle = self.0.iter_mut().filter(|(_, queue)| !queue.in_flight);
         idle.filter_map(|(peer, queue)| {

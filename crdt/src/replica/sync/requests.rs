@@ -1,4 +1,6 @@
-//! The answering side of exchanges: from what this node holds, keeping nothing about who asked.
+//! Handles incoming requests and notices: applies rate limits, checks membership and dispatches.
+//!
+//! The responder keeps no session state. `server` builds the responses that read a space.
 
 use std::collections::BTreeSet;
 
@@ -20,10 +22,10 @@ use crate::replica::effect::{Counted, Effect, Note};
 use crate::replica::step::Step;
 use crate::store::StoreError;
 
-/// Counted for messages of a version or kind that this node does not know.
+/// Rejection code counted for messages of an unknown version or kind.
 pub(crate) const UNSUPPORTED: &str = "unsupported";
 impl Core {
-    /// Answers a peer's question.
+    /// Handles a peer's request.
     pub(crate) fn asked(
         &mut self,
         step: &mut Step<'_>,
@@ -47,7 +49,7 @@ impl Core {
                 {
                     let fetch = Fetch { peer, id, space, wants, bytes_max };
                     match self.server.enqueue_fetch(now, fetch) {
-                        // It is answered at the end of this step or of one soon after.
+                        // Queued. The response is sent at the end of this step or a later one.
                         None => return Ok(()),
                         Some(busy) => busy,
                     }
@@ -125,7 +127,7 @@ impl Core {
         request: ScreenedRequest,
     ) -> Result<Response, StoreError> {
         let request = match request {
-            // A statement speaks for itself, whoever brings it: so a new member shows its own join.
+            // Statements are signed, so a non-member may push them. A new member presents its own join this way.
             ScreenedRequest::TakeStatements { space, statements } if self.spaces.contains_key(&space) => {
                 return Ok(self.take_brought(step, space, peer, statements));
             }
@@ -136,7 +138,7 @@ impl Core {
         Ok(match request {
             Request::Hello(greetings) => self.greet(step, peer, &greetings),
             Request::Join(request) => self.answer_join(step, peer, &request),
-            // Whatever is of this kind was told apart above.
+            // Unreachable: this arrives as `ScreenedRequest::TakeStatements`.
             Request::TakeStatements { .. } => not_admitted(),
             Request::Statements { space, tips, after } => {
                 self.spaces.shared_with(peer, space).map_or_else(not_admitted, |space| {
@@ -152,7 +154,7 @@ impl Core {
                         .unwrap_or_else(busy)
                 })
             }
-            // Those of members were put off.
+            // Fetches from members were queued by the caller.
             Request::Fetch { .. } => not_admitted(),
             Request::Offer { space, items } => {
                 if self.spaces.shared_with(peer, space).is_none() {

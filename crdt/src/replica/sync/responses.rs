@@ -1,4 +1,6 @@
-//! Handles answers from peers: applies the statements and deltas they bring, and advances the sync session.
+//! Handles responses from peers: applies the statements and deltas in them, and advances the sync session.
+//!
+//! Responses to confirmation requests, comparisons and notices are passed to those components.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,7 +25,7 @@ use crate::store::StoreError;
 use crate::time::Moment;
 
 impl Core {
-    /// Handles the answer to a question of this node.
+    /// Handles the response to a request, or the request's failure.
     pub(crate) fn answered(
         &mut self,
         step: &mut Step<'_>,
@@ -85,7 +87,7 @@ impl Core {
                 let retry = Duration::from_millis(retry_after_ms.into());
                 self.sessions().dialogue_failed(step.now.monotonic, key, Some(retry));
                 if let Asked::Task(task @ Task::Reconcile { .. }) = asked {
-                    // The next dialogue begins with it: from the start again, a large one might never end.
+                    // Resume in the next session. A large reconciliation might never finish if it restarted.
                     self.sessions().push_task(key, task);
                 }
             }
@@ -120,7 +122,7 @@ impl Core {
         reason: String,
     ) {
         if let Asked::Task(Task::Join { space, .. }) = asked {
-            // Whoever is connected is asked. Believed are founders, and whom the ticket or the operator leads to.
+            // Every peer is asked, but a refusal counts only from a known member (a founder) or a seed.
             let is_led_to = self.peers.policy().seeds().any(|(_, peer)| peer == Some(key));
             if code == RefusalCode::JoinRefused
                 && let Some(space) = self.spaces.get_mut(&space).filter(|space| space.ticket.is_some())
@@ -129,7 +131,7 @@ impl Core {
                 space.join_refused = Some(reason.clone());
                 step.note(Note::JoinRefused { space: space.id, peer: key, reason });
             }
-            // Others may witness; what this peer shares can still be exchanged.
+            // Another peer may witness the join. Continue with the spaces shared with this one.
             if self.sessions().next_task(step, key).is_ok() {
                 return;
             }
@@ -139,7 +141,7 @@ impl Core {
         self.sessions().dialogue_failed(step.now.monotonic, key, None);
     }
 
-    /// A question was never sent, because the step that asked it is not durable.
+    /// Handles a request that was never sent because its step failed to commit.
     pub(crate) fn question_lost(&mut self, now: Moment, key: AuthorKey, id: u64) {
         match self.repair.take_question(key, id) {
             None => return,
@@ -152,7 +154,7 @@ impl Core {
         self.sessions().dialogue_failed(now, key, None);
     }
 
-    /// Takes an answer that fits its question; `false` when it does not fit.
+    /// Applies a response. Returns false if it does not match the request.
     fn take_answer(
         &mut self,
         step: &mut Step<'_>,
@@ -166,7 +168,7 @@ impl Core {
             }
             (Asked::Task(Task::Join { space, .. }), ScreenedAnswer::Joined(statements)) => {
                 self.take_statements(step, space, key, statements);
-                // The witness knows this node as a member by now, and sends what did not fit.
+                // The response was truncated. The witness already treats this node as a member, so pull the rest.
                 if let Some(held) = self.spaces.get(&space).filter(|space| space.ticket.is_some()) {
                     let pull = Pull::new(&held.charter);
                     self.sessions().push_task(key, Task::Statements { space, pull });
@@ -197,7 +199,7 @@ impl Core {
                 Asked::Task(Task::Reconcile { space, holdings, mut run }),
                 ScreenedAnswer::Plain(Response::Ranges(answers)),
             ) => {
-                // A space that was left meanwhile is compared no further.
+                // Stop reconciling if this node has left the space.
                 if let Some(held) = self.spaces.get(&space) {
                     run.take_answers(&held.items, answers);
                     self.sessions().reconcile_on(step, key, space, holdings, run);
@@ -243,7 +245,7 @@ impl Core {
         self.sessions().plan_comparisons(step.now.monotonic, key, &theirs);
     }
 
-    /// Takes the runs a peer sent, each for itself.
+    /// Admits the deltas of a fetch response independently of each other, then plans the next fetch.
     fn take_deltas(
         &mut self,
         step: &mut Step<'_>,
@@ -259,7 +261,7 @@ impl Core {
             }
         }
         let asked = goals.len();
-        // Runs of which something came, and documents into whose history something came.
+        // Items for which a delta arrived, and documents whose history grew.
         let (mut told, mut grown) = (BTreeSet::new(), BTreeSet::new());
         for delta in deltas {
             if let ScreenedDelta::Verified(delta, _) = &delta {
@@ -270,14 +272,14 @@ impl Core {
             match self.take_delta(step, space, key, delta) {
                 Ok(Taken::Unknown) => step.count(Counted::Refused("unknown_incarnation"), 1),
                 Ok(Taken::AuthorsFault | Taken::Refused(_)) => {
-                    // Asked again it would send the same again.
+                    // Another request would return the same delta.
                     if let Some((item, goal)) = item.and_then(|item| goals.remove_entry(&item)) {
                         let (Goal::Reach(seq) | Goal::Contradict(seq)) = goal;
                         self.repair.run_refused(step.now.monotonic, key, (space, item), seq);
                     }
                 }
                 Ok(Taken::Whole | Taken::Waiting | Taken::NoRoom) => {}
-                // One document that cannot be read does not keep the others from being repaired.
+                // One unreadable document must not stop the others from syncing.
                 Err(error) => step.note(Note::StoreFault { error }),
             }
             told.extend(item);
@@ -294,7 +296,7 @@ impl Core {
         }
         let in_vain = |item: &ItemKey| told.contains(item) && !grown.contains(&item.document());
         let (again, goals): (Goals, Goals) = goals.into_iter().partition(|(item, _)| in_vain(item));
-        // A peer that says there is more and sends nothing of what is wanted is not asked again.
+        // Stop if the peer claims to have more but sent nothing that was requested.
         let goes_on = more && (!grown.is_empty() || goals.len() < asked);
         let goals = if goes_on { goals } else { Goals::new() };
         self.sessions().fetch_on(key, space, !grown.is_empty(), [goals, rest, again]);

@@ -26,16 +26,16 @@ use crate::replica::spaces::Spaces;
 use crate::replica::step::Step;
 use crate::time::Moment;
 
-/// When to ask again after this node could not read its own rows.
+/// Retry delay returned after a store error.
 pub(crate) const FAULT_RETRY_MS: u32 = 5_000;
-/// What one item costs in a reconciliation, as bytes served: its key, number and hash are read.
+/// Budget cost of one item in a reconciliation, in bytes served. Its key, sequence number and hash are read.
 const ITEM_COST: u64 = 72;
 
 /// The serving side of anti-entropy. Callers pass only spaces of which the peer is a member.
 #[derive(Default)]
 pub(crate) struct Server {
     fetches: Fetches,
-    /// Time from which each connected peer is served again after it has used up its budget.
+    /// Earliest time at which each connected peer is served again after exceeding its budget.
     served_from: BTreeMap<AuthorKey, Moment>,
 }
 
@@ -105,7 +105,7 @@ impl Server {
         !self.fetches.is_empty()
     }
 
-    /// Exchanges the queue of fetches, to keep it out of a step that is likely to fail.
+    /// Swaps the fetch queue, to keep it out of a step that is likely to fail.
     pub(crate) fn replace_fetches(&mut self, fetches: Fetches) -> Fetches {
         std::mem::replace(&mut self.fetches, fetches)
     }
@@ -154,7 +154,7 @@ impl Server {
     }
 }
 
-/// How this node stands in a space, and what these items are of.
+/// Returns this node's position and fingerprints in a space, and the names of `items`.
 fn standing(space: &Space, position: Position, items: &[ItemKey]) -> Standing {
     let named = items.iter().take(COMPARED_ITEMS_MAX).map(|key| {
         let item = space.items.item(*key)?;
@@ -176,7 +176,7 @@ pub(crate) fn not_admitted() -> Response {
     refused(RefusalCode::NotAdmitted, "this node shares no such space with you")
 }
 
-/// The answer of a node whose store fails.
+/// Returns the encoded "busy" response that is sent while the store is failing.
 pub(crate) fn not_now() -> Vec<u8> {
     encode_message(&Response::Busy { retry_after_ms: FAULT_RETRY_MS })
 }
@@ -185,7 +185,7 @@ pub(crate) fn busy(over: OverBudget) -> Response {
     Response::Busy { retry_after_ms: u32::try_from(over.retry_after.as_millis()).unwrap_or(u32::MAX) }
 }
 
-/// A page of what a holder of `tips` lacks, and its bytes.
+/// Returns a page of the statements that a holder of `tips` lacks, and its size in bytes.
 fn statements(space: &Space, tips: &[StatementId], after: u64) -> (Response, usize) {
     let tips = tips.get(..STATEMENT_TIPS_TOLD_MAX).unwrap_or(tips);
     let lacking = tips.iter().filter(|tip| space.charter.statement(**tip).is_none()).copied().collect();

@@ -1,9 +1,13 @@
-//! The asking side of exchanges: with each peer one dialogue at a time, a task after another. Only fetches go side by
-//! side, so that the peer reads the next deltas while this node checks the last.
+//! Sync sessions: the requesting side of anti-entropy.
 //!
-//! A dialogue starts when a connection comes up, when something is found missing, when a beacon
-//! shows a difference, and now and then. It may end anywhere; what it brought is kept, and the next
-//! one asks only for the rest.
+//! Each peer has at most one session, which runs a queue of tasks in order. Only fetches are pipelined, so that the
+//! peer reads the next deltas while this node validates the previous ones.
+//!
+//! A session starts on connect, when a dependency is missing, when a heartbeat shows a difference, and periodically. It
+//! can be interrupted at any point: fetched changes are kept, and the next session requests only the rest.
+//!
+//! A *run* is one actor's consecutive changes to one document, and an item summarises it. A *stranger* is a peer that
+//! is not a member of any space on this node.
 
 mod answers;
 mod fetch;
@@ -42,33 +46,33 @@ use crate::replica::step::Step;
 use crate::store::StoreError;
 use crate::time::Moment;
 
-/// Between two dialogues with a peer, while something happens and peers are few.
+/// Bounds on the interval between sessions with a peer, before scaling for peer count and idle backoff.
 const REPAIR_PERIOD: (Duration, Duration) = (Duration::from_secs(20), Duration::from_secs(40));
-/// Peers of whom each is asked once a period. With more, each is asked less often: this node asks
-/// somebody every seven seconds, and is asked as often.
+/// Peer count above which the interval grows proportionally. A node then starts a session about every seven seconds,
+/// and serves as many.
 const REPAIR_PEERS: u32 = 4;
-/// While nothing changes here and dialogues find nothing, the pause doubles at most so often.
+/// Maximum doublings of the interval while nothing changes locally and sessions find nothing.
 const REPAIR_CALM_DOUBLINGS: u32 = 3;
-/// Longest pause between two dialogues with a peer, however many peers there are and however calm it is.
+/// Maximum interval between sessions with a peer, after scaling and backoff.
 const REPAIR_PAUSE_MAX: Duration = Duration::from_secs(5 * 60);
-/// After something was found missing: most of it is on its way by gossip.
+/// Bounds on the delay after missing data is detected. Most of it is already on its way by gossip.
 const REPAIR_SOON: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(250));
-/// After a beacon showed a difference: it may be one that gossip is about to close.
+/// Bounds on the delay after a heartbeat shows a difference, which gossip may be about to resolve.
 const REPAIR_LATER: (Duration, Duration) = (Duration::from_millis(500), Duration::from_millis(1_500));
-/// After a dialogue failed, doubled with each further failure.
+/// Initial retry delay after a failed session. It doubles with each further failure.
 const REPAIR_RETRY: Duration = Duration::from_secs(1);
-/// After a peer said it is busy, whatever time it named: neither at once nor never.
+/// Bounds on the retry delay that a busy peer can request.
 const REPAIR_BUSY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(60));
-/// Doublings of the retry delay.
+/// Maximum doublings of the retry delay.
 const REPAIR_RETRY_DOUBLINGS: u32 = 5;
-/// Fetches that one dialogue has under way, once answers come fast: over a line that breaks again and again each more is
-/// one more answer that is lost.
+/// Maximum fetches in flight per session, on a fast link. Each additional one is another lost response when the
+/// connection breaks.
 const FETCHES_MAX: usize = 2;
-/// How long a dialogue may keep its place while others wait for one: what it brought until then is kept. Three times
-/// as long as a single answer may take, so that also over a slow line something comes of it.
+/// Time after which a session yields its slot to a waiting peer. It is three request timeouts, so that a session makes
+/// progress even on a slow link.
 const REPAIR_TURN: Duration = Duration::from_secs(60);
 
-/// One thing to ask a peer.
+/// One unit of work in a sync session.
 pub(crate) enum Task {
     Hello,
     Join { space: SpaceId, request: Vec<u8> },
@@ -81,8 +85,8 @@ pub(crate) enum Task {
     Round { space: SpaceId, round: Box<Round> },
 }
 
-/// How far the statements of a peer were asked for. The tips stay those of the first question, so that
-/// the peer goes on where it stopped, whatever this node learns meanwhile.
+/// A cursor for paging through a peer's statements. The tips stay those of the first request, so that the offset
+/// remains valid while this node's charter grows.
 pub(crate) struct Pull {
     pub(crate) tips: Vec<StatementId>,
     pub(crate) after: u64,
@@ -94,22 +98,22 @@ impl Pull {
     }
 }
 
-/// What is wanted of each item.
+/// The fetch goal for each wanted item.
 pub(crate) type Goals = BTreeMap<ItemKey, Goal>;
 
 /// The connected peers.
 pub(crate) type Connected = BTreeMap<AuthorKey, Peer>;
 
-/// How far an item is wanted.
+/// The changes to fetch for one item.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Goal {
-    /// Up to this sequence number.
+    /// All changes up to this sequence number.
     Reach(u64),
-    /// The peer's other change at this sequence number: it makes the proof of a fork.
+    /// The peer's conflicting change at this sequence number, which proves a fork.
     Contradict(u64),
 }
 
-/// A question that waits for its answer.
+/// A request in flight, with the state needed to handle its response.
 pub(crate) enum Asked {
     Notice,
     Task(Task),
@@ -118,20 +122,20 @@ pub(crate) enum Asked {
     Compare(super::compare::Question),
 }
 
-/// Connected peers and the state of the sync session with each.
+/// Anti-entropy state: the connected peers and the sync session with each.
 #[derive(Default)]
 pub(crate) struct Repair {
     peers: Connected,
-    /// Items asked of a peer and not answered yet, so that no two peers send the same.
+    /// Items being fetched, and from which peer, so that two peers do not send the same deltas.
     fetching: BTreeMap<(SpaceId, ItemKey), AuthorKey>,
     questions: u64,
     /// Backoff while commits fail.
     rest: Rest,
-    /// Fingerprints of everything held, summed, as of the last step.
+    /// Sum of all spaces' charter and item fingerprints at the last step, to detect local changes.
     held_at_last_step: u64,
 }
 
-/// What sync sessions need from the rest of the replica.
+/// The parts of the replica that sync sessions use.
 pub(crate) struct Context<'a> {
     pub(crate) identity: &'a Identity,
     pub(crate) options: &'a Options,
@@ -151,20 +155,20 @@ impl Repair {
         Sessions { state: self, context }
     }
 
-    /// Discards what may come from a failed commit, and remembers the peers whose data was lost with it.
+    /// Discards state that may derive from a failed commit, and records the peers whose data was lost with it.
     pub(crate) fn reload(&mut self, lost_from: impl Iterator<Item = AuthorKey>) {
-        // Every field is named, so that a new one cannot be missed. Requests in flight are still answered.
+        // Every field is named, so that a new one cannot be missed. Requests in flight still get their responses.
         let Self { peers, rest, fetching: _, questions: _, held_at_last_step: _ } = self;
         rest.lose(lost_from);
         peers.values_mut().for_each(|peer| peer.standoffs.clear());
     }
 
-    /// Starts or extends the backoff.
+    /// Starts or extends the backoff after a store failure.
     pub(crate) fn store_failed(&mut self, now: Moment, rng: &mut ChaCha8Rng) {
         self.rest.store_failed(now, rng);
     }
 
-    /// `due`, or the end of the backoff if that is later.
+    /// Returns `due`, or the end of the backoff if that is later.
     pub(crate) fn after_backoff(&self, due: Moment) -> Moment {
         self.rest.after(due)
     }
@@ -177,7 +181,7 @@ impl Repair {
         self.peers.insert(key, Peer::new(address, inbound, now));
     }
 
-    /// Forgets a peer. Returns the requests it did not answer.
+    /// Removes a peer. Returns its requests in flight.
     pub(crate) fn disconnect(&mut self, key: AuthorKey) -> Vec<Asked> {
         self.fetching.retain(|_, by| *by != key);
         self.peers.remove(&key).into_iter().flat_map(|peer| peer.asked.into_values()).collect()
@@ -188,7 +192,7 @@ impl Repair {
         self.peers.values_mut().for_each(|peer| peer.forget_space(id));
     }
 
-    /// Notes a message from a peer. Returns whether it is the first on this connection.
+    /// Records a message from a peer. Returns true if it is the first on this connection.
     pub(crate) fn first_heard(&mut self, key: AuthorKey) -> bool {
         self.peers.get_mut(&key).is_some_and(|peer| !std::mem::replace(&mut peer.spoke, true))
     }
@@ -198,50 +202,50 @@ impl Repair {
         self.peers.get_mut(&key)?.asked.remove(&id)
     }
 
-    /// Records the latest ping.
+    /// Records the latest ping time.
     pub(crate) fn note_round_trip(&mut self, key: AuthorKey, time: Duration) {
         if let Some(peer) = self.peers.get_mut(&key) {
             peer.round_trip = Some(time);
         }
     }
 
-    /// The peer answered a confirmation request with "busy".
+    /// Delays confirmation requests to a peer that responded "busy".
     pub(crate) fn delay_confirming(&mut self, key: AuthorKey, until: Moment) {
         if let Some(peer) = self.peers.get_mut(&key) {
             peer.confirms_from = until;
         }
     }
 
-    /// A request got no answer, so this node's join may not have reached the peer.
+    /// Allows this node's join to be pushed again after a failed request, which may have carried it.
     pub(crate) fn introduce_again(&mut self, key: AuthorKey) {
         if let Some(peer) = self.peers.get_mut(&key) {
             peer.introduced.clear();
         }
     }
 
-    /// A fetch got no answer.
+    /// Records a fetch that got no response.
     pub(crate) fn fetch_lost(&mut self, key: AuthorKey, space: SpaceId) {
         if let Some(peer) = self.peers.get_mut(&key) {
             peer.pace.lost(space);
         }
     }
 
-    /// A fetch got a full-sized answer.
+    /// Records the latency of a full-sized fetch response.
     pub(crate) fn fetch_filled(&mut self, key: AuthorKey, took: Duration) {
         if let Some(peer) = self.peers.get_mut(&key) {
             peer.pace.filled(took);
         }
     }
 
-    /// The peer's run of an item, up to `seq`, was refused.
+    /// Records that the peer's changes for an item, up to `seq`, were rejected.
     pub(crate) fn run_refused(&mut self, now: Moment, key: AuthorKey, item: (SpaceId, ItemKey), seq: u64) {
         if let Some(peer) = self.peers.get_mut(&key) {
             peer.refuse(now, item, seq);
         }
     }
 
-    /// Whether a dialogue with this peer may start now. Whoever no charter admits shares one place, so
-    /// that strangers who never answer keep nobody waiting; a node that waits to be witnessed knows no
+    /// Returns a predicate for the peers with which a session may start. Strangers share one slot, so that unresponsive
+    /// ones cannot block members. That limit is lifted while a join is pending, because the node does not know the
     /// members yet.
     fn may_start(&self, spaces: &Spaces) -> impl Fn(&Peer) -> bool + use<> {
         let running = self.peers.values().filter(|peer| peer.running).count();
@@ -251,7 +255,7 @@ impl Repair {
         move |peer| free && !peer.running && (peer.member || joining || strangers == 0)
     }
 
-    /// When the next dialogue may start.
+    /// Returns the earliest time at which a session may start.
     pub(crate) fn wakeup(&self, spaces: &Spaces) -> Option<Moment> {
         let may_start = self.may_start(spaces);
         let due = self.peers.values().filter(|peer| may_start(peer)).map(|peer| peer.due).min();
@@ -259,7 +263,7 @@ impl Repair {
     }
 }
 
-/// Whether this node waits to be witnessed somewhere.
+/// Returns true if this node has a join that is not witnessed yet.
 fn is_joining(spaces: &Spaces) -> bool {
     spaces.values().any(|space| space.ticket.is_some())
 }
@@ -269,7 +273,7 @@ impl<'a> Sessions<'a> {
         self.context.spaces
     }
 
-    /// Whether the space has used up its quota on this node.
+    /// Returns true if the space has used up its quota on this node.
     fn is_full(&self, space: SpaceId) -> bool {
         let Context { spaces, options, .. } = self.context;
         spaces.get(&space).is_some_and(|space| space.room(options.space_bytes_max) == Room::UsedUp)
@@ -279,7 +283,7 @@ impl<'a> Sessions<'a> {
         &self.state.peers
     }
 
-    /// Draws the salt of a reconciliation.
+    /// Generates the salt for a reconciliation.
     pub(crate) fn draw_salt(&mut self) -> u64 {
         self.context.rng.next_u64()
     }
@@ -308,8 +312,8 @@ impl<'a> Sessions<'a> {
         }
     }
 
-    /// Something of a document was lost here: every peer may have it, also one that had nothing new, or whose
-    /// run was refused for the damage it met.
+    /// Schedules an immediate sync with every peer after changes to a document were lost or cut here. Clears stalls and
+    /// the document's rejected items, because local corruption may have caused the rejections.
     pub(crate) fn ask_again(&mut self, now: Moment, space: SpaceId, document: &DocumentName) {
         let (first, past) = ItemKey::range_of(document);
         let is_of = |item: &ItemKey| *item >= first && past.is_none_or(|past| *item < past);
@@ -320,14 +324,14 @@ impl<'a> Sessions<'a> {
         }
     }
 
-    /// How long to leave a peer alone after a dialogue.
+    /// Returns a jittered interval between sessions, scaled by the number of peers.
     fn repair_pause(&mut self) -> Duration {
         let peers = u32::try_from(self.state.peers.len()).unwrap_or(u32::MAX).max(REPAIR_PEERS);
         between(self.context.rng, REPAIR_PERIOD.0, REPAIR_PERIOD.1).saturating_mul(peers) / REPAIR_PEERS
     }
 
-    /// When anything changed here: gossip may have lost it on its way to some peer, so none is left alone
-    /// for longer than the period.
+    /// Resets every peer's idle backoff if local state has changed, because gossip may have failed to deliver the
+    /// change.
     pub(crate) fn repair_news(&mut self, now: Moment) {
         let held = self.context.spaces.values().fold(0, |sum: u64, space| {
             let statements = u64::from_be_bytes(space.charter.fingerprint());
@@ -348,14 +352,14 @@ impl<'a> Sessions<'a> {
         }
     }
 
-    /// Notes which peers a charter admits.
+    /// Recomputes which peers are members of at least one space.
     pub(crate) fn admit_peers(&mut self) {
         for (key, peer) in &mut self.state.peers {
             peer.member = self.context.spaces.values().any(|space| space.charter.is_member(*key));
         }
     }
 
-    /// Starts the dialogues that are due, the longest overdue first.
+    /// Starts the sessions that are due, longest overdue first.
     pub(crate) fn repair_tick(&mut self, step: &mut Step<'_>) -> Result<(), StoreError> {
         if self.context.spaces.is_empty() || self.state.rest.after(step.now.monotonic) > step.now.monotonic {
             return Ok(());
@@ -369,7 +373,7 @@ impl<'a> Sessions<'a> {
             .filter(|(_, peer)| may_start(peer) && peer.due <= step.now.monotonic)
             .map(|(key, peer)| (!peer.member, peer.due, *key))
             .collect();
-        // Members first; of the others one at a time, unless this node waits to be witnessed.
+        // Members go first. Strangers run one at a time, unless a join is pending.
         due.sort_unstable();
         let mut strangers = 0;
         let joining = is_joining(self.context.spaces);
@@ -383,7 +387,7 @@ impl<'a> Sessions<'a> {
             if let Some(peer) = self.state.peers.get_mut(&key) {
                 peer.running = true;
                 peer.begun = step.now.monotonic;
-                // Fetches that an offer asked for come first.
+                // Fetches queued by an offer go first.
                 peer.tasks.append(&mut tasks);
             }
             step.count(Counted::Exchanges, 1);
@@ -392,7 +396,7 @@ impl<'a> Sessions<'a> {
         Ok(())
     }
 
-    /// Whether a dialogue had its turn and another one waits for its place.
+    /// Returns true if the session has used its time slice and another peer is waiting for the slot.
     fn gives_way(&self, now: Moment, key: AuthorKey) -> bool {
         let had_its_turn =
             self.state.peers.get(&key).is_some_and(|peer| now.since(peer.begun) >= REPAIR_TURN);
@@ -403,17 +407,17 @@ impl<'a> Sessions<'a> {
             && self.state.peers.values().any(waits)
     }
 
-    /// Asks what the dialogue with a peer may ask now, or ends it.
+    /// Sends the session's next requests. If no work remains, ends the session and schedules the next one.
     pub(crate) fn next_task(&mut self, step: &mut Step<'_>, key: AuthorKey) -> Result<(), StoreError> {
         let gives_way = self.gives_way(step.now.monotonic, key);
         if let Some(peer) = self.state.peers.get_mut(&key).filter(|peer| gives_way && peer.running) {
-            // It goes on behind those who wait, with a new comparison.
+            // Requeue behind the waiting peers. The next session reconciles again.
             peer.tasks.clear();
             peer.due = step.now.monotonic;
         }
         while let Some(task) = self.state.peers.get_mut(&key).and_then(Peer::take_task) {
             if let Some(peer) = self.state.peers.get_mut(&key) {
-                // Of a comparison its end says whether it found anything new.
+                // These tasks do not count as work. A reconciliation counts at its end, if it found something new.
                 let compares = matches!(task, Task::Hello | Task::Reconcile { .. } | Task::Offer { .. });
                 peer.busy |= !compares;
             }
@@ -434,7 +438,7 @@ impl<'a> Sessions<'a> {
             peer.pace.settled();
             peer.greeting = false;
             peer.forget_left();
-            // What came up meanwhile stays due.
+            // Keep an earlier sync that was requested during this session.
             peer.due = peer.due.min(step.now.monotonic + pause);
         }
         Ok(())

@@ -1,11 +1,11 @@
-//! Waiting until other nodes hold what this one holds.
+//! The requesting side of write confirmation: waits until other nodes have stored a document or a whole space.
 //!
-//! Connected members are asked: each has a few questions open at most, about as much of what is waited for as fits
-//! in. The others are asked by gossip ([`remote`]). A beacon counts too, when it shows exactly what this node
-//! holds. Every answer is signed or comes over an authenticated link.
+//! Connected members get direct requests. Each request batches several waits, and each peer has only a few in flight.
+//! Other members are polled by gossip ([`remote`]). A heartbeat also counts as confirmation if its fingerprint equals
+//! this node's. Every confirmation is signed or arrives over an authenticated connection.
 //!
-//! Whoever leaves a space relies on answers alone, since a beacon tells what was, and a node that is about to leave
-//! gives no such answer: of nodes that leave at once none takes the word of another that is gone a moment later.
+//! A wait that precedes leaving a space accepts only direct responses, because a heartbeat may be stale. A node that is
+//! about to leave never confirms the whole space, so nodes that leave concurrently cannot rely on each other's copies.
 
 mod polls;
 mod remote;
@@ -31,20 +31,21 @@ use crate::replica::spaces::Spaces;
 use crate::replica::step::Step;
 use crate::time::Moment;
 
-/// Before a peer is asked again about what it did not hold: as long as that was waited for, within these. What
-/// was just written is most often on its way. The longest is no round number, or who writes at a steady pace would be
-/// met at the same moment of it each time.
+/// Bounds on the delay before asking a peer again about a write it lacked. The delay is the time waited so far, because
+/// a recent write is usually on its way. The maximum is not a round number, to avoid locking into phase with a periodic
+/// writer.
 const ASK_AGAIN: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(97));
-/// Questions that one peer may have open, so that a write need not wait for the round trip of an earlier one.
+/// Maximum confirmation requests in flight per peer. Allowing several spares a write from waiting for an earlier round
+/// trip.
 const OPEN_MAX: usize = 6;
-/// While one is open, waits collect this long for the next.
+/// Batching delay for the next request while another is in flight.
 const COLLECT: Duration = Duration::from_millis(8);
-/// A question without an answer is repeated after this time.
+/// Timeout after which an unanswered request is repeated.
 const UNANSWERED: Duration = Duration::from_secs(1);
-/// A neighbour that still lacks a write at this age has probably missed its gossip, and gets a sync. If that has not
-/// helped by the end, the cause is another.
+/// Age range of a wait in which a neighbour that lacks the write gets a sync, because it probably missed the gossip.
+/// Beyond this range the cause must be something else.
 const GOSSIP_LOST: std::ops::Range<Duration> = Duration::from_millis(250)..Duration::from_secs(2);
-/// Longest time for which a peer that says it is busy is believed.
+/// Maximum retry delay that a busy peer can request.
 const BUSY_MAX: Duration = Duration::from_secs(5);
 
 /// The local requests that wait for confirmation.
@@ -68,7 +69,7 @@ pub(crate) struct Departure {
     pub(crate) ticket: RequestTicket,
     pub(crate) space: SpaceId,
     pub(crate) holders: Vec<AuthorKey>,
-    /// The position from which [`Waits::finish`] continues.
+    /// The index from which [`Waits::finish`] continues.
     pub(crate) resume_at: usize,
 }
 
@@ -80,7 +81,7 @@ enum Status {
 }
 
 impl Waits {
-    /// Starts to wait.
+    /// Starts a wait for a document's current heads or for the whole space.
     pub(crate) fn start(
         &mut self,
         step: &Step<'_>,
@@ -108,7 +109,7 @@ impl Waits {
         Ok(())
     }
 
-    /// Starts to wait until another node holds all of a space, which is then left.
+    /// Starts a wait that ends in leaving the space, once another node has confirmed all of it.
     pub(crate) fn start_leaving(
         &mut self,
         now: Moment,
@@ -122,7 +123,7 @@ impl Waits {
         Ok(())
     }
 
-    /// Whether this node leaves a space as soon as another one holds all of it.
+    /// Returns true if this node is waiting to leave the space.
     pub(crate) fn is_to_leave(&self, space: SpaceId) -> bool {
         self.waiters.iter().any(|waiter| waiter.space == space && waiter.then == Then::Leave)
     }
@@ -134,19 +135,19 @@ impl Waits {
         Err(Refusal::TooMany { what: "requests that wait for other nodes" })
     }
 
-    /// Ends the wait of a request that nobody waits for any more.
+    /// Cancels the wait of a client that has gone away.
     pub(crate) fn cancel(&mut self, ticket: RequestTicket) {
         self.waiters.retain(|waiter| waiter.ticket != ticket);
     }
 
-    /// When a waiter has something to do next.
+    /// Returns the earliest time at which a request is due or a wait times out.
     pub(crate) fn wakeup(&self, peers: &Connected) -> Option<Moment> {
         let over = self.waiters.iter().map(|waiter| waiter.until).min()?;
         let due = self.next_questions(peers).map(|(_, due)| due);
         Some(due.chain(self.next_poll(peers).map(|(at, _)| at)).fold(over, Moment::min))
     }
 
-    /// Replies to the waits that have ended, from position `from` on. Stops at the first space that may be left,
+    /// Replies to the waits that have ended, starting at index `from`. Stops at the first space that may be left,
     /// because leaving it changes the outcome of later waits.
     pub(crate) fn finish(&mut self, step: &mut Step<'_>, spaces: &Spaces, from: usize) -> Option<Departure> {
         let (mut kept, mut departure) = (0, None);
@@ -198,11 +199,11 @@ impl Waits {
             step.reply(waiter.ticket, Err(Refusal::UnknownSpace(waiter.space)));
             return Status::Replied;
         };
-        // What this step writes joins the items at its end.
+        // The fingerprint does not include this step's writes until the step ends.
         let writes = step.runs.keys().any(|(space, _)| *space == waiter.space);
         let fingerprint = (!writes).then(|| space.items.fingerprint());
         let not_waited_for = waiter.look(space, fingerprint);
-        // Of nothing there is no copy to lose.
+        // An empty space has no data to lose.
         let is_empty = waiter.then == Then::Leave && space.items.is_empty() && !writes;
         let satisfied = waiter.is_satisfied(&not_waited_for) || is_empty;
         if !satisfied && step.now.monotonic < waiter.until {
@@ -221,7 +222,7 @@ impl Waits {
         Status::Replied
     }
 
-    /// When each peer that may be asked is to get its next question.
+    /// Returns the time of the next request for each peer that has one pending and is below its in-flight limit.
     fn next_questions(&self, peers: &Connected) -> impl Iterator<Item = (AuthorKey, Moment)> {
         peers.iter().filter_map(|(key, peer)| {
             let open = peer.asked.values().filter(|asked| matches!(asked, Asked::Confirm(_))).count();
@@ -235,7 +236,7 @@ impl Waits {
         })
     }
 
-    /// What to ask a peer now: about one space, what has been due longest first.
+    /// Builds a peer's next confirmation request. It covers one space, and the longest overdue waits go first.
     fn confirm_question(
         &mut self,
         now: Moment,
@@ -260,11 +261,11 @@ impl Waits {
             }
             waiter.asked.insert(peer, now + UNANSWERED);
         }
-        // The fingerprint is always included, because the answer updates the peer's lag.
+        // The fingerprint is always included, because the response updates the peer's lag.
         Some((question, Request::Confirm { space, documents, items: Some(items) }))
     }
 
-    /// Schedules the next question about what a question that has ended leaves open.
+    /// Schedules the next request to `peer` for the waits covered by a request that completed or failed.
     pub(crate) fn ask_again(&mut self, now: Moment, peer: AuthorKey, question: &Question) {
         let tickets: BTreeSet<_> = question.everything.iter().chain(&question.documents).collect();
         for waiter in self.waiters.iter_mut().filter(|waiter| tickets.contains(&waiter.ticket)) {
@@ -272,7 +273,8 @@ impl Waits {
         }
     }
 
-    /// Takes a peer's word. Without one it is asked again when that is due. Returns true if the peer needs a sync.
+    /// Handles a peer's response, or its absence, and schedules a retry for unconfirmed waits. Returns true if the peer
+    /// needs a sync.
     pub(crate) fn on_response(
         &mut self,
         now: Moment,

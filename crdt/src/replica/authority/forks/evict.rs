@@ -1,4 +1,7 @@
-//! Makes room for the branch that a revocation pinned. A history holds one branch of each actor, so the other is dropped.
+//! Eviction of a fork's losing branch.
+//!
+//! A history holds only one branch per actor. If a revocation pins the other branch, the local one must be dropped
+//! before the pinned one can be fetched.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,8 +18,8 @@ use crate::store::tables::{
 };
 
 impl Core {
-    /// Drops the cut changes of `losers` and everything that depends on them. All of that is in quarantine, and this
-    /// node's own part has been re-issued or stays listed there.
+    /// Drops the cut changes of `losers` and their descendants. All of them are already quarantined. This node's own
+    /// edits among them have been re-issued, or remain listed in the quarantine.
     pub(super) fn evict(
         &mut self,
         step: &mut Step<'_>,
@@ -27,7 +30,7 @@ impl Core {
         let key = self.document_key(id, document)?;
         let (space, index) = (self.spaces.get(&id).ok_or(Refusal::UnknownSpace(id))?, key.0);
         let history = self.documents.history(&key).ok_or(Refusal::Internal)?;
-        // The pinned change may have arrived meanwhile.
+        // The pinned change may have arrived since recovery was scheduled.
         let has_lost = |actor| {
             losers.contains(&actor)
                 && space.pin(document, actor).is_some_and(|pin| !pin.is_in(history, actor))
@@ -44,7 +47,7 @@ impl Core {
             let delta: DeltaRecord = record(row, "delta record")?;
             let admitted = (tips.get(&actor).map_or(0, |tip| tip.seq) + 1).saturating_sub(first_seq);
             if admitted < delta.admitted {
-                // The signature of a delta that straddles the cut still needs its end.
+                // A delta that straddles the cut keeps its later changes, which its signature covers.
                 shortened.insert(key.to_vec(), (admitted > 0).then_some(DeltaRecord { admitted, ..delta }));
             }
             Ok(())
@@ -77,7 +80,7 @@ impl Core {
     }
 }
 
-/// Keeps the values of this node's edits among `dropped` that it could not write again.
+/// Stores the values of this node's edits in `dropped` that could not be re-issued.
 fn keep_lost_edits(
     step: &mut Step<'_>,
     space: &Space,

@@ -1,6 +1,6 @@
-//! Repeats this node's edits that someone else's fork cut off (rule 13 of `docs/charter-rules.md`).
+//! Re-issues this node's edits that another author's fork cut off (rule 13 of `docs/charter-rules.md`).
 //!
-//! Each lost change is handled once, and its quarantine row records the result and its values.
+//! Each lost change is handled once. Its quarantine row records the outcome and the values it wrote.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,12 +18,12 @@ use crate::store::tables::{FORKED, NOT_REISSUED, QuarantineRecord, REISSUED};
 
 type Hashes = BTreeSet<ChangeHash>;
 
-/// The changes of a document, by who wrote them.
+/// A document's changes, classified by author.
 #[derive(Default)]
 struct Authorship {
-    /// Standing changes by this node's key or its predecessors.
+    /// Changes by this node's key or its predecessors that no removal excludes.
     own: Hashes,
-    /// Changes by an author with a proven fork in the document, and changes that do not stand.
+    /// Changes by authors with a proven fork in the document, and changes past a removal's cutoff.
     suspect: Hashes,
 }
 
@@ -41,7 +41,7 @@ impl Core {
         let is_lost =
             |hash: &ChangeHash| rows.get(hash).is_some_and(|row| row.code.as_deref() == Some(FORKED));
         let lost: Hashes = own.iter().copied().filter(is_lost).collect();
-        // Re-issuing builds the whole history. Where that is too long, the edits stay in quarantine.
+        // Re-issuing builds the whole history. If that is too large, the edits stay in quarantine.
         if lost.is_empty()
             || !fits(self.loaded_history(id, document)?.shown())
             || is_planted("forget-cut-edits")
@@ -53,7 +53,7 @@ impl Core {
         let may_write = self.check_writer(id, document).is_ok();
         let incarnation = self.single_use_actor(id)?;
         let history = self.loaded_history(id, document)?;
-        // A restored copy of this node may find that its former self has done the work.
+        // A node restored from a backup may find re-issues that it wrote after the backup was taken.
         let reissues = history.reissues().iter().filter(|(reissue, _)| own.contains(*reissue));
         let done: Hashes = reissues.flat_map(|(_, originals)| originals).copied().collect();
         let honest: Hashes = history.excluded().difference(&suspect).chain(&lost).copied().collect();
@@ -119,10 +119,11 @@ impl Core {
     }
 }
 
-/// What the lost changes had seen and is still shown, with the re-issues of what they had seen.
+/// Returns the changes on which lost edits are replayed: their ancestors that are still in the view, plus re-issues of
+/// their ancestors.
 ///
-/// Once a re-issue has itself been lost, everything by suspects is left out, so that proving ever earlier forks cannot
-/// make this node repeat an edit without end.
+/// If a re-issue has itself been lost, all `suspect` changes are omitted. Otherwise an attacker could make this node
+/// re-issue an edit indefinitely by proving ever earlier forks.
 fn base(history: &DocumentHistory, changes: &[StoredChange], lost: &Hashes, suspect: &Hashes) -> Hashes {
     let (mut seen, reissues) = (history.ancestors(lost.iter().copied()), history.reissues());
     let originals: Hashes = seen.iter().filter_map(|hash| reissues.get(hash)).flatten().copied().collect();

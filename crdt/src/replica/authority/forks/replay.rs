@@ -1,7 +1,7 @@
-//! Reads what a lost change did, and does it again on another base.
+//! Extracts the operations of a change that a fork cut off, and replays them on another base.
 //!
-//! Map fields, counters and deletion are repeated by path. A position in a list or text means nothing on another base,
-//! so a change that has one is not repeated at all.
+//! Map fields, counters and deletion are replayed by path. List and text positions are meaningless on another base, so
+//! a change that uses one is not replayed at all.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,23 +9,25 @@ use crate::document::{Commit, Deed, Document, Edit, Json, Pointer, Telling, Told
 use crate::history::{DocumentHistory, StoredChange, reissue_message};
 use crate::id::ChangeHash;
 
-/// Characters of values kept in a quarantine row.
+/// Maximum length, in characters, of the values described in a quarantine row.
 const VALUES_CHARS_MAX: usize = 64 * 1024;
 
-/// One lost change.
+/// A change by this node that a fork cut off.
 pub(super) struct Lost {
     pub(super) hash: ChangeHash,
-    /// What it did, for people.
+    /// Human-readable description of its operations.
     pub(super) values: String,
-    /// The message that gives it up, with the changes that it repeated itself.
+    /// Commit message of the re-issue. It names this change and any changes that this change re-issued.
     message: String,
     /// Its merge tag, such as `~set`.
     tag: String,
-    /// What nobody honest has overwritten since; `None` if it cannot all be read. A deletion removes the root.
+    /// The operations that no honest change has overwritten, or `None` if some could not be read. A deletion is a
+    /// removal of the root.
     deeds: Option<Vec<Told>>,
 }
 
-/// The `lost` changes in causal order. `honest` are all cut changes whose overwrites count, and `whole` contains them.
+/// Returns the `lost` changes in causal order. `honest` holds the cut changes whose overwrites count, and `whole` is a
+/// document that contains them.
 pub(super) fn lost_edits(
     whole: &Document,
     history: &DocumentHistory,
@@ -90,7 +92,8 @@ fn tell(whole: &Document, change: &StoredChange) -> Telling {
 }
 
 impl Lost {
-    /// Repeats the change on `base` and appends the new changes to `made`. Returns `None` unless all of it was repeated.
+    /// Replays the change on `base` and appends the new changes to `made`. Returns `None` unless every operation was
+    /// replayed.
     pub(super) fn replay(
         &self,
         base: &mut Document,
@@ -109,7 +112,7 @@ impl Lost {
         Some(())
     }
 
-    /// The edits that repeat one deed, each with its merge tag.
+    /// Returns the edits that replay one operation, each with its merge tag.
     fn edits(&self, base: &Document, told: &Told) -> Option<Vec<(Edit, &str)>> {
         let exists = base.changes() > 0 && !base.is_deleted(None);
         let read = |pointer: &Pointer| base.read(Some(pointer), None).ok().filter(|_| exists);
@@ -118,7 +121,7 @@ impl Lost {
             parent = parent.child(&pair[0]);
             match read(&parent) {
                 Some(Json::Map(_)) => {}
-                // A number may have been a position in a list.
+                // A numeric step may have been a list index.
                 None if pair[1].parse::<usize>().is_err() => {
                     edits.push((
                         Edit::Set { pointer: parent.clone(), value: Json::Map(BTreeMap::new()) },

@@ -1,4 +1,4 @@
-//! The proven forks of one space, and the work that follows from them.
+//! Fork state of one space: cuts, unsent proofs and documents awaiting recovery.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,19 +9,19 @@ use crate::id::{Actor, AuthorKey, DocumentName};
 use crate::store::tables::record;
 use crate::time::{Moment, WallTime};
 
-/// Time for a proof to spread, and for an earlier fork to be found, before edits are re-issued.
+/// Delay before edits are re-issued, so that the proof can spread and an earlier fork can be found.
 const RECOVERY_DELAY: Duration = Duration::from_secs(3);
-/// Proofs that wait for one peer. It gets further ones when it next sends something that they cut.
+/// Maximum number of unsent proofs per peer. The peer gets any others when it next sends a change that they cut.
 const OWED_MAX: usize = 1_024;
 
 #[derive(Default)]
 pub(crate) struct Forks {
-    /// The first sequence number that is cut: the keys of the stored proofs.
+    /// The first cut sequence number of each forked actor. Mirrors the keys of the stored proofs.
     cuts: BTreeMap<DocumentName, BTreeMap<Actor, u64>>,
     pub(super) owed: BTreeMap<AuthorKey, BTreeSet<(DocumentName, Actor)>>,
-    /// Documents with a new proof, which are compared with every peer again.
+    /// Documents with a new proof, which must be synced with every peer again.
     pub(super) fresh: BTreeSet<DocumentName>,
-    /// Documents to recover, each with the actors whose branch here is not the pinned one.
+    /// Documents to recover, each with the actors whose local branch is not the pinned one.
     recovering: BTreeMap<DocumentName, BTreeSet<Actor>>,
     recover_at: Option<Moment>,
 }
@@ -32,7 +32,7 @@ impl Forks {
         *cut = seq.min(*cut);
     }
 
-    /// Forgets a proof that a store repair set aside.
+    /// Removes the cut of a proof that a store repair set aside.
     pub(crate) fn remove_cut(&mut self, document: &DocumentName, actor: Actor) {
         self.cuts.get_mut(document).map(|cuts| cuts.remove(&actor));
     }
@@ -82,7 +82,7 @@ impl Forks {
     }
 }
 
-/// A [`ForkRecord`] as it is stored.
+/// The stored form of a `ForkRecord`.
 #[derive(Encode, Decode)]
 #[cbor(map)]
 pub(super) struct StoredProof<'a> {
@@ -92,13 +92,13 @@ pub(super) struct StoredProof<'a> {
     pub(super) second: &'a [u8],
     #[n(2)]
     pub(super) since: Option<WallTime>,
-    /// Absent in rows of 0.1.0. An upgrade must not hide what a node shows, so those cut nothing until a peer's other
-    /// branch proves the fork again.
+    /// Absent in rows written by 0.1.0. An upgrade must not hide visible changes, so those rows cut nothing until a
+    /// peer's other branch proves the fork again.
     #[n(3)]
     pub(super) cuts: Option<bool>,
 }
 
-/// Whether a row of [`Table::Forks`] is in force.
+/// Returns true if the proof in this `Table::Forks` row is in effect.
 pub(crate) fn cuts(row: &[u8]) -> bool {
     record::<StoredProof<'_>>(row, "fork record").is_ok_and(|proof| proof.cuts == Some(true))
 }

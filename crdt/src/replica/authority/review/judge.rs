@@ -1,4 +1,4 @@
-//! Computes which changes of one document do not count: rules 7 to 11 of `docs/charter-rules.md`.
+//! Computes the changes to exclude from one document (rules 7 to 11 of `docs/charter-rules.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,9 +12,9 @@ use crate::store::{StoreError, StoreRead};
 
 pub(super) struct Judgement {
     pub(super) excluded: BTreeMap<ChangeHash, Exclusion>,
-    /// The cut changes that anti-entropy leaves out. Nodes hold different branches, so they would never agree on them.
+    /// Cut changes that anti-entropy omits. Nodes hold different branches, so their items would never match otherwise.
     pub(super) withheld: BTreeSet<ChangeHash>,
-    /// The actors whose branch here is not the pinned one.
+    /// Actors whose local branch is not the pinned one.
     pub(super) losers: Vec<Actor>,
 }
 
@@ -47,7 +47,7 @@ impl Space {
                     pinned.extend(after(first - 1));
                     cut.extend(after(pin.seq));
                 }
-                // This may be the start of the pinned branch, so fetching goes on from its end.
+                // This may be a prefix of the pinned branch, so keep fetching from its end.
                 Some(pin) if after(pin.seq - 1).is_none() => undecided.extend(after(first - 1)),
                 Some(_) => {
                     cut.extend(after(first - 1));
@@ -68,7 +68,7 @@ impl Space {
         Ok(Judgement { excluded: excluding(&cut), withheld: history.descendants(cut), losers })
     }
 
-    /// Those of the changes that only a pin `saved` which their authors have already re-issued.
+    /// Returns the changes in `saved` (those kept only by a pin) that their authors have already re-issued.
     fn given_up(
         &self,
         store: &dyn StoreRead,
@@ -85,7 +85,7 @@ impl Space {
             history.reissues().iter().filter(|(hash, _)| !excluded.contains_key(*hash))
         {
             let keys = author(reissue).map(|key| self.charter.lineage(key)).unwrap_or_default();
-            // Forking must not let an author withdraw its own accepted work.
+            // An equivocator must not be able to withdraw its own accepted changes.
             let is_own =
                 |hash| author(hash).is_some_and(|key| keys.contains(&key) && !equivocators.contains(&key));
             given_up.extend(originals.iter().filter(|hash| saved.contains(*hash) && is_own(*hash)));
@@ -93,13 +93,13 @@ impl Space {
         Ok(given_up)
     }
 
-    /// The last change of a forked actor that a revocation accepted, if the cut would take it.
+    /// Returns the *pin* of a forked actor: its last change that a revocation accepted, if that is at or after the cut.
     pub(crate) fn pin(&self, document: &DocumentName, actor: Actor) -> Option<Accepted> {
         let cut = self.forks.cut(document, actor)?;
         self.charter.pin(document, ItemKey::of(document, actor)).filter(|pin| cut <= pin.seq)
     }
 
-    /// The authors with a proven fork in a document.
+    /// Returns the authors with a proven fork in a document.
     pub(crate) fn equivocators(
         &self,
         store: &dyn StoreRead,
@@ -114,7 +114,7 @@ impl Space {
     }
 }
 
-/// Everything from `cut` on, and the `late` changes on which nothing else that remains depends.
+/// Returns `cut` and its descendants, plus the `late` changes that no remaining change depends on.
 fn exclusions(
     history: &DocumentHistory,
     late: BTreeMap<ChangeHash, Exclusion>,

@@ -1,4 +1,4 @@
-//! One space's progress in applying its charter's removals to its documents.
+//! Review state of one space: sweep progress and cached warrants.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,40 +9,40 @@ use crate::history::ItemKey;
 use crate::id::{Actor, DocumentName};
 use crate::time::Moment;
 
-/// Actors whose warrants are cached. Past it the cache starts over.
+/// Maximum number of cached warrants. The cache is cleared when full.
 const WARRANTS_MAX: usize = 65_536;
-/// Delay before a sweep that met a store error is repeated.
+/// Delay before retrying a sweep after a store error or while the space is full.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
 
-/// Where a sweep looks next for documents to review.
+/// The position of a sweep.
 #[derive(Clone)]
 pub(super) enum Cursor {
-    /// Items from this key on, for changes past a cutoff.
+    /// Scanning items from this key, for changes past a cutoff.
     Items(ItemKey),
-    /// Quarantine rows from this key on, for changes that may return.
+    /// Scanning quarantine rows from this key, for changes that may be restored.
     Quarantine(Vec<u8>),
 }
 
-/// Nothing here is stored: a start sweeps again.
+/// Sweep state. It is not persisted, so the sweep runs again after a restart.
 #[derive(Default)]
 pub(crate) struct Review {
     /// `None` for an actor that no removal limits.
     warrants: BTreeMap<Actor, Option<Arc<Warrant>>>,
     pub(super) cursor: Option<Cursor>,
-    /// Found by the last page of the sweep.
+    /// Documents found by the last page of the sweep and not yet reviewed.
     pub(crate) queue: BTreeSet<DocumentName>,
     retry_at: Option<Moment>,
 }
 
 impl Review {
-    /// Forgets what followed from the earlier removals and starts a sweep.
+    /// Clears the cached warrants and starts a new sweep.
     pub(crate) fn restart(&mut self) {
         self.warrants.clear();
         self.cursor = Some(Cursor::Items(ItemKey::LOWEST));
         self.retry_at = None;
     }
 
-    /// When the sweep continues. Until this is `None`, any document may be out of date.
+    /// Returns the time at which the sweep continues. Until this is `None`, any document may need a review.
     pub(crate) fn wakeup(&self, now: Moment) -> Option<Moment> {
         if self.cursor.is_some() || !self.queue.is_empty() { Some(now) } else { self.retry_at }
     }

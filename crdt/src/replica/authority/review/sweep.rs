@@ -1,4 +1,5 @@
-//! Finds the documents that a removal affects, a page per step so that writes are not held up.
+//! The sweep that finds documents affected by a removal or a fork. It scans one page per step, so as not to delay
+//! writes.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use crate::store::{KeyRange, StoreError, StoreRead, Table, after_prefix};
 /// Items or quarantine rows scanned in one step.
 const PAGE_ITEMS: usize = 2_048;
 impl Space {
-    /// Where an actor's changes to a document stop standing.
+    /// Returns the point after which a removal excludes an actor's changes to a document.
     pub(crate) fn cutoff(
         &mut self,
         store: &dyn StoreRead,
@@ -27,7 +28,7 @@ impl Space {
         if self.review.warrant(actor).is_none() {
             let warrant = self.incarnation(store, actor)?.and_then(|incarnation| {
                 let (author, charter) = (incarnation.author(), &self.charter);
-                // A store repair can lose statements; the sweep after their return decides again.
+                // A store repair can lose statements. The sweep after they are fetched again re-evaluates this.
                 charter.warrant(author, incarnation.tips()).ok().filter(|warrant| charter.limits(warrant, 0))
             });
             self.review.remember(actor, warrant.map(Arc::new));

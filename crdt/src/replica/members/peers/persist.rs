@@ -12,19 +12,19 @@ use crate::store::tables::{record, walk_prefix};
 use crate::store::{StoreError, StoreRead, Table};
 use crate::time::{Moment, Now};
 
-/// Sustained interval between writes of peers' addresses, so that flapping peers cause few commits.
+/// Sustained interval between writes of peer addresses, so that flapping peers cause few commits.
 const PEERS_STORED_EVERY: Duration = Duration::from_secs(2);
 /// Writes allowed ahead of that rate, so that a new address is normally durable in the step that learns it.
 const PEERS_STORED_BURST: u32 = 8;
 /// Key in [`Table::Meta`] of this node's highest heartbeat counter. It is stored with the members' states.
 const HEARTBEAT_KEY: &[u8] = b"heartbeat";
-/// More heartbeats than a node sends within [`SIGHTINGS_STORED_EVERY`].
+/// Upper bound on the heartbeats that a node sends within [`SIGHTINGS_STORED_EVERY`].
 const HEARTBEATS_UNSTORED_MAX: u64 = 1_000;
-/// After a commit failed, how long until what it said of peers and members is told again: no more often, for
-/// each further failure makes this node read its store anew.
+/// Delay before peers and member states are written again after a failed commit. It is long because every further
+/// failure reloads the store.
 const TOLD_AGAIN_AFTER: Duration = Duration::from_secs(60);
-/// Time between two writings of everything known of members; whose state changed is written with the peers.
-/// After a crash a member's figures look that much older than they are.
+/// Interval between writes of all member records. State changes are written sooner, with the peers. After a crash, a
+/// member's other data can be stale by this much.
 const SIGHTINGS_STORED_EVERY: Duration = Duration::from_secs(600);
 
 pub(super) struct WriteSchedule {
@@ -77,13 +77,13 @@ impl Peers {
         }
     }
 
-    /// Writes everything, before a shutdown.
+    /// Writes all changed peers and all member states, before a shutdown.
     pub(crate) fn persist_all(&mut self, step: &mut Step<'_>, spaces: &mut Spaces) {
         self.store_peers(step);
         store_sightings(spaces, step, Everybody::Too);
     }
 
-    /// Schedules another write of the peers, which the failed commit may have lost.
+    /// Schedules a rewrite of the peers, because the failed commit may have lost them.
     pub(crate) fn commit_failed(&mut self, now: Moment) {
         self.connect.forget_stored();
         self.writes.peers_at = now + TOLD_AGAIN_AFTER;
@@ -98,7 +98,7 @@ impl Peers {
         self.connect.has_changed() || spaces.values().any(|space| space.presence.has_news())
     }
 
-    /// Stores what changed about peers since the last time.
+    /// Stores the peers that changed since the last write.
     fn store_peers(&mut self, step: &mut Step<'_>) {
         for peer in self.connect.take_changed() {
             self.store_peer(step, peer);
@@ -113,7 +113,7 @@ impl Peers {
     }
 }
 
-/// Stores how members stand.
+/// Stores member states and this node's heartbeat counter.
 fn store_sightings(spaces: &mut Spaces, step: &mut Step<'_>, everybody: Everybody) {
     for space in spaces.values_mut() {
         for (member, seen) in space.presence.take_news(step.now, everybody) {
@@ -130,8 +130,8 @@ fn store_sightings(spaces: &mut Spaces, step: &mut Step<'_>, everybody: Everybod
     }
 }
 
-/// Continues above the last run's heartbeats, which peers would otherwise prefer if the clock was set back.
-/// Without a readable counter, the node relies on its peers to correct it.
+/// Resumes the heartbeat counter above the previous run's. Otherwise, if the clock was set back, peers would prefer the
+/// old heartbeats. If the stored counter is unreadable, the node relies on its peers to correct it.
 fn load_heartbeat_counter(spaces: &mut Spaces, store: &dyn StoreRead) -> Result<(), StoreError> {
     let row = store.value(Table::Meta, HEARTBEAT_KEY)?;
     if let Some(counter) = row.and_then(|row| record::<u64>(&row, "heartbeat counter").ok()) {

@@ -1,4 +1,5 @@
-//! Seed addresses, which are dialled whichever node answers. They come from the configuration, the operator and tickets.
+//! Seeds: addresses that are dialled without expecting a particular node. They come from the configuration, the
+//! operator and tickets.
 
 use minicbor::{Decode, Encode};
 
@@ -14,20 +15,20 @@ use crate::time::Moment;
 
 /// Key in [`Table::Meta`] of the addresses the operator added.
 const ADDED_KEY: &[u8] = b"seeds";
-/// Added addresses that outlive a restart. Past it the one added longest ago does not, so that a restart makes
-/// room for more.
+/// Maximum number of operator-added addresses that survive a restart. The oldest are dropped first, so a restart frees
+/// slots for new seeds.
 const ADDED_MAX: usize = SEEDS_MAX / 2;
 
 #[derive(Encode, Decode)]
 #[cbor(map)]
 struct AddedRecord {
-    /// The last one first.
+    /// Most recently added first.
     #[n(0)]
     addresses: Vec<Address>,
 }
 
 impl Peers {
-    /// Takes the seeds up again after a start. A full list keeps the first ones: those of the configuration.
+    /// Restores the seeds at startup. Configured seeds take priority if the list fills up.
     pub(super) fn load_seeds(
         &mut self,
         store: &dyn StoreRead,
@@ -36,7 +37,7 @@ impl Peers {
         spaces: &Spaces,
     ) -> Result<(), StoreError> {
         let mut seeds = configured.to_vec();
-        // While nobody has witnessed a join, its ticket may be all that says where anybody is.
+        // Until a join is witnessed, its ticket may be the only source of addresses.
         let tickets = spaces.values().filter_map(|space| space.ticket.as_deref());
         seeds.extend(tickets.flat_map(|ticket| ticket.addresses.iter().cloned()));
         seeds.extend(added(store)?);
@@ -44,14 +45,14 @@ impl Peers {
         Ok(())
     }
 
-    /// Adds seeds for this run. If the list is full, the earlier ones are dialled instead.
+    /// Adds seeds without storing them. Seeds beyond the list's limit are dropped.
     pub(crate) fn add_seeds(&mut self, now: Moment, seeds: Vec<Address>) {
         for seed in seeds {
             self.connect.add_seed(now, seed).ok();
         }
     }
 
-    /// Dials an address now and for ever.
+    /// Adds and stores a seed, which is dialled immediately and redialled indefinitely.
     pub(crate) fn add_peer(&mut self, step: &mut Step<'_>, address: Address) -> Result<Reply, Refusal> {
         let mut addresses = added(&step.transaction)?;
         self.connect
@@ -64,7 +65,7 @@ impl Peers {
         Ok(Reply::Done)
     }
 
-    /// Forgets addresses. One that the configuration or the ticket of a pending join names is back after a restart.
+    /// Removes seeds. Those in the configuration or in the ticket of a pending join return after a restart.
     pub(crate) fn remove_peer(&mut self, step: &mut Step<'_>, gone: &[Address]) -> Result<Reply, Refusal> {
         let mut addresses = added(&step.transaction)?;
         let before = addresses.len();
@@ -84,7 +85,7 @@ impl Peers {
     }
 }
 
-/// What the operator added. A row that cannot be read costs these addresses and not the start.
+/// Reads the operator-added addresses. A corrupt row is treated as empty, so that the node still starts.
 fn added(store: &dyn StoreRead) -> Result<Vec<Address>, StoreError> {
     let row = store.value(Table::Meta, ADDED_KEY)?;
     let added = row.and_then(|row| record::<AddedRecord>(&row, "record of seeds").ok());

@@ -1,4 +1,4 @@
-//! When this node sends its view of one space's members or its own progress, and to whom.
+//! Per-space schedule for sending membership views and reports of fetched changes to neighbours.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -10,23 +10,24 @@ use crate::jitter::{between, shuffle};
 use crate::presence::{Presence, State, own_beacon_period};
 use crate::time::Moment;
 
-/// Delay before the first view of a series, in which gossip often brings the same news.
+/// Delay before the first view of a series. Gossip often delivers the same information in the meantime.
 const DELAY: Duration = Duration::from_millis(200);
-/// Time between views, so that the second neighbour need not send what the first one did. It shrinks with a long queue.
+/// Interval between views, so that the second neighbour need not repeat the first one's reply. It is shorter if the
+/// queue is long.
 const SPACING: Duration = Duration::from_millis(100);
-/// Time in which a long queue is mostly worked off.
+/// Approximate time to drain most of a long queue.
 const SERIES_TIME: Duration = Duration::from_secs(1);
-/// Neighbours asked for a second opinion.
+/// Number of random neighbours with which a check compares views.
 const CHECK_PEERS: usize = 2;
-/// Longest delay before they are asked.
+/// Maximum delay before a requested check.
 const CHECK_DELAY_MAX: Duration = Duration::from_secs(2);
-/// Least time between checks while a member is not alive. In a large space it is the heartbeat period.
+/// Minimum interval between checks while a member is not alive. A large space uses its longer heartbeat interval.
 const CHECK_PERIOD_MIN: Duration = Duration::from_secs(60);
 
-/// Least time between two reports of fetched changes, each of which may start a sync at every neighbour.
+/// Minimum interval between reports of fetched changes. Each report may start a sync at every neighbour.
 const FETCHED_SPACING: Duration = Duration::from_secs(2);
 
-/// Holds each connected member at most once.
+/// The neighbours that are due a view. Each is queued at most once.
 #[derive(Default)]
 pub(crate) struct ViewSchedule {
     neighbours: BTreeSet<AuthorKey>,
@@ -38,7 +39,7 @@ pub(crate) struct ViewSchedule {
 }
 
 impl ViewSchedule {
-    /// A peer has accepted this node as a member. It gets a view once for each connection.
+    /// Records that a peer has accepted this node as a member. Queues one view per connection.
     pub(crate) fn on_greeting(&mut self, now: Moment, peer: AuthorKey) {
         if self.neighbours.insert(peer) {
             self.enqueue(now, peer);
@@ -51,17 +52,17 @@ impl ViewSchedule {
         self.queue.retain(|queued| *queued != peer);
     }
 
-    /// Anti-entropy has brought changes that the other neighbours may lack too.
+    /// Schedules a report that anti-entropy fetched changes, which other neighbours may also lack.
     pub(crate) fn on_fetched(&mut self, now: Moment) {
         self.fetched_at.get_or_insert(self.fetched_not_before.max(now + DELAY));
     }
 
-    /// A commit failed, so what was fetched may be lost.
+    /// Cancels the pending report after a failed commit, which may have lost the fetched changes.
     pub(crate) fn reload(&mut self) {
         self.fetched_at = None;
     }
 
-    /// The neighbours that are to hear of fetched changes now.
+    /// Returns the neighbours to notify of fetched changes, if a report is due.
     pub(super) fn take_fetched(&mut self, now: Moment) -> BTreeSet<AuthorKey> {
         if self.fetched_at.take_if(|at| *at <= now).is_none() {
             return BTreeSet::new();
@@ -70,21 +71,21 @@ impl ViewSchedule {
         self.neighbours.clone()
     }
 
-    /// Gets a second opinion soon.
+    /// Schedules a comparison of views with a few random neighbours.
     pub(crate) fn check_soon(&mut self, now: Moment, rng: &mut ChaCha8Rng) {
         if !self.neighbours.is_empty() && self.check_at.is_none_or(|at| at > now + CHECK_DELAY_MAX) {
             self.check_at = Some(now + between(rng, CHECK_DELAY_MAX / 2, CHECK_DELAY_MAX));
         }
     }
 
-    /// One neighbour has corrected this node, so the others are probably wrong as well.
+    /// Queues a view for every neighbour but `source`. It corrected this node, so the others are probably wrong too.
     pub(super) fn spread(&mut self, now: Moment, source: AuthorKey) {
         for peer in self.neighbours.clone().into_iter().filter(|peer| *peer != source) {
             self.enqueue(now, peer);
         }
     }
 
-    /// The neighbour that is to get a view now.
+    /// Returns the neighbour whose view is due, if any.
     pub(super) fn take_due(
         &mut self,
         now: Moment,

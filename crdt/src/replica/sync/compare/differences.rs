@@ -12,14 +12,14 @@ use crate::replica::space::Space;
 use crate::replica::step::Step;
 use crate::store::StoreError;
 
-/// Items that differ, with the sequence numbers of the other side.
+/// The differing items, with the peer's sequence numbers.
 pub(super) struct Found {
     items: BTreeMap<ItemKey, u64>,
     forked: BTreeSet<ItemKey>,
-    /// How many there are at least.
+    /// Lower bound on the number of differing items.
     pub(super) count: u64,
     pub(super) complete: bool,
-    /// Those of which this node knows no name, in the order in which they are asked about.
+    /// Items whose names this node does not know, in request order.
     pub(super) unknown: Vec<ItemKey>,
 }
 
@@ -49,7 +49,7 @@ impl Found {
     }
 }
 
-/// What still differs of what was found, by document and actor, and how much does no longer.
+/// Returns the remaining differences, sorted by document and actor, and the number resolved since the reconciliation.
 pub(super) fn differences(
     step: &Step<'_>,
     space: &Space,
@@ -86,7 +86,7 @@ pub(super) fn differences(
     Ok((differences, arrived))
 }
 
-/// The names told of items, as far as each fits its key.
+/// Returns the item names in the peer's response, dropping any that do not hash to their key.
 fn names(asked: &[ItemKey], told: &Standing) -> BTreeMap<ItemKey, ItemName> {
     let pairs = asked.iter().zip(&told.named).filter_map(|(key, name)| Some((*key, name.clone()?)));
     pairs.filter(|(key, name)| ItemKey::of(&name.document, name.actor) == *key).collect()

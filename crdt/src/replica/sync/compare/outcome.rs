@@ -1,82 +1,82 @@
-//! How a comparison with another node ended.
+//! The result of a comparison with another node.
 
 use std::time::Duration;
 
 use crate::id::{Actor, AuthorKey, DocumentName, Position};
 
-/// How a comparison ended.
+/// The outcome of a comparison with another node.
 #[derive(Clone, Debug)]
 pub enum Compared {
-    /// The other node could not be asked.
+    /// The comparison failed.
     Unasked(Unasked),
-    /// What was found.
+    /// The comparison finished with this result.
     With(Box<Comparison>),
 }
 
-/// Why a node could not be asked.
+/// The reason a comparison with another node failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Unasked {
-    /// No connection with it stands.
+    /// The node is not connected.
     NotConnected,
-    /// The connection broke before the end.
+    /// The connection was lost during the comparison.
     Lost,
-    /// It did not answer in time.
+    /// The node did not respond in time.
     TimedOut,
-    /// It refused, or its answer made no sense, in these words.
+    /// The node refused or sent an invalid response. Holds the reason.
     Refused(String),
 }
 
-/// What a node held at a moment.
+/// A node's state in a space at one point in time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Held {
-    /// Its last commit.
+    /// The node's last commit.
     pub position: Position,
-    /// Fingerprint of all its items of the space: equal for equal items.
+    /// Fingerprint of all its items in the space. Equal items give equal fingerprints.
     pub fingerprint: u64,
 }
 
-/// What differs between this node and another.
+/// The differences between this node and another.
 #[derive(Clone, Debug)]
 pub struct Comparison {
-    /// This node when the comparison began.
+    /// This node's state when the comparison began.
     pub ours: Held,
-    /// This node when it ended.
+    /// This node's state when the comparison ended.
     pub ours_after: Held,
-    /// The other node when it was asked first.
+    /// The other node's state at the first request.
     pub theirs: Held,
-    /// The other node when it was asked last.
+    /// The other node's state at the last request.
     pub theirs_after: Held,
-    /// Whether both hold the same statements of the charter.
+    /// True if both nodes have the same charter statements.
     pub charters_equal: bool,
-    /// Items that differ, by document and actor; at most [`crate::limits::COMPARED_ITEMS_MAX`].
+    /// The differing items, sorted by document and actor. At most [`crate::limits::COMPARED_ITEMS_MAX`].
     pub differences: Vec<Difference>,
-    /// How many differ, at least.
+    /// Lower bound on the number of differing items.
     pub differing: u64,
-    /// Whether everything that differs is among the differences.
+    /// True if `differences` lists every differing item.
     pub complete: bool,
-    /// Questions that were answered.
+    /// Number of requests that got a response.
     pub round_trips: u32,
-    /// Bytes of the questions.
+    /// Total size of the requests, in bytes.
     pub sent: u64,
-    /// Bytes of the answers.
+    /// Total size of the responses, in bytes.
     pub received: u64,
-    /// How long it took.
+    /// Duration of the comparison.
     pub took: Duration,
 }
 
-/// One actor's run in one document that differs between two nodes.
+/// An item (one actor's changes to one document) that differs between two nodes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Difference {
-    /// The document; absent if this node does not hold the item and the other no longer names it.
+    /// The document. `None` if this node lacks the item and the other node did not return its name.
     pub document: Option<DocumentName>,
-    /// The actor.
+    /// The actor. `None` if `document` is.
     pub actor: Option<Actor>,
-    /// Its author, where this node knows the actor.
+    /// The actor's author, if this node knows the actor.
     pub author: Option<AuthorKey>,
-    /// Highest sequence number here; 0: none.
+    /// Highest sequence number on this node, or 0 if it has none.
     pub ours: u64,
-    /// Highest sequence number there; 0: none.
+    /// Highest sequence number on the other node, or 0 if it has none.
     pub theirs: u64,
-    /// The numbers are equal and the changes are not.
+    /// True if the sequence numbers are equal but the changes differ.
     pub forked: bool,
 }

@@ -1,4 +1,5 @@
-//! The way back to each member that has asked for confirmation in one space, and the requests still to answer.
+//! Return routes for one space's gossiped confirmation requests, and the requests that this node has yet to
+//! acknowledge.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +8,10 @@ use crate::exchange::confirm::{ConfirmRequest, Signed};
 use crate::id::AuthorKey;
 use crate::time::Moment;
 
-/// Requests of one member that are answered and forwarded: slightly more than it sends.
+/// Per-member rate limit on requests answered and forwarded. It is slightly above the rate at which a member sends.
 const REQUESTS: Rate = Rate { per_second: 25, burst: 100 };
 
-/// At most one route for each member, and the requests of one step.
+/// Holds at most one route per member, and one step's unanswered requests.
 #[derive(Default)]
 pub(crate) struct Routes {
     routes: BTreeMap<AuthorKey, Route>,
@@ -24,8 +25,8 @@ struct Route {
 }
 
 impl Routes {
-    /// Notes which neighbour brought a request; false if the request is old or over its author's rate. Only a newer
-    /// request changes a route, which keeps routes free of loops.
+    /// Records the neighbour that delivered a request. Returns false if the request is stale or exceeds its author's
+    /// rate limit. Only a newer request changes a route, which prevents loops.
     pub(super) fn learn(&mut self, now: Moment, via: AuthorKey, request: &Signed<ConfirmRequest>) -> bool {
         let first = Route { via, number: (0, 0), allowance: Bucket::full(now, REQUESTS) };
         let route = self.routes.entry(request.author()).or_insert(first);

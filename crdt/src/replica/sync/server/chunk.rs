@@ -1,4 +1,6 @@
-//! Reads the deltas that one fetch response carries.
+//! Builds the chunk of deltas for one fetch response.
+//!
+//! A *run* is one actor's consecutive changes to one document.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,35 +17,35 @@ use crate::replica::step::Step;
 use crate::store::StoreError;
 use crate::store::tables::DeltaRecord;
 
-/// Bytes of deltas in one answer, but for a single larger one. Two answers are under way at a time, and lost where the
-/// line breaks.
+/// Maximum bytes of deltas per response, except for a single larger delta. Two responses can be in flight, and both are
+/// lost if the connection breaks.
 pub(crate) const CHUNK_BYTES: usize = EXCHANGE_CHUNK_BYTES / 2;
-/// Bytes of deltas that one answer looks at and leaves for later, because the asker's line is slow for them. Past it they
-/// come before the rest: each is read again for every answer.
+/// Maximum bytes of oversized deltas (above the requester's limit) skipped per response. Skipped deltas are read again
+/// for every response, so beyond this limit they are sent before the remaining documents.
 const LONG_BYTES_MAX: usize = 4 * EXCHANGE_CHUNK_BYTES;
-/// Runs of one document read side by side for an answer, each with one delta in memory.
+/// Maximum number of a document's runs merged for one response. Each holds one delta in memory.
 const CURSORS_MAX: usize = 64;
 
-/// What one answer to a fetch carries.
+/// The contents of one fetch response.
 #[derive(Default)]
 pub(super) struct Chunk {
-    /// Bytes of deltas that the asker's line carries in time, if that is less than others get.
+    /// The requester's size limit for a slow link, if it is below the default.
     bytes_max: Option<usize>,
     pub(super) incarnations: Vec<Incarnation>,
-    /// Actors whose incarnations it carries.
+    /// Actors whose incarnations are included.
     told: BTreeSet<Actor>,
     pub(super) deltas: Vec<ByteVec>,
     pub(super) bytes: usize,
-    /// The shortest of the deltas that are longer than the asker's line carries, with its actor and what is held before it:
-    /// the one that most likely arrives all the same.
+    /// The smallest oversized delta, which is the most likely to arrive in time, with its actor and the preceding
+    /// sequence number. It is sent if the chunk would otherwise be empty.
     long: Option<((Actor, u64), Vec<u8>)>,
-    /// Bytes of all of these.
+    /// Total bytes of the oversized deltas that were read.
     pub(super) long_bytes: usize,
     pub(super) more: bool,
 }
 
 impl Chunk {
-    /// Takes a delta in, with the incarnation of its actor where nothing is held before it.
+    /// Adds a delta, and its actor's incarnation if the requester has none of the run yet.
     fn take(
         &mut self,
         step: &Step<'_>,
@@ -66,9 +68,8 @@ impl Chunk {
     }
 }
 
-/// Deltas of the wanted runs, document by document, each document's in the order in which their first changes
-/// arrived here, which is nearly a causal order. Documents that cannot be read are left out, each
-/// with its fault.
+/// Reads the wanted deltas, document by document. Within a document they are in local arrival order, which is nearly
+/// causal. Unreadable documents are skipped and their errors returned.
 pub(super) fn deltas(
     step: &Step<'_>,
     space: &Space,
@@ -96,7 +97,7 @@ pub(super) fn deltas(
     (chunk, faults)
 }
 
-/// What a delta holds past change `after`: the signature over its last change covers the rest alone as well.
+/// Trims a delta to the changes that follow `after`. The signature on the last change also covers any suffix.
 fn past(after: u64, first_seq: u64, mut delta: DeltaRecord) -> (u64, DeltaRecord) {
     let held = (after + 1).saturating_sub(first_seq);
     delta.changes.drain(..usize::try_from(held).unwrap_or(usize::MAX).min(delta.changes.len()));
@@ -110,7 +111,7 @@ fn document_deltas(
     runs: &[(&Item, u64)],
     chunk: &mut Chunk,
 ) -> Result<(), StoreError> {
-    // One cursor per run; the one whose next delta arrived first here goes first.
+    // One cursor per run, ordered by the arrival of its next delta.
     let mut cursors: BTreeMap<u64, (&Item, u64, u64, DeltaRecord)> = BTreeMap::new();
     let next = |item: &Item, after: u64| -> Result<Option<(u64, DeltaRecord)>, StoreError> {
         if after >= item.tip.seq {
@@ -124,8 +125,7 @@ fn document_deltas(
         if let Some((first_seq, delta)) = next(item, *after)? {
             cursors.insert(delta.arrival, (item, *after, first_seq, delta));
         }
-        // Of very many runs those that arrived first go first, since what comes later may rest on them. The
-        // rest follows when these are held: the asker asks again.
+        // Keep the earliest runs, because later ones may depend on them. The requester fetches the rest next.
         if cursors.len() > CURSORS_MAX {
             until = cursors.pop_last().map_or(until, |(arrival, _)| until.min(arrival));
         }
@@ -138,7 +138,7 @@ fn document_deltas(
         let encoded =
             codec::encode(&delta.into_delta(space.id, (*item.document).clone(), item.actor, first_seq));
         if chunk.bytes_max.is_some_and(|most| encoded.len() > most) {
-            // What follows in this document may rest on it.
+            // Skip the rest of the document, which may depend on this delta.
             chunk.long_bytes += encoded.len();
             if chunk.long.as_ref().is_none_or(|(_, shortest)| encoded.len() < shortest.len()) {
                 chunk.long = Some(((item.actor, after), encoded));

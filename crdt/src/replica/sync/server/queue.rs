@@ -6,13 +6,13 @@ use crate::exchange::{Response, Want};
 use crate::id::{AuthorKey, SpaceId};
 use crate::limits::FETCH_WANTS_MAX;
 
-/// Fetches that wait: two of each peer there may be, and some more.
+/// Maximum number of queued fetches: two for each possible peer, plus some headroom.
 const WAITING_MAX: usize = 256;
-/// Those of one space: all its members may lack much at once, and others keep a place.
+/// Maximum number of queued fetches per space, so that one space whose members all lag cannot starve the others.
 const WAITING_OF_SPACE_MAX: usize = WAITING_MAX / 4 * 3;
-/// When to come again.
+/// Retry delay returned when the queue is full.
 const FULL_RETRY_MS: u32 = 1_000;
-/// A peer's question for deltas.
+/// A peer's request for deltas.
 pub(crate) struct Fetch {
     pub(crate) peer: AuthorKey,
     pub(crate) id: u64,
@@ -21,16 +21,16 @@ pub(crate) struct Fetch {
     pub(crate) bytes_max: Option<u64>,
 }
 
-/// Fetches that wait for their turn.
+/// Queued fetches, served round-robin by space.
 #[derive(Default)]
 pub(crate) struct Fetches {
     waiting: VecDeque<Fetch>,
-    /// Whose turn was last.
+    /// The space served last.
     served: Option<SpaceId>,
 }
 
 impl Fetches {
-    /// Keeps a fetch until its turn. Gives the answer where there is no place.
+    /// Queues a fetch. Returns a "busy" response if the queue is full.
     pub(crate) fn put_off(&mut self, mut fetch: Fetch) -> Option<Response> {
         let of_space = self.waiting.iter().filter(|waiting| waiting.space == fetch.space).count();
         if self.waiting.len() >= WAITING_MAX || of_space >= WAITING_OF_SPACE_MAX {
@@ -42,7 +42,7 @@ impl Fetches {
         None
     }
 
-    /// Takes the fetch that waits longest in the space whose turn it is.
+    /// Removes the oldest fetch of the next space in turn.
     pub(super) fn take(&mut self) -> Option<Fetch> {
         let spaces = || self.waiting.iter().map(|fetch| fetch.space);
         let space = spaces().filter(|space| Some(*space) > self.served).min().or_else(|| spaces().min())?;
@@ -51,12 +51,11 @@ impl Fetches {
         self.waiting.remove(first)
     }
 
-    /// Whether none waits.
     pub(crate) fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
 
-    /// Drops those of a peer that is gone.
+    /// Drops the fetches of a disconnected peer.
     pub(crate) fn forget(&mut self, peer: AuthorKey) {
         self.waiting.retain(|fetch| fetch.peer != peer);
     }

@@ -1,4 +1,4 @@
-//! How a sync session continues after an answer or a failure.
+//! Plans the next steps of a sync session after a reconciliation, a detected fork or a failure.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::replica::step::Step;
 use crate::time::Moment;
 
 impl Sessions<'_> {
-    /// Ends a dialogue before its time; another one follows later.
+    /// Aborts a session and schedules a retry, after `retry` or with exponential backoff.
     pub(crate) fn dialogue_failed(&mut self, now: Moment, key: AuthorKey, retry: Option<Duration>) {
         let Some(peer) = self.state.peers.get_mut(&key) else { return };
         peer.running = false;
@@ -27,7 +27,7 @@ impl Sessions<'_> {
 
     pub(crate) fn push_task(&mut self, key: AuthorKey, task: Task) {
         if let Some(peer) = self.state.peers.get_mut(&key) {
-            // What was just learnt comes before what was planned earlier.
+            // Follow-up tasks run before those planned earlier.
             peer.tasks.push_front(task);
         }
     }
@@ -59,7 +59,7 @@ impl Sessions<'_> {
                 goals.insert(item, Goal::Contradict(seq));
             }
         }
-        // Without room what else the other side has more of would not be fetched either.
+        // With a full quota, an incomplete reconciliation is a stall too: nothing more would be fetched.
         if goals.is_empty() && (is_complete || !takes) {
             self.stand_off(now, key, space, holdings);
         } else {
@@ -74,18 +74,20 @@ impl Sessions<'_> {
         }
     }
 
-    /// From where to fetch a differing item's other branch, unless the fork is already proven there.
+    /// Returns the sequence number from which to fetch a forked item's other branch, or `None` if the fork is already
+    /// proven there.
     fn unproven_fork(&mut self, space: SpaceId, item: ItemKey) -> Option<u64> {
         let space = self.context.spaces.get(&space)?;
         let item = space.items.item(item)?;
         match space.forks.cut(&item.document, item.actor) {
             None => Some(item.tip.seq),
-            // The branches part before the known cut. Random probes find the place in a logarithmic number of rounds.
+            // The branches diverge before the known cut. Random probes find the point in a logarithmic number of
+            // rounds.
             Some(cut) => (item.tip.seq < cut).then(|| 1 + self.context.rng.next_u64() % item.tip.seq.max(1)),
         }
     }
 
-    /// Plans to ask a peer for its other change at `seq`, which proves a fork.
+    /// Plans a fetch of the peer's conflicting change at `seq`, which proves a fork.
     pub(crate) fn plan_contradiction(
         &mut self,
         now: Moment,
@@ -97,7 +99,7 @@ impl Sessions<'_> {
     ) {
         let (item, is_full) = (ItemKey::of(document, actor), self.is_full(space));
         if let Some(peer) = self.state.peers.get_mut(&key) {
-            // For a proof that was refused there is no more room than then.
+            // The quota is still full, so a rejected proof would be rejected again.
             if is_full && peer.is_refused(now, (space, item), seq) {
                 return;
             }

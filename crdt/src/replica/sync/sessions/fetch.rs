@@ -1,4 +1,4 @@
-//! Fetching runs of changes: what is asked of whom, and what to ask after an answer.
+//! Fetch planning: selects the items to request from each peer, and the follow-up fetches after a response.
 
 use super::rounds::Round;
 use super::{Asked, Goal, Goals, Sessions, Task};
@@ -8,11 +8,11 @@ use crate::id::{AuthorKey, SpaceId};
 use crate::limits::FETCH_WANTS_MAX;
 use crate::time::Moment;
 
-/// Items in one offer, so that it stays far below an exchange frame.
+/// Maximum number of items per offer, which keeps it far below the frame size limit.
 pub(super) const OFFERED_ITEMS_MAX: usize = 8_192;
 
 impl Sessions<'_> {
-    /// Asks a peer for as many of the wanted runs as one question takes.
+    /// Builds a fetch request for as many of `goals` as fit. Returns `None` if nothing needs requesting now.
     pub(super) fn fetch_question(
         &mut self,
         peer: AuthorKey,
@@ -20,7 +20,7 @@ impl Sessions<'_> {
         mut goals: Goals,
     ) -> Option<(Asked, Request)> {
         if self.is_full(space) {
-            // What proves a fork is taken without room, too.
+            // Fork proofs are fetched even when the quota is full.
             goals.retain(|_, goal| matches!(goal, Goal::Contradict(_)));
         }
         let items = &self.context.spaces.get(&space)?.items;
@@ -29,7 +29,7 @@ impl Sessions<'_> {
         goals.retain(|key, goal| !matches!(goal, Goal::Reach(seq) if tip(*key) >= *seq));
         let rounds = Round::split_off(&mut goals).into_iter();
         asked.tasks.extend(rounds.map(|round| Task::Round { space, round: Box::new(round) }));
-        // Others may be about to bring it. So may this peer: it can offer what is under way.
+        // Skip items in flight from another peer, or from this one, which may have offered them again.
         goals.retain(|key, goal| {
             let by = self.state.fetching.get(&(space, *key)).copied();
             let comes = matches!(goal, Goal::Reach(_)) && by == Some(peer);
@@ -43,7 +43,7 @@ impl Sessions<'_> {
         self.fetch_page(peer, space, [goals, rest], None)
     }
 
-    /// Asks for the next page of a round, or plans what follows it.
+    /// Builds the request for a round's next page. At the end of the round, plans a fetch of the remainder.
     pub(super) fn round_question(
         &mut self,
         peer: AuthorKey,
@@ -52,7 +52,7 @@ impl Sessions<'_> {
     ) -> Option<(Asked, Request)> {
         let items = &self.context.spaces.get(&space).filter(|_| !self.is_full(space))?.items;
         let asked = self.state.peers.get_mut(&peer)?;
-        // The runs depend on each other, so the whole document is left to a peer that has been asked for a part of it.
+        // The runs depend on each other, so skip the whole document while any part of it is being fetched.
         if let Some(first) = round.first()
             && let Some((item, by)) = self.state.fetching.range((space, first.first_of_document())..).next()
             && (item.0, item.1.document()) == (space, first.document())
@@ -71,7 +71,7 @@ impl Sessions<'_> {
         None
     }
 
-    /// Goes on with a round after an answer.
+    /// Queues the next page of a round after a response.
     pub(crate) fn round_on(&mut self, key: AuthorKey, space: SpaceId, grew: bool, round: Box<Round>) {
         if let Some(peer) = self.state.peers.get_mut(&key) {
             peer.brought += u64::from(grew);
@@ -103,14 +103,14 @@ impl Sessions<'_> {
         ))
     }
 
-    /// Plans what to fetch after an answer: what there is more of, what did not fit into the question, and what
-    /// came in vain.
+    /// Plans the fetches that follow a response. `more` holds the goals of which the peer has more, `rest` those that
+    /// did not fit in the request, and `again` those whose deltas arrived without growing their document.
     ///
-    /// What a document lacks may not have fitted into an answer full of what rests on it, and the same question
-    /// would bring the same answer. So what came in vain is left out until something else came: each further
-    /// question brings something, or is about fewer runs than the one before.
+    /// A response can be full of deltas whose dependencies did not fit, and repeating the request would return the same
+    /// response. So `again` waits until another fetch has made progress. Every further request then either makes
+    /// progress or covers fewer runs.
     ///
-    /// All of it waits behind what was planned before, so that a large space does not keep small ones waiting.
+    /// The new tasks go to the back of the queue, so that a large space does not delay small ones.
     pub(crate) fn fetch_on(
         &mut self,
         key: AuthorKey,
@@ -120,7 +120,7 @@ impl Sessions<'_> {
     ) {
         let Some(peer) = self.state.peers.get_mut(&key) else { return };
         peer.brought += u64::from(grew);
-        // With nothing else to ask meanwhile, what there is more of is asked for in two parts, side by side.
+        // If the session has no other work, split `more` into two concurrent fetches.
         let is_alone =
             rest.is_empty() && peer.tasks.is_empty() && !peer.is_waiting() && peer.fetches_beside();
         let (more, other) = if is_alone { halves(more) } else { (more, Goals::new()) };
@@ -132,7 +132,7 @@ impl Sessions<'_> {
         }
     }
 
-    /// Runs a peer offers: those that help are fetched.
+    /// Handles a peer's offer by planning a fetch of the items that this node lacks.
     pub(crate) fn take_offer(&mut self, now: Moment, key: AuthorKey, space: SpaceId, items: &[OfferedItem]) {
         if self.is_full(space) {
             return;
@@ -140,7 +140,7 @@ impl Sessions<'_> {
         let Some(held) = self.context.spaces.get(&space) else { return };
         let Some(peer) = self.state.peers.get_mut(&key) else { return };
         if peer.pace.place(space).is_some() {
-            // A dialogue begins with what was offered. This may be what did not come: it has its place among all others.
+            // Offers are fetched first, but a fetch in this space was lost, so the space must wait its turn.
             return;
         }
         let goals: Goals = items
@@ -154,13 +154,13 @@ impl Sessions<'_> {
             return;
         }
         peer.plan_fetch(space, goals);
-        // Of whom the last dialogue failed offers bring no sooner one.
+        // An offer does not shorten the backoff after a failed session.
         if !peer.running && peer.failures == 0 {
             peer.due = now;
         }
     }
 
-    /// Runs are no longer asked of a peer. Others may have been asked for them since.
+    /// Clears the in-flight marks for `goals`, except those since reassigned to another peer.
     pub(crate) fn release(&mut self, peer: AuthorKey, space: SpaceId, goals: &Goals) {
         for item in goals.keys() {
             if self.state.fetching.get(&(space, *item)) == Some(&peer) {
@@ -170,14 +170,14 @@ impl Sessions<'_> {
     }
 }
 
-/// Parts what is wanted between two documents: what one lacks may rest on another run of the same.
+/// Splits goals roughly in half at a document boundary, because a document's runs may depend on each other.
 fn halves(mut goals: Goals) -> (Goals, Goals) {
     let middle = goals.len() / 2;
     let other = split_off_from(&mut goals, middle);
     (goals, other)
 }
 
-/// Takes the document of the goal at this position, and all later ones.
+/// Splits off the goals of the document at `position` and of all later documents.
 fn split_off_from(goals: &mut Goals, position: usize) -> Goals {
     let from = goals.keys().nth(position).map(|item| item.first_of_document());
     from.map(|from| goals.split_off(&from)).unwrap_or_default()

@@ -1,4 +1,5 @@
-//! What two nodes compare first: greetings, and the statements of their charters.
+//! The start of a sync session: builds greetings, and plans statement transfers and reconciliations from the peer's
+//! greetings.
 
 use std::collections::BTreeMap;
 
@@ -14,12 +15,12 @@ use crate::replica::space::Space;
 use crate::time::Moment;
 
 impl Sessions<'_> {
-    /// Plans to ask for the statements of common spaces that differ, and to show a peer that it is a member.
+    /// Plans to pull statements where charters differ, and to push those that prove a membership or a removal.
     pub(crate) fn plan_statements(&mut self, key: AuthorKey, theirs: &BTreeMap<SpaceId, Greeting>) {
         let own = self.context.identity.key();
         let Some(peer) = self.state.peers.get_mut(&key) else { return };
         for space in self.context.spaces.values() {
-            // A removed key is served nothing, so its removal is pushed: to it, and by it if it removed itself.
+            // A removed key is served nothing, so its removal is pushed: to it, or by it if it removed itself.
             let removed = if space.charter.is_member(key) { own } else { key };
             if space.charter.is_removed(removed) && peer.pushed.insert(space.id) {
                 let ids = space.charter.proof_of_removal(removed).collect();
@@ -31,7 +32,7 @@ impl Sessions<'_> {
                     let pull = Pull::new(&space.charter);
                     peer.tasks.push_back(Task::Statements { space: space.id, pull });
                 }
-                // The peer may not know yet that this node is a member: show it, once, and greet anew.
+                // The peer may not know that this node is a member. Push the charter once, then greet again.
                 None if space.charter.is_member(key)
                     && space.charter.is_member(own)
                     && peer.pushed.insert(space.id) =>
@@ -40,7 +41,7 @@ impl Sessions<'_> {
                     peer.tasks.push_back(Task::Push { space: space.id, ids });
                     peer.tasks.push_back(Task::Hello);
                 }
-                // Hosts that approved their own joins know nothing of each other. A stranger sees only this join.
+                // Nodes that approved their own joins do not know each other. A stranger is sent only this join.
                 None if !space.charter.is_member(key) && !peer.introduced.contains(&space.id) => {
                     if let Some(join) = space.charter.self_approved_join(own) {
                         peer.introduced.insert(space.id);
@@ -53,7 +54,8 @@ impl Sessions<'_> {
         }
     }
 
-    /// Syncs soon with the peers whose membership may have changed, and lets statements be pushed to them once more.
+    /// Schedules a sync with the peers whose membership may have changed, and allows another push of statements to
+    /// them.
     pub(crate) fn show_charter_again(&mut self, space: SpaceId, is_affected: impl Fn(&AuthorKey) -> bool) {
         for key in self.state.peers.keys().copied().filter(is_affected).collect::<Vec<_>>() {
             self.state.peers.entry(key).and_modify(|peer| {
@@ -63,7 +65,7 @@ impl Sessions<'_> {
         }
     }
 
-    /// Plans to compare the items of common spaces that differ, where that may bring something.
+    /// Plans a reconciliation for each shared space whose items differ, unless its sync is stalled.
     pub(crate) fn plan_comparisons(
         &mut self,
         now: Moment,
@@ -90,7 +92,7 @@ impl Sessions<'_> {
         for space in equal {
             peer.standoffs.remove(&space);
         }
-        // Both sides greet when a connection comes up: only one then compares everything.
+        // Both sides start a session on connect. The lower key reconciles immediately, and the other waits.
         if !peer.greeting || own < key {
             peer.tasks.extend(tasks);
         } else if !tasks.is_empty() {
@@ -100,7 +102,7 @@ impl Sessions<'_> {
     }
 }
 
-/// How a peer is greeted in those of these spaces that this node is a member of.
+/// Builds the greetings for `peer`, one for each of `spaces` in which this node is a member.
 pub(crate) fn greetings_for<'s>(
     own: AuthorKey,
     peer: AuthorKey,

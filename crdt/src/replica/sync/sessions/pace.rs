@@ -1,30 +1,31 @@
-//! How fetches from one peer go: how much is asked for at once, and which spaces come last.
+//! Per-peer fetch pacing: adapts the response size to the link, and orders spaces by their recent losses.
 //!
-//! An answer is lost unless all of it arrives before the shell gives it up. So the first ones over a connection are small;
-//! more is asked for while they come fast, and less after one that was lost. A change may be too long for a line however
-//! little is asked for: the peer sends it when nothing else is left, and its space is compared after all others, so that
-//! nothing waits for what cannot come.
+//! A response is lost unless all of it arrives before the shell's timeout. The size therefore starts small, doubles
+//! while responses are fast and halves after a loss.
+//!
+//! A single change may be too large for the link at any response size. The peer sends it last, and its space is
+//! reconciled after all others, so that it blocks nothing else.
 
 use std::time::Duration;
 
 use crate::id::SpaceId;
 use crate::replica::sync::server::chunk::CHUNK_BYTES;
 
-/// Bytes of the first answers: over a line of 64 kbit/s one takes 16 s, and the shell waits 20.
+/// Initial response size. It takes 16 s at 64 kbit/s, within the shell's 20 s timeout.
 const FIRST_BYTES: usize = CHUNK_BYTES / 4;
-/// Least that is asked for: a few small changes.
+/// Minimum response size, enough for a few small changes.
 const LEAST_BYTES: usize = 4 * 1024;
-/// What comes within this comes in time at twice the size as well, also beside another answer.
+/// Latency up to which a response counts as fast: one twice as large would arrive in time, even alongside another.
 const FAST: Duration = Duration::from_secs(4);
-/// Fast answers of one size before twice as much is asked for: a line that breaks loses no more than it brought.
+/// Fast responses needed before the size doubles, so that a breaking link loses no more than it has delivered.
 const FAST_ANSWERS: u32 = 2;
 
-/// See the module.
+/// The response size and the loss history for one peer.
 pub(super) struct Pace {
     bytes: usize,
-    /// Fast answers of this size.
+    /// Consecutive fast responses at the current size.
     fast: u32,
-    /// Spaces of which an answer was lost since a dialogue ended in order, the last one last.
+    /// Spaces with a lost response since the last completed session, most recent last.
     lost: Vec<SpaceId>,
 }
 
@@ -35,17 +36,17 @@ impl Default for Pace {
 }
 
 impl Pace {
-    /// Whether as much is asked for as a peer gives at once.
+    /// Returns true if the response size has reached the server's maximum.
     pub(super) fn is_full(&self) -> bool {
         self.bytes >= CHUNK_BYTES
     }
 
-    /// Bytes of deltas to ask for, if that is less.
+    /// Returns the size limit to request, or `None` at the maximum.
     pub(super) fn bytes_max(&self) -> Option<u64> {
         (!self.is_full()).then_some(self.bytes as u64)
     }
 
-    /// An answer that had no room for all that was wanted took so long.
+    /// Records the latency of a full-sized response.
     pub(super) fn filled(&mut self, time: Duration) {
         self.fast = if time <= FAST { self.fast + 1 } else { 0 };
         if self.fast == FAST_ANSWERS {
@@ -54,7 +55,7 @@ impl Pace {
         }
     }
 
-    /// An answer did not come in time.
+    /// Records a lost response, and halves the size.
     pub(super) fn lost(&mut self, space: SpaceId) {
         self.bytes = LEAST_BYTES.max(self.bytes / 2);
         self.fast = 0;
@@ -62,13 +63,12 @@ impl Pace {
         self.lost.push(space);
     }
 
-    /// A dialogue ended in order: all that was wanted came.
+    /// Clears the loss history after a completed session.
     pub(super) fn settled(&mut self) {
         self.lost.clear();
     }
 
-    /// Where a space comes among others: behind those of which nothing was lost, and those of which something was
-    /// lost before.
+    /// Returns a sort key for a space. Spaces without losses (`None`) come first, and the most recent loss comes last.
     pub(super) fn place(&self, space: SpaceId) -> Option<usize> {
         self.lost.iter().position(|lost| *lost == space)
     }

@@ -1,4 +1,4 @@
-//! A connected peer, and how far the dialogue with it is.
+//! Per-connection state of a peer and its sync session.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -12,18 +12,17 @@ use crate::id::SpaceId;
 use crate::limits::{EXCHANGES_MAX, FETCH_WANTS_MAX, REFUSED_ITEMS_MAX};
 use crate::time::Moment;
 
-/// Items that wait to be fetched because a peer offered them, per peer and space. Past it further ones
-/// are left to the next reconciliation.
+/// Maximum number of offered items queued for fetching, per peer and space. The next reconciliation finds the rest.
 const OFFERED_GOALS_MAX: usize = 65_536;
-/// How long what a peer sent of an item and was refused is not asked of it again: the two sides of a fork
-/// would otherwise send each other their runs with every repair.
+/// Time for which a rejected item is not requested from the same peer again. Otherwise the two sides of a fork would
+/// exchange their branches in every session.
 const REFUSED_MEMORY: Duration = Duration::from_secs(10 * 60);
 
-/// How long an item is left to another peer that was asked for it: as long as the shell waits for an answer.
-/// Whoever offers what it never sends would otherwise keep all others from being asked.
+/// Time for which an item is left to the peer that is already fetching it. Equal to the shell's request timeout.
+/// Without a limit, a peer could block an item by offering it and never sending it.
 const LEFT_TO_OTHERS: Duration = Duration::from_secs(20);
-/// Items left to others that are remembered per peer: as many as all others can be asked for at once. Further ones
-/// are not left to them, and may come twice.
+/// Maximum number of deferred items per peer, enough for every fetch that can be in flight. Further items are not
+/// deferred and may be fetched twice.
 const LEFT_ITEMS_MAX: usize = EXCHANGES_MAX * FETCHES_MAX * FETCH_WANTS_MAX;
 
 /// A connected peer.
@@ -32,38 +31,38 @@ pub(crate) struct Peer {
     pub(crate) inbound: bool,
     pub(crate) since: Moment,
     pub(crate) round_trip: Option<Duration>,
-    /// Whether anything came from it over this connection.
+    /// True once a message has arrived on this connection.
     pub(crate) spoke: bool,
-    /// Whether the charter of some space admits it.
+    /// True if the peer is a member of at least one space.
     pub(crate) member: bool,
     pub(crate) asked: BTreeMap<u64, Asked>,
-    /// From when on it may be asked what it holds: it may have said that it is busy.
+    /// Earliest time for the next confirmation request, after a "busy" response.
     pub(crate) confirms_from: Moment,
     pub(super) tasks: VecDeque<Task>,
-    /// When the next dialogue starts.
+    /// Start time of the next session.
     pub(super) due: Moment,
     pub(super) running: bool,
-    /// When the last dialogue began.
+    /// Start time of the current or last session.
     pub(super) begun: Moment,
     pub(super) failures: u32,
-    /// Answers that brought anything into history.
+    /// Number of fetch responses that added changes to a history.
     pub(super) brought: u64,
     pub(super) pace: Pace,
-    /// Something was found to do in the dialogue under way.
+    /// True if the current session has found work to do.
     pub(super) busy: bool,
-    /// Dialogues in a row that found nothing.
+    /// Consecutive sessions that found nothing, capped. The exponent of the idle backoff.
     pub(super) calm: u32,
-    /// Spaces whose statements were pushed because the peer did not see this node as a member.
+    /// Spaces whose statements were already pushed to prove a membership or a removal.
     pub(super) pushed: BTreeSet<SpaceId>,
-    /// Spaces in which the peer, a stranger, was shown this node's own join.
+    /// Spaces in which this node's own join was pushed to the peer, a stranger.
     pub(super) introduced: BTreeSet<SpaceId>,
-    /// Items of which this peer's run was refused, up to which number, and until when that is remembered.
+    /// Items rejected from this peer, with the highest rejected sequence number and the entry's expiry.
     pub(super) refused: BTreeMap<(SpaceId, ItemKey), (u64, Moment)>,
-    /// Items this peer was not asked for since another one was, and since when.
+    /// Items deferred because they are being fetched from another peer, with the time of the first deferral.
     left: BTreeMap<(SpaceId, ItemKey), Moment>,
-    /// Spaces in which this peer and this node differ, and nothing is left to fetch.
+    /// Spaces whose sync is stalled: the items differ, but nothing can be fetched.
     pub(super) standoffs: BTreeMap<SpaceId, Standoff>,
-    /// This dialogue is the first since the connection came up: the other side has one, too.
+    /// True until the first session on this connection completes. The peer starts one at the same time.
     pub(super) greeting: bool,
 }
 
@@ -96,29 +95,30 @@ impl Peer {
         }
     }
 
-    /// Questions of the dialogue that wait for their answer, and whether all of them are fetches.
+    /// Returns the number of session requests in flight, and true if all of them are fetches.
     fn under_way(&self) -> (usize, bool) {
         let fetches = self.asked.values().filter(|asked| matches!(asked, Asked::Fetch { .. })).count();
         let others = self.asked.values().filter(|asked| matches!(asked, Asked::Task(_))).count();
         (fetches + others, others == 0)
     }
 
-    /// Whether the dialogue waits for an answer.
+    /// Returns true if the session has a request in flight.
     pub(super) fn is_waiting(&self) -> bool {
         self.under_way().0 > 0
     }
 
-    /// Whether a fetch is planned that brings something new.
+    /// Returns true if a fetch other than a retry is queued.
     pub(super) fn plans_fetch(&self) -> bool {
         self.tasks.iter().any(|task| matches!(task, Task::Fetch { .. } | Task::Round { .. }))
     }
 
-    /// Whether a fetch may go beside another one: not after a failure, which may be for want of time on a slow line.
+    /// Returns true if fetches may be pipelined: only at the full response size, and not after a failure, which may
+    /// have been a timeout on a slow link.
     pub(super) fn fetches_beside(&self) -> bool {
         self.failures == 0 && self.pace.is_full()
     }
 
-    /// The next task of a running dialogue that may be asked now: alone, or a fetch beside a fetch.
+    /// Removes the running session's next task, if nothing is in flight or it is a fetch that can be pipelined.
     pub(super) fn take_task(&mut self) -> Option<Task> {
         let (count, only_fetches) = self.under_way();
         let is_fetch = matches!(self.tasks.front(), Some(Task::Fetch { .. }));
@@ -126,7 +126,7 @@ impl Peer {
         if self.running && (count == 0 || goes_beside) { self.tasks.pop_front() } else { None }
     }
 
-    /// Remembers that the peer's run of an item, up to `seq`, was refused.
+    /// Records that the peer's changes for an item, up to `seq`, were rejected.
     pub(super) fn refuse(&mut self, now: Moment, item: (SpaceId, ItemKey), seq: u64) {
         let known = self.refused.get(&item).filter(|(_, until)| now < *until);
         let seq = known.map_or(seq, |(known, _)| seq.max(*known));
@@ -137,13 +137,13 @@ impl Peer {
         }
     }
 
-    /// Whether asking for an item up to `seq` would bring what was refused lately.
+    /// Returns true if the peer's changes for an item, up to `seq`, were recently rejected.
     pub(super) fn is_refused(&self, now: Moment, item: (SpaceId, ItemKey), seq: u64) -> bool {
         self.refused.get(&item).is_some_and(|(refused, until)| seq <= *refused && now < *until)
     }
 
-    /// Whether to leave an item to another peer that was asked for it. This one is asked again when that has had
-    /// its time.
+    /// Returns true if an item that another peer is fetching should be deferred. If so, schedules a session with this
+    /// peer for when the deferral expires.
     pub(super) fn leaves(&mut self, now: Moment, item: (SpaceId, ItemKey)) -> bool {
         if self.left.len() >= LEFT_ITEMS_MAX && !self.left.contains_key(&item) {
             return false;
@@ -157,12 +157,13 @@ impl Peer {
         now < until
     }
 
-    /// Forgets what was left to others and could have been asked for in the dialogue that ends: they brought it.
+    /// Drops the deferrals that expired before this session began. The session did not need those items, so other peers
+    /// delivered them.
     pub(super) fn forget_left(&mut self) {
         self.left.retain(|_, since| self.begun < *since + LEFT_TO_OTHERS);
     }
 
-    /// Forgets what was found out about a space that this node leaves: should it join again, all of it is to be had.
+    /// Clears the state for a space that this node is leaving, so that a rejoin fetches everything.
     pub(crate) fn forget_space(&mut self, space: SpaceId) {
         self.pushed.remove(&space);
         self.introduced.remove(&space);
@@ -171,8 +172,8 @@ impl Peer {
         self.left.retain(|(of, _), _| *of != space);
     }
 
-    /// Plans a fetch, as part of the one planned already if there is one: a peer that offers faster
-    /// than it answers must not fill memory.
+    /// Plans a fetch, merging it into the space's queued fetch if there is one. This bounds memory if a peer offers
+    /// faster than it responds.
     pub(super) fn plan_fetch(&mut self, space: SpaceId, more: Goals) {
         let planned = self.tasks.iter_mut().find_map(|task| match task {
             Task::Fetch { space: planned, goals } if *planned == space => Some(goals),

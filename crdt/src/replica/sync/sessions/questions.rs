@@ -1,4 +1,4 @@
-//! The questions of a dialogue: what each task asks, and how what was asked is remembered.
+//! Outgoing requests: builds the request for each session task, sends it and tracks it until the response.
 
 use std::collections::VecDeque;
 
@@ -17,7 +17,7 @@ use crate::replica::step::Step;
 use crate::time::Moment;
 
 impl Sessions<'_> {
-    /// The request that asks `peer` to witness this node's join, while that is pending.
+    /// Returns a join task for each space whose join is not witnessed yet.
     pub(super) fn join_tasks(&self) -> Vec<Task> {
         let pending = self.context.spaces.values().filter_map(|space| space.ticket.as_deref());
         pending
@@ -29,7 +29,7 @@ impl Sessions<'_> {
             .collect()
     }
 
-    /// Sends a question and remembers what it was.
+    /// Sends a request and records it as in flight. Does nothing if the peer is not connected.
     pub(crate) fn ask(
         &mut self,
         step: &mut Step<'_>,
@@ -44,7 +44,7 @@ impl Sessions<'_> {
         step.effects.push(Effect::Ask { peer: key, id, body: encode_message(request) });
     }
 
-    /// What a task asks; nothing when it has nothing left to ask.
+    /// Builds the request for a task. Returns `None` if the task has nothing to request now.
     pub(super) fn question(&mut self, peer: AuthorKey, task: Task) -> Option<(Asked, Request)> {
         match task {
             Task::Reconcile { space, .. }
@@ -57,7 +57,7 @@ impl Sessions<'_> {
                 None
             }
             Task::Hello => {
-                // Whoever asks for a repair from now on gets another dialogue after this one.
+                // A sync requested from here on schedules another session after this one.
                 if let Some(peer) = self.state.peers.get_mut(&peer) {
                     peer.due = Moment(u64::MAX);
                 }
@@ -81,7 +81,7 @@ impl Sessions<'_> {
                 (!is_empty).then_some((pushed, request))
             }
             Task::Reconcile { space, holdings, mut run } => {
-                // What a busy peer did not answer is asked again as it was.
+                // Resend unchanged the ranges that a busy peer did not answer.
                 let ranges = run.repeat_ranges().or_else(|| run.next_ranges())?;
                 let request = Request::Reconcile { space, salt: run.salt(), ranges };
                 Some((Asked::Task(Task::Reconcile { space, holdings, run }), request))
@@ -93,7 +93,7 @@ impl Sessions<'_> {
             }
             Task::Fetch { space, goals } => self.fetch_question(peer, space, goals),
             Task::Round { space, round } => self.round_question(peer, space, round),
-            // What came of these runs rests on something else: that may have come since, or comes with what is planned.
+            // These runs lacked dependencies. Retry after the queued fetches, and only if some fetch made progress.
             again @ Task::FetchAgain { .. } if self.state.peers.get(&peer)?.plans_fetch() => {
                 self.state.peers.get_mut(&peer)?.tasks.push_back(again);
                 None
@@ -105,7 +105,7 @@ impl Sessions<'_> {
         }
     }
 
-    /// Takes from the front of `ids` as many statements as fit into one message.
+    /// Removes as many statements from the front of `ids` as fit in one message, and returns them encoded.
     fn statements_page(&self, space: SpaceId, ids: &mut VecDeque<StatementId>) -> Vec<ByteVec> {
         let (mut page, mut room) = (Vec::new(), EXCHANGE_CHUNK_BYTES);
         let Some(space) = self.context.spaces.get(&space) else { return page };

@@ -1,8 +1,8 @@
-//! A rest from repair while the store takes nothing: what a dialogue brings could not be kept, and asking for
-//! it again and again would load the peers and the network for nothing.
+//! Anti-entropy backoff while commits fail. Fetched changes could not be stored, so fetching them repeatedly would only
+//! load peers and the network.
 //!
-//! Who brought what was lost meanwhile is remembered: after each rest one of them is asked, which tries the store
-//! as well, and when the store takes again all of them are, once.
+//! The backoff records the peers whose data was lost. After each delay this node syncs with one of them, which also
+//! probes the store. Once a commit succeeds, it syncs with each of them once.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,24 +15,24 @@ use crate::jitter::between;
 use crate::limits::EXCHANGES_MAX;
 use crate::time::Moment;
 
-/// The first rest, doubled with each further failure that comes after one.
+/// Initial delay. It doubles with each failure that follows a completed delay.
 const REST_FIRST: Duration = Duration::from_secs(1);
-/// Doublings: the longest rest is 16 to 24 s. Longer, and a disk that was mended would be noticed late by a node
-/// that neither writes nor hears anything.
+/// Maximum doublings, giving a longest delay of 16 to 24 s. With more, a node without writes or gossip would be slow to
+/// notice that its disk has recovered.
 const REST_DOUBLINGS: u32 = 4;
 
-/// Whether repair rests, and how long.
+/// Backoff state while commits fail.
 #[derive(Debug, Default)]
 pub(crate) struct Rest {
     until: Option<Moment>,
     failures: u32,
-    /// Peers that brought what was lost. Of more than can be asked at once a few will do: what one brought most
-    /// others hold as well, and the rest is found at the usual time.
+    /// Peers whose data was lost, up to the number of concurrent sessions. A few suffice, because most peers hold the
+    /// same data and periodic syncs find the rest.
     lost: BTreeSet<AuthorKey>,
 }
 
 impl Rest {
-    /// The store failed. What fails during a rest says nothing new.
+    /// Records a store failure and starts the next delay. Failures during a delay are ignored.
     pub(crate) fn store_failed(&mut self, now: Moment, rng: &mut ChaCha8Rng) {
         if self.until.is_some_and(|until| now < until) {
             return;
@@ -42,7 +42,7 @@ impl Rest {
         self.until = Some(now + between(rng, rest, rest * 3 / 2));
     }
 
-    /// What these peers brought is lost.
+    /// Records peers whose data was lost in a failed commit.
     pub(super) fn lose(&mut self, brought_by: impl IntoIterator<Item = AuthorKey>) {
         for peer in brought_by {
             if self.lost.len() < EXCHANGES_MAX {
@@ -51,19 +51,19 @@ impl Rest {
         }
     }
 
-    /// The store took a commit. Gives the peers that brought what was lost before.
+    /// Resets the backoff after a successful commit. Returns the peers whose data was lost.
     fn store_works(&mut self) -> BTreeSet<AuthorKey> {
         std::mem::take(self).lost
     }
 
-    /// When what is due then may start.
+    /// Returns `due`, or the end of the delay if that is later.
     pub(crate) fn after(&self, due: Moment) -> Moment {
         self.until.map_or(due, |until| due.max(until))
     }
 }
 
 impl Sessions<'_> {
-    /// Lets one of the peers that brought what is lost be asked after the rest.
+    /// Schedules a sync, for the end of the backoff, with one connected peer whose data was lost.
     pub(crate) fn ask_after_rest(&mut self, now: Moment) {
         let asked = self.state.rest.lost.iter().find(|peer| self.state.peers.contains_key(*peer)).copied();
         if let Some(peer) = asked {
@@ -71,7 +71,7 @@ impl Sessions<'_> {
         }
     }
 
-    /// The store took a commit: what was lost before is asked for.
+    /// Ends the backoff after a successful commit, and schedules a sync with each peer whose data was lost.
     pub(crate) fn store_works(&mut self) {
         for peer in self.state.rest.store_works() {
             self.repair_soon(self.context.now, peer);

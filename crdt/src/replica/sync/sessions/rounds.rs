@@ -1,8 +1,9 @@
-//! Fetches a document that has more wanted runs than fit into one request.
+//! Fetch rounds, for a document with more wanted runs than fit in one request.
 //!
-//! Runs are listed by hash, so any page of them depends on the others. But an answer starts with the earliest runs of its
-//! page. Each *round* therefore probes every page once, and then fetches the runs that came first, together, until they
-//! depend on a later one. The earliest missing delta is always among them, so every round makes progress.
+//! Runs are ordered by hash, so any page of them may depend on the other pages. However, a response starts with the
+//! earliest runs of its page. Each *round* therefore probes every page once, then fetches the earliest runs of all
+//! pages together until they depend on a later run. The earliest missing delta is always among them, so every round
+//! makes progress.
 
 use std::collections::BTreeSet;
 use std::mem::take;
@@ -11,7 +12,8 @@ use super::Goals;
 use crate::history::ItemKey;
 use crate::limits::FETCH_WANTS_MAX;
 
-/// Runs of one page that count as early. An honest answer has fewer, and the bound makes the probing end.
+/// Maximum number of runs per page that count as early. An honest response has fewer, and the limit ensures that
+/// probing terminates.
 const EARLY_MAX: usize = FETCH_WANTS_MAX / 8;
 
 /// One round for one document.
@@ -26,7 +28,7 @@ pub(crate) struct Round {
 }
 
 impl Round {
-    /// Takes the documents that need rounds out of `goals`.
+    /// Moves each document that needs more than one request out of `goals` into a round of its own.
     pub(super) fn split_off(goals: &mut Goals) -> Vec<Self> {
         let keys =
             if goals.len() > FETCH_WANTS_MAX { Vec::from_iter(goals.keys().copied()) } else { Vec::new() };
@@ -36,12 +38,12 @@ impl Round {
         taken.map(|unprobed| Self { unprobed, ..Self::default() }).collect()
     }
 
-    /// One of its runs, unless it has begun.
+    /// Returns the round's first item, or `None` once the round has begun.
     pub(super) fn first(&self) -> Option<ItemKey> {
         self.unprobed.keys().next().copied().filter(|_| !self.has_begun)
     }
 
-    /// The runs to ask for next. None at the end of the round.
+    /// Returns the runs to request next, or `None` at the end of the round.
     pub(super) fn next_page(&mut self) -> Option<Goals> {
         self.has_begun = true;
         if self.unprobed.is_empty() && self.early.len() > FETCH_WANTS_MAX {
@@ -55,7 +57,8 @@ impl Round {
         (!page.is_empty()).then_some(page)
     }
 
-    /// Takes a page back, given the runs that its answer had deltas of and whether the document grew by them.
+    /// Classifies a page's runs as early or late, given the runs that had deltas in the response and whether the
+    /// document grew.
     pub(crate) fn answered(&mut self, page: Goals, told: &BTreeSet<ItemKey>, has_grown: bool) {
         self.has_grown |= has_grown;
         let early: BTreeSet<_> =
@@ -66,7 +69,7 @@ impl Round {
         }
     }
 
-    /// What is left for another round. Nothing if this one brought nothing.
+    /// Returns the goals for the next round, or none if this round made no progress.
     pub(super) fn rest(self) -> Goals {
         if self.has_grown { self.late } else { Goals::new() }
     }

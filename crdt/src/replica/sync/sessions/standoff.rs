@@ -1,8 +1,11 @@
-//! Standoffs: what two nodes hold differs, and comparing it again brings nothing, since one of them has no room
-//! for what it lacks, or since the two sides of a fork never meet.
+//! Backoff for stalled syncs.
 //!
-//! Whoever lacks something asks for it, so nothing is lost by waiting: a node compares at once when the other side
-//! has changed, and when it has changed itself, unless the other side took nothing of what it was offered before.
+//! A sync is stalled if two nodes' items differ but reconciling them yields nothing to fetch. This happens when one
+//! node's quota is full, or when they hold different branches of a fork.
+//!
+//! Waiting loses nothing, because the node that lacks changes is the one that requests them. A node reconciles
+//! immediately if the peer's items changed and can be stored here. It also does so if its own items changed, unless the
+//! peer fetched nothing from the previous offer.
 
 use std::time::Duration;
 
@@ -11,36 +14,36 @@ use crate::id::{AuthorKey, SpaceId};
 use crate::replica::space::Room;
 use crate::time::Moment;
 
-/// How long a standoff is left alone, doubled with each comparison that brings nothing again.
+/// Initial delay for a stalled sync. It doubles with each further reconciliation that yields nothing.
 const WAIT_FIRST: Duration = Duration::from_secs(60);
-/// Longest wait. Too long, and a difference that two equal fingerprints hid by chance is found late; too short,
-/// and a large difference that stays is listed again and again.
+/// Maximum delay. If too long, a difference hidden by a fingerprint collision is found late. If too short, a large
+/// permanent difference is listed too often.
 const WAIT_MAX: Duration = Duration::from_secs(60 * 60);
 
-/// What the two sides held when they began to compare, by the fingerprints of their items.
+/// Both nodes' item fingerprints at the start of a reconciliation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Holdings {
     pub(super) mine: u64,
     pub(super) theirs: u64,
 }
 
-/// What changed since a comparison.
+/// The change in fingerprints since the last reconciliation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Change {
     Nothing,
-    /// Something of which nothing can come: the other side has nothing new, or there is no room for it here.
+    /// A change that yields nothing to fetch: only this node changed, or only the peer did and the local quota is full.
     InVain,
     News,
 }
 
-/// A comparison that left nothing to fetch.
+/// A stalled sync: the last reconciliation left nothing to fetch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Standoff {
     holdings: Holdings,
     at: Moment,
-    /// Comparisons in a row before which nothing had changed.
+    /// Reconciliations in this stall before which neither node had changed.
     repeated: u32,
-    /// Comparisons in a row before which something had changed in vain.
+    /// Reconciliations in this stall that followed a [`Change::InVain`].
     in_vain: u32,
 }
 
@@ -58,7 +61,7 @@ impl Standoff {
         }
     }
 
-    /// Whether comparing again would bring nothing, and the last time is not long ago.
+    /// Returns true if another reconciliation would yield nothing and the delay has not elapsed.
     fn waits(&self, now: Moment, holdings: Holdings, room: Room) -> bool {
         let times = match self.change(holdings, room) {
             Change::News => return false,
@@ -69,7 +72,7 @@ impl Standoff {
         doubled.is_some_and(|wait| now.since(self.at) < wait.min(WAIT_MAX))
     }
 
-    /// What a standoff is after another comparison that left nothing to fetch.
+    /// Returns the state after another reconciliation that left nothing to fetch.
     fn again(self, now: Moment, holdings: Holdings, room: Room) -> Self {
         let next = Self { holdings, at: now, ..self };
         match self.change(holdings, room) {
@@ -81,7 +84,8 @@ impl Standoff {
 }
 
 impl Sessions<'_> {
-    /// Whether what a peer holds of a space, as it says, is better not compared now.
+    /// Returns true if reconciliation with a peer whose fingerprint is `theirs` should wait, because the sync is
+    /// stalled.
     pub(crate) fn is_standoff(&self, now: Moment, peer: AuthorKey, space: SpaceId, theirs: u64) -> bool {
         let (Some(peer), Some(held)) = (self.state.peers.get(&peer), self.context.spaces.get(&space)) else {
             return false;
@@ -91,7 +95,7 @@ impl Sessions<'_> {
         peer.standoffs.get(&space).is_some_and(|standoff| standoff.waits(now, holdings, room))
     }
 
-    /// Notes a comparison that left something to fetch.
+    /// Clears the stall after a reconciliation that may have something to fetch.
     pub(super) fn end_standoff(&mut self, peer: AuthorKey, space: SpaceId) {
         if let Some(peer) = self.state.peers.get_mut(&peer) {
             peer.standoffs.remove(&space);
@@ -99,7 +103,7 @@ impl Sessions<'_> {
         }
     }
 
-    /// Notes a comparison that left nothing to fetch. What comes to nothing again is no reason to ask again soon.
+    /// Records a reconciliation that left nothing to fetch. Only a new stall resets the peer's idle backoff.
     pub(super) fn stand_off(&mut self, now: Moment, peer: AuthorKey, space: SpaceId, holdings: Holdings) {
         let Some(room) =
             self.context.spaces.get(&space).map(|held| held.room(self.context.options.space_bytes_max))
@@ -111,7 +115,7 @@ impl Sessions<'_> {
         let noted = known.map_or(Standoff::new(now, holdings), |known| known.again(now, holdings, room));
         peer.busy |= noted == Standoff::new(now, holdings);
         peer.standoffs.insert(space, noted);
-        // Of spaces that were left nothing is remembered.
+        // Drop the stalls of spaces that this node has left.
         peer.standoffs.retain(|space, _| self.context.spaces.contains_key(space));
     }
 }
@@ -128,7 +132,7 @@ mod tests {
         Holdings { mine, theirs }
     }
 
-    /// When it is compared again, by the seconds between two comparisons, while this changes before each of them.
+    /// Returns the seconds between successive reconciliations, where `change` gives the fingerprints before each.
     fn waits(room: Room, change: impl Fn(u64) -> Holdings) -> Vec<u64> {
         let mut standoff = Standoff::new(at(0), change(0));
         let mut now = 0;

@@ -1,11 +1,11 @@
-//! Starts anti-entropy early when a heartbeat or a notice shows that a peer holds something else.
+//! Starts anti-entropy early when a heartbeat or a notice shows that a peer's state differs.
 
 use super::Sessions;
 use crate::id::{AuthorKey, SpaceId};
 use crate::presence::Progress;
 use crate::replica::space::Space;
 
-/// A neighbour that lacks more changes than this is still catching up, and not worth a sync yet.
+/// A neighbour that is behind by more changes than this is still catching up, so its report triggers no sync.
 const CATCHING_UP: u64 = 64;
 
 impl Sessions<'_> {

@@ -1,4 +1,4 @@
-//! The confirmation requests that this node has gossiped lately.
+//! Polls: the confirmation requests that this node has recently gossiped.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -7,9 +7,9 @@ use super::waiter::Question;
 use crate::id::SpaceId;
 use crate::time::Moment;
 
-/// Least time between two requests. Waits that begin meanwhile share the next one.
+/// Minimum interval between polls. Waits that start in between share the next one.
 const SPACING: Duration = Duration::from_millis(50);
-/// Requests whose acknowledgements still count: those of 12 seconds at the highest rate.
+/// Number of recent polls whose acknowledgements are accepted: about 12 seconds' worth at the highest rate.
 const OPEN_MAX: usize = 256;
 
 #[derive(Default)]
@@ -20,12 +20,12 @@ pub(super) struct Polls {
 }
 
 impl Polls {
-    /// When the next request may be sent.
+    /// Returns the earliest time for the next poll.
     pub(super) fn next_at(&self) -> Moment {
         self.next_at
     }
 
-    /// Starts a request and returns its serial number.
+    /// Starts a poll and returns its serial number.
     pub(super) fn begin(&mut self, now: Moment) -> u64 {
         self.next_at = now + SPACING;
         self.serial += 1;

@@ -1,4 +1,4 @@
-//! Asks members that are not neighbours for confirmation, by gossip, until they acknowledge.
+//! Polls members that are not neighbours for confirmation, by gossip, until they acknowledge.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,17 +18,17 @@ use crate::replica::step::Step;
 use crate::replica::sync::sessions::Connected;
 use crate::time::Moment;
 
-/// A request is repeated after half the time waited so far, within these bounds.
+/// Bounds on the interval between polls, which is half the time waited so far.
 const REPEAT: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(2));
-/// How long a member may be silent before it is asked for a heartbeat too.
+/// Time without an acknowledgement after which a member is also prompted for a heartbeat.
 const PROMPT_AFTER: Duration = Duration::from_secs(1);
-/// Members named in one request. Others are named once these have answered.
+/// Maximum number of members named in one request. The rest are named once these have confirmed.
 const TARGETS_MAX: usize = 1_024;
-/// Bytes of documents and heads in one request. With the targets they fit into a gossip message.
+/// Maximum bytes of document names and heads per request, so that it fits in a gossip message with its targets.
 const DOCUMENTS_BYTES_MAX: usize = 36 * 1024;
 
 impl Waits {
-    /// When a request is to be gossiped next, and in which space.
+    /// Returns the time and the space of the next poll.
     pub(super) fn next_poll(&self, peers: &Connected) -> Option<(Moment, SpaceId)> {
         let due =
             self.waiters.iter().filter_map(|waiter| Some((Self::poll_due(waiter, peers)?, waiter.space)));
@@ -69,11 +69,11 @@ impl Waits {
             let waiter = &self.waiters[place];
             let waited = now.since(waiter.began);
             targets.extend(remote(waiter, peers));
-            // Without any answer the fault is more likely with this node's own link.
+            // If no member has confirmed, this node's own link is the more likely fault.
             if waited >= PROMPT_AFTER && !waiter.holders.is_empty() {
                 overdue.extend(remote(waiter, peers).filter(|member| !waiter.acknowledged.contains(member)));
             }
-            // A document with too many heads to name is confirmed with the whole space.
+            // A document with too many heads to list is confirmed through the whole space's fingerprint.
             match waiter.document.as_ref().filter(|_| bytes(waiter) <= DOCUMENTS_BYTES_MAX) {
                 Some(document) => {
                     question.documents.push(waiter.ticket);
@@ -96,7 +96,7 @@ impl Waits {
         Some((id, overdue))
     }
 
-    /// The places of as many due waiters as fit into one request, the longest overdue first.
+    /// Returns the indexes of as many due waiters as fit in one request, longest overdue first.
     fn due_waiters(&self, now: Moment, space: SpaceId, peers: &Connected) -> Vec<usize> {
         let of_space = self.waiters.iter().enumerate().filter(|(_, waiter)| waiter.space == space);
         let due: BTreeSet<(Moment, usize)> = of_space
@@ -112,7 +112,7 @@ impl Waits {
         fitting.take(REQUEST_DOCUMENTS_MAX).collect()
     }
 
-    /// Applies another member's acknowledgement of a request of this node.
+    /// Applies a member's acknowledgement of one of this node's polls.
     pub(crate) fn on_ack(&mut self, now: Moment, space: &mut Space, ack: &Signed<Ack>) {
         if let Some(question) = self.polls.find(space.id, ack.request) {
             space.presence.on_progress(now, ack.author(), ack.progress);
@@ -125,7 +125,7 @@ fn bytes(waiter: &Waiter) -> usize {
     waiter.document.as_ref().map_or(0, |document| codec::encode(document).len())
 }
 
-/// The missing members that are not neighbours.
+/// Returns the members that have not confirmed and are not neighbours.
 fn remote(waiter: &Waiter, peers: &Connected) -> impl Iterator<Item = AuthorKey> {
     waiter.missing.iter().copied().filter(|member| !peers.contains_key(member))
 }

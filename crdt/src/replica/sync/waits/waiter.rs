@@ -1,4 +1,4 @@
-//! Requests that wait for confirmation.
+//! The state of one wait for confirmation, and the mapping from a confirmation request to its waits.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,35 +10,35 @@ use crate::replica::input::{Nodes, RequestTicket};
 use crate::replica::space::Space;
 use crate::time::Moment;
 
-/// A local request that waits for others.
+/// A local request that is waiting for confirmation from other nodes.
 pub(super) struct Waiter {
     pub(super) ticket: RequestTicket,
     pub(super) space: SpaceId,
-    /// What is waited for: one document at these heads, or everything.
+    /// The document and heads to confirm, or `None` for the whole space.
     pub(super) document: Option<DocumentHeads>,
     pub(super) nodes: Nodes,
     pub(super) then: Then,
     pub(super) began: Moment,
     pub(super) until: Moment,
     pub(super) holders: BTreeSet<AuthorKey>,
-    /// The fingerprint of everything that was last asked about and confirmed.
+    /// This node's item fingerprint in the last request that was confirmed.
     pub(super) confirmed: Option<u64>,
-    /// Members that are there and did not say so yet.
+    /// Alive or suspect members that have not confirmed yet.
     pub(super) missing: BTreeSet<AuthorKey>,
-    /// Peers that were asked, and from when on they may be asked again.
+    /// Earliest time for the next request to each peer already asked.
     pub(super) asked: BTreeMap<AuthorKey, Moment>,
-    /// When the request by gossip is repeated; absent before the first.
+    /// Time of the next gossiped request. `None` before the first.
     pub(super) poll_at: Option<Moment>,
-    /// Members that have answered, with yes or no.
+    /// Members that have responded, whether or not they confirmed.
     pub(super) acknowledged: BTreeSet<AuthorKey>,
 }
 
-/// What happens once enough others hold what is waited for.
+/// The action to take once enough nodes have confirmed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Then {
-    /// They are told.
+    /// Reply to the client.
     Tell,
-    /// This node leaves the space, of which they must hold what it holds at that very moment.
+    /// Leave the space. The confirmation must match this node's items at that moment.
     Leave,
 }
 
@@ -67,16 +67,16 @@ impl Waiter {
         }
     }
 
-    /// From when on a peer may be asked about this; never if that would tell nothing new.
+    /// Returns the earliest time for a request to `peer`, or `None` if its confirmation is not needed.
     pub(super) fn due(&self, peer: AuthorKey) -> Option<Moment> {
         self.missing.contains(&peer).then(|| self.asked.get(&peer).copied().unwrap_or(self.began))
     }
 
-    /// Notes who is there and who is known to hold it; gives who is not there. The fingerprint is that of
-    /// everything, or absent while more is being written.
+    /// Updates `holders` and `missing` from member states and heartbeats. Returns the members that are away or have
+    /// left. `fingerprint` covers the whole space, and is `None` while this step has pending writes.
     pub(super) fn look(&mut self, space: &Space, fingerprint: Option<u64>) -> Vec<AuthorKey> {
         if self.then == Then::Leave && (fingerprint.is_none() || self.confirmed != fingerprint) {
-            // Something came since.
+            // The items changed after they were confirmed.
             self.holders.clear();
         }
         let (mut present, mut absent) = (BTreeSet::new(), Vec::new());
@@ -91,7 +91,7 @@ impl Waiter {
                 fingerprint.is_some_and(|all| beacon.facts.documents == all.to_be_bytes())
             };
             match self.then {
-                // What the last beacon of a member that left tells of may be removed by now.
+                // A member that left may have deleted the data in its last heartbeat.
                 Then::Tell if !has_left && seen.beacon.as_ref().is_some_and(in_sync) => {
                     self.holders.insert(member);
                 }
@@ -108,24 +108,24 @@ impl Waiter {
     pub(super) fn is_satisfied(&self, not_waited_for: &[AuthorKey]) -> bool {
         match self.nodes {
             Nodes::Count(count) => self.holders.len() >= count,
-            // That of several members nobody is there is no word from all of them.
+            // If every other member is absent, "all" is not satisfied by zero confirmations.
             Nodes::All => self.missing.is_empty() && (not_waited_for.is_empty() || !self.holders.is_empty()),
         }
     }
 }
 
-/// The waiters a question was asked for.
+/// The waits covered by one confirmation request.
 pub(crate) struct Question {
     pub(super) space: SpaceId,
     pub(super) everything: Vec<RequestTicket>,
-    /// The fingerprint of everything, as it was asked about.
+    /// The item fingerprint sent in the request.
     pub(super) items: u64,
-    /// One for each document asked about.
+    /// One wait per document in the request, in request order.
     pub(super) documents: Vec<RequestTicket>,
 }
 
 impl Question {
-    /// Applies a member's answer. It is asked again about documents that it says nothing about.
+    /// Applies a member's response. Documents that it omits are requested again later.
     pub(super) fn credit(&self, waiters: &mut [Waiter], member: AuthorKey, held: &[bool]) {
         let Some((everything, documents)) = held.split_first() else { return };
         let everything = self.everything.iter().map(|ticket| (ticket, everything));
