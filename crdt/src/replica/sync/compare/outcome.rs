@@ -6,6 +6,7 @@ use crate::id::{Actor, AuthorKey, DocumentName, Position};
 
 /// The outcome of a comparison with another node.
 #[derive(Clone, Debug)]
+#[doc(alias = "ComparisonOutcome")]
 pub enum Compared {
     /// The comparison failed.
     Unasked(Unasked),
@@ -15,6 +16,7 @@ pub enum Compared {
 
 /// The reason a comparison with another node failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[doc(alias = "ComparisonError")]
 pub enum Unasked {
     /// The node is not connected.
     NotConnected,
@@ -28,6 +30,7 @@ pub enum Unasked {
 
 /// A node's state in a space at one point in time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[doc(alias = "NodeState")]
 pub struct Held {
     /// The node's last commit.
     pub position: Position,
