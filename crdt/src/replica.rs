@@ -1,13 +1,14 @@
-//! The replica: the state machine of one node. Inputs in, effects out, one step = one transaction.
+//! The replica: the deterministic state machine of one node. It turns inputs into effects, in one transaction per step.
 //!
-//! Promises: a step handles its inputs in order inside one store transaction, commits with one
-//! durable sync, and only then hands out effects, so nothing leaves the process before what it says
-//! is durable. After a commit of which nobody knows whether it happened, memory is read from the
-//! store again and the next local write starts a new incarnation; until one succeeds, what peers ask has a
-//! transaction of its own. Time, randomness and nonces are arguments; equal inputs give equal effects.
+//! A step applies its inputs in order to one store transaction, commits with one fsync, and only then returns its
+//! effects. Nothing leaves the process before it is durable. Time, randomness and nonces are arguments, so equal inputs
+//! give equal effects.
 //!
-//! Leaves out sockets, threads and the verification of signatures on what arrives, which
-//! [`Screener`] does before the step, on any thread.
+//! A failed commit may or may not be durable. The replica then reloads its state from the store, and the next local
+//! write starts a new incarnation. Until a commit succeeds, requests from peers run in a separate transaction.
+//!
+//! Sockets and threads belong to the shell. [`Screener`] verifies the signatures of incoming messages before the step,
+//! on any thread.
 
 mod authority;
 mod cause;
@@ -57,30 +58,29 @@ use crate::store::tables::{META_KEY, MetaRecord};
 use crate::store::{Store, StoreError, StoreRead, Table, WriteBatch};
 use crate::time::{Moment, Now};
 
-/// Least time between two commits that only find out whether the store takes any again: peers may ask as often as
-/// they like.
+/// Minimum interval between probe commits after a store failure. Peers can trigger probes at any rate.
 const STORE_TRIED_EVERY: Duration = Duration::from_secs(1);
 
-/// One node's state machine over its store.
+/// The state machine of one node, and its store.
 pub struct Replica<S: Store> {
     store: S,
     core: Core,
-    /// Set when memory may disagree with the store: nothing is done before it was read again.
+    /// Set when memory may differ from the store. The state must be reloaded before the next step.
     stale: bool,
-    /// Set when memory was read again late: the topics to follow are told once more.
+    /// Set after a delayed reload. The next step subscribes to all topics again.
     reloaded: bool,
-    /// What the durable parts of the current step do besides their effects.
+    /// Actions of the current step's successful transactions, other than effects.
     actions: Vec<Action>,
     /// Earliest time for the next probe commit after a store failure.
     probe_at: Moment,
 }
 
 impl<S: Store> Replica<S> {
-    /// Opens the replica on what its store holds. `seed` feeds its generator; `nonces` gives
+    /// Opens a replica on an existing or empty store. `seed` seeds its random number generator. `nonces` supplies
     /// incarnation nonces, which must come from the operating system.
     ///
     /// # Errors
-    /// [`StoreError`] when the store cannot be read or holds what this node cannot have written.
+    /// [`StoreError`] if the store is unreadable or corrupt.
     pub fn open(
         store: S,
         identity: Identity,
@@ -93,23 +93,24 @@ impl<S: Store> Replica<S> {
         Ok(Self { store, core, stale: false, reloaded: false, actions: Vec::new(), probe_at: now.monotonic })
     }
 
-    /// What the shell must do once after opening: topics to follow, peers to refuse.
+    /// Returns the startup effects, which the shell must run once after opening: topic subscriptions, peer blocks and
+    /// reports of unreadable records.
     pub fn standing_effects(&self) -> Vec<Effect> {
         self.core.standing_effects()
     }
 
-    /// Makes sure that memory agrees with the store, after a commit of which nobody knew whether it
-    /// happened. Called before inputs are taken out of a queue, it keeps a step from failing with them.
+    /// Reloads the state from the store if a failed commit left it stale. Call this before dequeuing inputs, so that a
+    /// failed reload does not lose them.
     ///
     /// # Errors
-    /// [`StoreError`] when the store cannot be read: try again later.
+    /// [`StoreError`] if the store cannot be read. Retry later.
     pub fn ready(&mut self, now: Now) -> Result<(), StoreError> {
         if self.stale {
             if is_planted("never-recover") {
                 return Err(StoreError::Io("given up".into()));
             }
             if self.core.load_store(&self.store, now).is_err() {
-                // What broke while the disk read nothing stays broken until a commit finds another handle.
+                // A store handle that broke during a read failure stays broken until a commit reopens it.
                 let _ = self.store.commit(&WriteBatch::default());
                 self.core.load_store(&self.store, now)?;
             }
@@ -119,16 +120,14 @@ impl<S: Store> Replica<S> {
         Ok(())
     }
 
-    /// Handles `events` in order and whatever is due, commits, and returns the actions. Increments of one
-    /// counter among them become one change. After a commit that failed, what peers ask comes last, apart from
-    /// what may fail again.
+    /// Runs one step: handles `events` in order, runs due timers, commits, and returns the actions.
     ///
-    /// Rows that cannot be read fail only the input that needed them.
+    /// Increments of the same counter are coalesced into one change. After a failed commit, requests from peers are
+    /// handled last, in a separate transaction. An unreadable row fails only the input that needs it.
     ///
     /// # Errors
-    /// [`StoreError`] when memory cannot be brought back in line with the store: no input was
-    /// handled, and the caller may try the step again with inputs it repeats. A failed commit is no
-    /// such error: its effects are the refusals of what could not be made durable.
+    /// [`StoreError`] if the state cannot be reloaded from the store. No input was handled, and the caller may retry
+    /// with the same inputs. A failed commit is not an error: it turns the step's replies into refusals.
     pub fn advance(&mut self, now: Now, events: Vec<Event>) -> Result<Vec<Action>, StoreError> {
         let effects = self.handle_all(now, events)?;
         self.core.entries.report(&self.core.spaces, &mut self.actions);
@@ -141,13 +140,14 @@ impl<S: Store> Replica<S> {
             return self.handle(now, inputs);
         }
         let (inputs, mut effects) = self.refuse_writes(now.monotonic, inputs);
-        // The store may have turned out to hold more than memory, and reading it again may fail. What else came is handled
-        // before, since nobody repeats it; until then nothing is committed.
+        // The probe may have found the store ahead of memory, and a reload may fail. Defer the reload until the
+        // remaining inputs are handled, because they are never resent. Nothing is committed in the meantime.
         let is_behind = std::mem::take(&mut self.stale);
-        // The answers of a step that fails are lost, and while the disk is full much else fails its step.
+        // A failed step loses its responses, and on a full disk many inputs fail their step. Handle peer requests
+        // separately.
         let (asked, others): (Vec<Event>, Vec<Event>) =
             inputs.into_iter().partition(|input| matches!(input, Event::Input(Input::Asked { .. })));
-        // So are those to fetches that wait for their turn. Nobody can ask for more meanwhile.
+        // The same applies to queued fetches. No new ones can arrive while the queue is set aside.
         let fetches = self.core.server.replace_fetches(Default::default());
         let handled = self.handle(now, others);
         self.core.server.replace_fetches(fetches);
@@ -176,7 +176,7 @@ impl<S: Store> Replica<S> {
         })
     }
 
-    /// Says farewell in every space: for a node that stops on purpose.
+    /// Announces a graceful shutdown in every space.
     ///
     /// # Errors
     /// [`StoreError`] as for [`Replica::advance`].
@@ -193,7 +193,7 @@ impl<S: Store> Replica<S> {
         work: impl FnOnce(&mut Core, &mut Step<'_>) -> Result<(), Refusal>,
     ) -> Result<Vec<Effect>, StoreError> {
         self.ready(now)?;
-        // A space made by a step whose commit was in doubt may be durable after all.
+        // A space created by an uncertain commit may be durable after all.
         let reloaded =
             if std::mem::take(&mut self.reloaded) { self.core.topics_followed() } else { Vec::new() };
         self.core.now = now.monotonic;
@@ -222,7 +222,7 @@ impl<S: Store> Replica<S> {
             }
             Ok(()) => self.commit(&batch).err(),
             Err(refusal) => {
-                // The next step finds another handle, if the disk gives one.
+                // An empty commit reopens the store for the next step, if the disk allows it.
                 self.core.doubted |= self.store.commit(&WriteBatch::default()).is_err();
                 match refusal {
                     Refusal::Store(error) => Some(error),
@@ -252,9 +252,10 @@ impl<S: Store> Replica<S> {
         }
     }
 
-    /// Whether a step that changed nothing has to commit all the same, which gives the store a new handle
-    /// where the old one is broken. After a read that failed, or nothing could be read until a restart; and
-    /// before a write is called done that was found done, while what the store shows may not be durable.
+    /// Returns true if a step that changed nothing must still commit, which reopens a broken store handle.
+    ///
+    /// This is needed after a failed read, or reads would fail until a restart. It is also needed before acknowledging
+    /// a write that changed nothing, while the store may show data that is not durable.
     fn needs_a_sound_store(&self, effects: &[Effect]) -> bool {
         effects.iter().any(|effect| match effect {
             Effect::Note(Note::StoreFault { .. }) | Effect::Reply { reply: Err(Refusal::Store(_)), .. } => {
@@ -265,7 +266,7 @@ impl<S: Store> Replica<S> {
         })
     }
 
-    /// Turns the effects of a step that is not durable into refusals, and reads the store again.
+    /// Handles a failed step: reloads the state and turns the step's replies into refusals.
     fn fail(&mut self, now: Now, mut effects: Vec<Effect>, error: &StoreError) -> Vec<Effect> {
         self.core.doubted = true;
         let waiting = self.core.compaction.abort();
@@ -279,7 +280,7 @@ impl<S: Store> Replica<S> {
         for effect in &mut effects {
             match effect {
                 Effect::Ask { peer, id, .. } => self.core.question_lost(now.monotonic, *peer, *id),
-                // Without what the step wrote.
+                // Recompute the status without this step's writes.
                 Effect::Reply { reply: Ok(Reply::Status(status)), .. } => {
                     **status = self.core.status(now.monotonic);
                 }
@@ -290,7 +291,7 @@ impl<S: Store> Replica<S> {
         let mut left: Vec<Effect> =
             effects.into_iter().filter_map(|effect| unless_durable(effect, error)).collect();
         if !self.stale {
-            // A space made in the step may be durable after all.
+            // A space created in this step may be durable after all.
             left.extend(self.core.topics_followed());
         }
         let refused = |ticket| Effect::Reply { ticket, reply: Err(Refusal::Store(error.clone())) };
@@ -299,19 +300,21 @@ impl<S: Store> Replica<S> {
         left
     }
 
-    /// When the next step is due although nothing arrives.
+    /// Returns the time at which the next step is due if no input arrives.
     pub fn next_wakeup(&self) -> Moment {
         self.core.next_wakeup()
     }
 
-    /// Memory this replica holds beside its store, in bytes.
+    /// Returns the estimated memory use in bytes, excluding the store.
     pub fn memory(&self) -> Memory {
         self.core.documents.memory()
     }
 
-    /// Bounds the memory for documents that the writer keeps built, in bytes, which is half of
-    /// [`crate::limits::DOCUMENTS_BYTES_MAX`] unless said. The indexes of their histories take about half as much, and have
-    /// as much or [`crate::limits::HISTORIES_BYTES_MAX`].
+    /// Sets the memory budget in bytes for the writer's built documents. The default is half of
+    /// [`crate::limits::DOCUMENTS_BYTES_MAX`].
+    ///
+    /// History indexes take about half as much memory. Their budget is half of `bytes_max` or
+    /// [`crate::limits::HISTORIES_BYTES_MAX`], whichever is larger.
     pub fn bound_documents(&mut self, bytes_max: usize) {
         self.core.documents.set_budget(bytes_max);
     }
@@ -323,13 +326,13 @@ impl<S: Store> Replica<S> {
         self.core.timeline.begin_run(last_commit, nonce);
     }
 
-    /// Slow loads of documents, to run on other threads. A shell that calls this once must call it after every step.
-    /// Without it, steps load documents themselves.
+    /// Takes the slow document loads, to run on other threads. After the first call, the shell must call this after
+    /// every step. If it is never called, steps load documents inline.
     pub fn take_loads(&mut self) -> Vec<Load> {
         self.core.loads.take()
     }
 
-    /// Documents that exist and changes held, in all spaces together.
+    /// Returns the number of existing documents and the number of changes, summed over all spaces.
     pub fn held(&self) -> (u64, u64) {
         self.core.spaces.values().fold((0, 0), |(documents, changes), space| {
             (documents + space.documents, changes + space.changes)
@@ -341,12 +344,12 @@ impl<S: Store> Replica<S> {
         self.core.identity.key()
     }
 
-    /// Checks what arrives, on any thread.
+    /// Returns the stateless validator for incoming messages, which can run on any thread.
     pub fn screener(&self) -> Screener {
         self.core.screener.clone()
     }
 
-    /// Reads beside the writer.
+    /// Returns a read handle that can be used concurrently with the writer.
     pub fn store_reader(&self) -> Arc<dyn StoreRead> {
         self.store.reader()
     }
@@ -357,7 +360,7 @@ impl<S: Store> Replica<S> {
     }
 }
 
-/// What a peer is told that asks while the store cannot be read.
+/// Builds the "retry later" response to a peer request that arrives while the store is unreadable.
 fn put_off(asked: &Event) -> Option<Effect> {
     match asked {
         Event::Input(Input::Asked { peer, id, .. }) => {
@@ -367,10 +370,10 @@ fn put_off(asked: &Event) -> Option<Effect> {
     }
 }
 
-/// What remains of an effect when the step it belongs to is not durable.
+/// Replaces, drops or keeps an effect of a step whose commit failed.
 fn unless_durable(effect: Effect, error: &StoreError) -> Option<Effect> {
     match effect {
-        // How the node, its members and its peers are is no word about what was written.
+        // Status replies do not depend on the commit.
         Effect::Reply { reply: Ok(Reply::Status(_) | Reply::Members(_) | Reply::Peers(_)), .. } => {
             Some(effect)
         }
@@ -378,9 +381,9 @@ fn unless_durable(effect: Effect, error: &StoreError) -> Option<Effect> {
             Some(Effect::Reply { ticket, reply: Err(Refusal::Store(error.clone())) })
         }
         Effect::Verdict { token, .. } => Some(Effect::Verdict { token, verdict: Verdict::Ignore }),
-        // An answer may tell of what this step made; the peer may ask again.
+        // A response may contain data from this step. The peer can retry.
         Effect::Answer { peer, id, .. } => Some(Effect::Answer { peer, id, body: sync::server::not_now() }),
-        // A question may carry it, too.
+        // A request may contain such data too.
         Effect::Publish { .. }
         | Effect::Ask { .. }
         | Effect::Changed(_)

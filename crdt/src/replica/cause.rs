@@ -1,6 +1,6 @@
-//! Causes of a refusal that have no variant in the released [`Refusal`].
+//! Refusal causes that have no variant of their own in the released [`Refusal`].
 //!
-//! Each travels as a fixed text in a more general variant. Only this module writes or reads those texts.
+//! Each cause is encoded as a fixed string in a more general variant. Only this module writes or reads those strings.
 
 use super::effect::Refusal;
 use crate::entry::{TOO_MANY_NAMES, TOO_MANY_PUTS};

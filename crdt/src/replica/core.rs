@@ -1,4 +1,4 @@
-//! Everything the replica knows besides its store; handlers in the sibling modules connect its components.
+//! The replica's in-memory state. Handlers in the sibling modules connect its components.
 
 use std::collections::BTreeMap;
 
@@ -33,10 +33,10 @@ use crate::store::{StoreError, StoreRead, Table, Timeline};
 use crate::time::{Moment, Now};
 use crate::view::{DocumentKey, WriterView};
 
-/// Where incarnation nonces come from: the operating system, through the driver.
+/// Source of incarnation nonces. The driver draws them from the operating system.
 pub type NonceSource = Box<dyn FnMut() -> [u8; 16] + Send>;
 
-/// The row of the store about itself.
+/// Reads the store's meta record. An empty store gives the default.
 pub(super) fn stored_meta(store: &dyn StoreRead) -> Result<MetaRecord, StoreError> {
     let meta = store.value(Table::Meta, META_KEY)?;
     Ok(meta.map(|value| record(&value, "meta record")).transpose()?.unwrap_or_default())
@@ -136,8 +136,8 @@ impl Core {
         Ok(core)
     }
 
-    /// Makes memory agree with the store: at open, and after a commit of which nobody knows whether
-    /// it happened. Connections and what is known of members stay.
+    /// Loads the state from the store, at startup and after an uncertain commit. Connections and membership state are
+    /// kept.
     pub(super) fn load_store(&mut self, store: &dyn StoreRead, now: Now) -> Result<(), StoreError> {
         let meta = stored_meta(store)?;
         let mut spaces = BTreeMap::new();
@@ -158,7 +158,7 @@ impl Core {
                 space.join_refused = old.join_refused;
                 space.members_changed(now.monotonic);
             } else {
-                // One that was to be left and is still there: who is connected is known from elsewhere.
+                // The space survived a failed attempt to leave it. Restore its connected peers from the sync state.
                 for (peer, _) in self.repair.peers().iter().filter(|(_, peer)| peer.spoke) {
                     space.presence.on_peer_up(now.monotonic, *peer);
                 }
@@ -220,7 +220,7 @@ impl Core {
         self.reporter().status(now, self.position(self.commit))
     }
 
-    /// Why nothing more of a space is kept, if so: its quota on this node is used up.
+    /// Returns a refusal if the space has used up its quota on this node.
     pub(super) fn fullness(&self, space: SpaceId) -> Option<Refusal> {
         let (space, most) = (self.spaces.get(&space)?, self.options.space_bytes_max?);
         (space.room(Some(most)) == Room::UsedUp).then_some(Refusal::SpaceFull { bytes: space.bytes, most })
@@ -252,7 +252,7 @@ impl Core {
         self.commit
     }
 
-    /// Where this node stands with what the step has taken in so far.
+    /// Returns the position that includes the step's writes so far.
     pub(super) fn position_of(&self, step: &Step<'_>) -> Position {
         let commit = if step.transaction.is_empty() { self.last_commit() } else { step.commit };
         self.position(commit)
@@ -262,39 +262,40 @@ impl Core {
         self.timeline.position(commit)
     }
 
-    /// The commit of a step has happened.
+    /// Records a successful commit.
     pub(super) fn committed(&mut self, commit: u64) {
         self.commit = commit;
         self.sessions().store_works();
         self.documents.trim();
     }
 
-    /// Writes what the step has done so far into its transaction, from which it is loaded again, and makes room.
+    /// Flushes the step's pending changes to its transaction, then evicts cached documents down to the budget. They can
+    /// be reloaded from the transaction.
     pub(super) fn put_away(&mut self, step: &mut Step<'_>) -> Result<(), Refusal> {
         let written = self.finish(step);
         self.documents.trim();
         written
     }
 
-    /// Announces this node's departure and stores what it knows of peers.
+    /// Announces this node's departure and persists its peer state.
     pub(super) fn leave(&mut self, step: &mut Step<'_>) {
         self.membership().leave_all(step);
         self.peers.persist_all(step, &mut self.spaces);
     }
 
-    /// Lets the components back off and forget what a failed commit may have lost.
+    /// Notifies the components of a failed commit, so that they back off and discard state that may be lost.
     pub(super) fn commit_failed(&mut self, now: Moment) {
         self.peers.commit_failed(now);
         self.repair.store_failed(now, &mut self.rng);
         self.request_ids.commit_failed(now);
     }
 
-    /// Topics to follow: following one twice changes nothing.
+    /// Returns a subscription for each space's topic. Subscribing is idempotent.
     pub(super) fn topics_followed(&self) -> Vec<Effect> {
         self.spaces.values().map(|space| Effect::Subscribe(space.topic)).collect()
     }
 
-    /// Topics to follow, peers to refuse, and what could not be read, after a start.
+    /// Returns the startup effects: subscriptions, peer blocks and reports of unreadable records.
     pub(super) fn standing_effects(&self) -> Vec<Effect> {
         let topics = self.topics_followed().into_iter();
         let faults = self.spaces.values().flat_map(|space| space.faults.iter().cloned());
@@ -308,7 +309,7 @@ impl Core {
 
 #[cfg(test)]
 impl Core {
-    /// A node alone, in a step in which it has made a space.
+    /// Creates a node without peers, and an open step in which it has created a space.
     pub(super) fn alone(store: &crate::store::MemoryStore) -> (Self, Step<'_>, SpaceId) {
         let name = crate::charter::Label::new("n").expect("a name");
         let options =

@@ -17,7 +17,7 @@ use crate::id::{AuthorKey, SpaceId};
 use crate::store::StoreError;
 
 impl Core {
-    /// Does one thing of a step.
+    /// Handles one unit of work: an event, or a group of coalesced increments.
     pub(super) fn work(&mut self, step: &mut Step<'_>, work: Work) {
         match work {
             Work::One(event) => step.attempt(|step| self.handle(step, event)),
@@ -74,7 +74,7 @@ impl Core {
             }
             Input::Gossip { from, token, space, frame } => {
                 let judged = self.gossip(step, from, space, frame);
-                // Whatever happens, the network waits for one verdict.
+                // The network expects exactly one verdict, even after an error.
                 let verdict = judged.as_ref().map_or(Verdict::Ignore, |verdict| *verdict);
                 step.effects.push(Effect::Verdict { token, verdict });
                 judged?;
@@ -192,7 +192,7 @@ impl Core {
         self.entries.on_peer_down(peer);
         self.notices.close(peer);
         for asked in self.repair.disconnect(peer) {
-            // The request is repeated if the peer returns at once.
+            // Retry the request in case the peer reconnects immediately.
             if let Asked::Compare(question) = asked {
                 self.comparisons.retry(now, question);
             }
@@ -200,14 +200,14 @@ impl Core {
         self.membership().on_peer_down(step, peer);
     }
 
-    /// Notes any message from a peer.
+    /// Records a message from a peer. The first one on a connection updates membership.
     fn heard(&mut self, step: &mut Step<'_>, peer: AuthorKey) {
         if self.repair.first_heard(peer) {
             self.membership().on_first_message(step, peer);
         }
     }
 
-    /// Notes a peer's greeting in a space.
+    /// Passes a peer's greeting in a space to membership.
     pub(super) fn greeted(&mut self, step: &mut Step<'_>, space: SpaceId, peer: AuthorKey) {
         if let Some(since) = self.repair.peers().get(&peer).map(|known| known.since) {
             self.membership().on_greeting(step, space, peer, since);

@@ -1,4 +1,4 @@
-//! What comes out of a step, once what it says is durable.
+//! Outputs of a step: effects, replies and refusals. They are released only after the commit.
 
 use minicbor::{Decode, Encode};
 
@@ -15,117 +15,117 @@ use crate::presence::StateChange;
 use crate::store::StoreError;
 use crate::verify::Mended;
 
-/// One thing to do or to tell.
+/// A command or notification for the shell.
 #[derive(Debug)]
 pub enum Effect {
-    /// Answer a local request.
+    /// Reply to a local request.
     Reply {
-        /// Which.
+        /// The request's ticket.
         ticket: RequestTicket,
-        /// The answer.
+        /// The result.
         reply: Result<Reply, Refusal>,
     },
-    /// Listen to a topic.
+    /// Subscribe to a gossip topic.
     Subscribe(Topic),
-    /// Listen to a topic no longer.
+    /// Unsubscribe from a gossip topic.
     Unsubscribe(Topic),
-    /// Gossip a sealed payload.
+    /// Publish a gossip message.
     Publish {
-        /// Where.
+        /// The topic.
         topic: Topic,
-        /// What.
+        /// The encrypted payload.
         payload: Vec<u8>,
     },
-    /// Judge a gossip message.
+    /// Report the validation result of a gossip message.
     Verdict {
-        /// Which.
+        /// The message's token.
         token: MessageToken,
-        /// How.
+        /// The result.
         verdict: Verdict,
     },
-    /// Ask a peer; its answer comes back as an input.
+    /// Send a request to a peer. The response arrives as an input.
     Ask {
-        /// Whom.
+        /// The recipient.
         peer: AuthorKey,
-        /// The number of the question.
+        /// The request's ID.
         id: u64,
         /// The encoded request.
         body: Vec<u8>,
     },
-    /// Answer a peer.
+    /// Send a response to a peer.
     Answer {
-        /// Whom.
+        /// The recipient.
         peer: AuthorKey,
-        /// The number of its question.
+        /// The ID of the peer's request.
         id: u64,
         /// The encoded response.
         body: Vec<u8>,
     },
     /// Open a connection.
     Dial {
-        /// Comes back with the result.
+        /// Identifies the dial in its result.
         target: DialTarget,
-        /// Whom to expect there, if known.
+        /// The expected peer, if known.
         peer: Option<AuthorKey>,
-        /// Where, in order of preference.
+        /// The addresses to try, in order of preference.
         addresses: Vec<Address>,
     },
     /// Close every connection to a peer.
     Disconnect {
-        /// Whom.
+        /// The peer.
         peer: AuthorKey,
-        /// Why, for the log.
+        /// The reason, for the log.
         reason: &'static str,
     },
     /// Refuse connections with a peer from now on.
     Block(AuthorKey),
-    /// Accept them again.
+    /// Accept connections with a peer again.
     Unblock(AuthorKey),
     /// A document changed.
     Changed(DocumentChange),
-    /// Build a document beside the replica, which would stand still for too long; [`Input::Built`](super::Input::Built) ends it,
-    /// and until then there is no other.
+    /// Build a document on another thread, because it would block the replica for too long. The shell reports
+    /// completion with [`Input::Built`](super::Input::Built). Only one build is outstanding at a time.
     Build {
         /// The space.
         space: SpaceId,
         /// The document.
         document: DocumentName,
     },
-    /// A peer did wrong.
+    /// A peer violated the protocol.
     Offence {
-        /// Who.
+        /// The peer.
         peer: AuthorKey,
-        /// What.
+        /// The kind of violation.
         offence: Offence,
-        /// A stable short code of the very fault.
+        /// A short, stable code for the specific fault.
         code: &'static str,
     },
     /// A member's state changed.
     MemberChanged {
-        /// In which space.
+        /// The space.
         space: SpaceId,
-        /// Who, from which state to which, and why.
+        /// The member, its old and new state, and the reason.
         change: StateChange,
     },
-    /// Something happened that is counted.
+    /// Increment a metric.
     Count {
-        /// What.
+        /// The counter.
         what: Counted,
-        /// How often.
+        /// The increment.
         by: u64,
     },
-    /// Something happened that an operator may want to read.
+    /// Log an event for the operator.
     Note(Note),
 }
 
-/// What becomes of a gossip message.
+/// The validation result of a gossip message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
-    /// Pass it on.
+    /// Forward the message.
     Accept,
-    /// Do not pass it on, and blame nobody.
+    /// Drop the message without a penalty.
     Ignore,
-    /// Do not pass it on, and hold it against the neighbour.
+    /// Drop the message and penalise the neighbour that sent it.
     Reject,
 }
 
@@ -138,32 +138,32 @@ pub struct DocumentChange {
     pub document: DocumentName,
     /// Heads of its view, sorted.
     pub heads: Vec<ChangeHash>,
-    /// Author of the change taken in last.
+    /// Author of the last admitted change.
     pub author: AuthorKey,
     /// The commit, for `watch` to resume from.
     pub position: Position,
-    /// Whether it is deleted now.
+    /// True if the document is now deleted.
     pub deleted: bool,
 }
 
-/// What is counted.
+/// The replica's counter metrics.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Counted {
-    /// Changes made here.
+    /// Local writes that changed a document.
     Written,
-    /// Changes of others admitted.
+    /// Remote changes admitted.
     Admitted,
     /// Deltas refused, by stable code.
     Refused(&'static str),
-    /// Deltas that wait for something.
+    /// Deltas buffered to wait for a dependency.
     Orphaned,
-    /// Orphans dropped to make room.
+    /// Orphans evicted from a full buffer.
     OrphansDropped,
     /// Fork proofs stored.
     Forks,
     /// Changes put into quarantine.
     Quarantined,
-    /// Exchanges begun.
+    /// Sync sessions started.
     Exchanges,
     /// Bytes of deltas served to peers.
     ServedBytes,
@@ -171,220 +171,220 @@ pub enum Counted {
     FetchedBytes,
 }
 
-/// What an operator may want to read.
+/// An event for the operator's log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Note {
-    /// This node was witnessed and is a member now.
+    /// A member witnessed this node's join, so it is now a member.
     Joined {
-        /// Of which space.
+        /// The space.
         space: SpaceId,
     },
     /// A peer refused to witness this node's join.
     JoinRefused {
-        /// Of which space.
+        /// The space.
         space: SpaceId,
-        /// Who refused.
+        /// The peer that refused.
         peer: AuthorKey,
-        /// Why, in its words.
+        /// The reason that the peer gave.
         reason: String,
     },
-    /// An author signed two changes with one number.
+    /// An author signed two different changes with the same sequence number.
     Fork {
-        /// In which space.
+        /// The space.
         space: SpaceId,
-        /// In which document.
+        /// The document.
         document: DocumentName,
-        /// Who.
+        /// The author.
         author: AuthorKey,
-        /// At which sequence number.
+        /// The sequence number.
         seq: u64,
     },
-    /// A change left the view.
+    /// A change was excluded from the view.
     Quarantined {
-        /// In which space.
+        /// The space.
         space: SpaceId,
-        /// In which document.
+        /// The document.
         document: DocumentName,
-        /// Which change.
+        /// The change's hash.
         change: ChangeHash,
-        /// Why.
+        /// The reason.
         reason: String,
     },
-    /// A peer refused an exchange.
+    /// A peer refused a sync session.
     ExchangeRefused {
-        /// Who.
+        /// The peer.
         peer: AuthorKey,
-        /// Why, in its words.
+        /// The reason that the peer gave.
         reason: String,
     },
-    /// A statement is without effect.
+    /// A statement has no effect.
     VoidStatement {
-        /// In which space.
+        /// The space.
         space: SpaceId,
-        /// Why.
+        /// The reason.
         reason: VoidReason,
     },
-    /// Rows of the store could not be read while handling one input; the rest went on.
+    /// A store operation failed. An unreadable row fails only the input that needed it.
     StoreFault {
-        /// What the store said.
+        /// The store's error.
         error: StoreError,
     },
 }
 
-/// The answer to a local request.
+/// The reply to a successful local request.
 #[derive(Debug)]
 pub enum Reply {
-    /// A space was made.
+    /// A space was created.
     Space(SpaceId),
-    /// A join is under way, or done already.
+    /// A join is in progress or already complete.
     Joining {
-        /// Which space.
+        /// The space.
         space: SpaceId,
-        /// Whether this node is a member.
+        /// True if this node is a member.
         joined: bool,
     },
-    /// A ticket.
+    /// A new invitation ticket.
     Ticket(Box<Ticket>),
-    /// A write is durable here.
+    /// A write is durable on this node.
     Written(Written),
-    /// Who holds what was asked about.
+    /// The result of waiting for replication.
     Waited(Waited),
-    /// A space was left; these said that they hold all of it.
+    /// This node left a space. The listed members confirmed that they hold all its changes.
     Left(Vec<AuthorKey>),
-    /// What differs from another node.
+    /// The result of a comparison with another node.
     Compared(Compared),
-    /// Deltas were merged.
+    /// The result of a compaction pass.
     Compacted(Compacted),
-    /// What was found in a place to mend.
+    /// The result of a store repair.
     Mended(Box<Mended>),
-    /// How this node is.
+    /// This node's status.
     Status(Box<Status>),
     /// Members of a space.
     Members(Vec<MemberReport>),
     /// Peers, connected or blocked.
     Peers(Vec<PeerReport>),
-    /// Done.
+    /// The request succeeded and returns no data.
     Done,
 }
 
-/// A write that is durable here.
+/// The result of a write that is durable on this node.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[cbor(map)]
 pub struct Written {
-    /// Heads of the document after it.
+    /// The document's heads after the write.
     #[n(0)]
     pub heads: Vec<ChangeHash>,
-    /// The commit it is in.
+    /// The position of the commit that contains the write.
     #[n(1)]
     pub position: Position,
-    /// Whether anything changed.
+    /// True if the write changed the document.
     #[n(2)]
     pub changed: bool,
-    /// Whether it made what it names: the document, or for an increment the counter.
+    /// True if the write created the document or, for an increment, the counter.
     #[n(3)]
     pub created: bool,
 }
 
-/// What a pass of compaction gave.
+/// Statistics of a compaction pass.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Compacted {
-    /// Documents looked at.
+    /// Documents scanned.
     pub documents: u64,
-    /// Deltas found.
+    /// Deltas before compaction.
     pub deltas_before: u64,
-    /// Deltas left.
+    /// Deltas after compaction.
     pub deltas_after: u64,
-    /// Bytes of the rows of those found.
+    /// Size of the delta rows before compaction, in bytes.
     pub bytes_before: u64,
-    /// Bytes of the rows of those left.
+    /// Size of the delta rows after compaction, in bytes.
     pub bytes_after: u64,
-    /// Groups left as they were because their signature does not fit, and rests of documents because a delta
-    /// cannot be read: a part of them is damaged.
+    /// Merges skipped because of corruption: groups whose signature does not verify, and documents abandoned at an
+    /// unreadable delta.
     pub refused: u64,
 }
 
-/// How a wait ended.
+/// The result of waiting for replication.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Waited {
-    /// Whether as many as asked hold it.
+    /// True if the requested number of nodes hold the changes.
     pub satisfied: bool,
-    /// Who holds it.
+    /// Members that confirmed the changes.
     pub holders: Vec<AuthorKey>,
-    /// Who was asked and does not, or did not answer.
+    /// Members that were asked but lack the changes or did not respond.
     pub missing: Vec<AuthorKey>,
     /// Members that are away or left, and were not waited for.
     pub not_waited_for: Vec<AuthorKey>,
 }
 
-/// Why a local request is refused. Nothing changed.
+/// The reason why a local request failed. Nothing changed, unless the variant states otherwise.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// This node does not hold the space.
     #[error("this node is not in space {0}")]
     UnknownSpace(SpaceId),
-    /// It holds the space already.
+    /// This node already holds the space.
     #[error("this node is already in space {0}")]
     KnownSpace(SpaceId),
-    /// The own key lacks the right.
+    /// This node's key lacks the required right.
     #[error("this node may not {action}")]
     NotAllowed {
-        /// What it may not do.
+        /// The denied action.
         action: &'static str,
     },
     /// The precondition does not hold.
     #[error("the document does not match the precondition")]
     Precondition {
-        /// Its heads.
+        /// The document's current heads.
         heads: Vec<ChangeHash>,
     },
     /// There is no such document.
     #[error("no document {0:?}")]
     UnknownDocument(DocumentName),
-    /// The edit does not fit the document.
+    /// The edit cannot be applied to the document.
     #[error(transparent)]
     Edit(#[from] EditError),
-    /// The request id was used for another write.
+    /// The request ID was used for a different write.
     #[error("request id {0:?} was used for another write within the last 24 hours")]
     RequestIdReused(String),
-    /// The join cannot be.
+    /// The join was refused.
     #[error(transparent)]
     Join(#[from] JoinRefused),
     /// The statement would have no effect.
     #[error(transparent)]
     Issue(#[from] IssueError),
-    /// The charter takes no more statements.
+    /// The charter has reached its size limit.
     #[error("the membership log is full")]
     CharterFull,
-    /// A bound of this node is reached.
+    /// A limit of this node was reached.
     #[error("too many {what}")]
     TooMany {
-        /// Of what.
+        /// The limited resource.
         what: &'static str,
     },
-    /// The space holds as much as this node keeps of one.
+    /// The space has used up its quota on this node.
     #[error("the space uses {bytes} bytes, and its quota on this node is {most} bytes")]
     SpaceFull {
-        /// Bytes of its changes.
+        /// Size of the space's changes, in bytes.
         bytes: u64,
-        /// The node's quota.
+        /// The quota, in bytes.
         most: u64,
     },
-    /// No other node is known to hold what this one holds of the space.
+    /// No other node is known to hold all of this node's changes in the space.
     #[error("no other node confirmed that it has all of this space's changes")]
     HeldNowhereElse,
-    /// A peer cannot be this node itself.
+    /// The given peer is this node.
     #[error("that peer is this node")]
     ThisNode,
-    /// The address is no seed.
+    /// The address is not a seed.
     #[error("that address is not among this node's added peers")]
     UnknownAddress {
-        /// Those it was told.
+        /// The current seeds.
         seeds: Vec<Address>,
     },
-    /// The store failed: whether the write is durable is unknown.
+    /// The store failed. The write may or may not be durable.
     #[error("the store failed; whether the write is durable is unknown")]
     Store(#[from] StoreError),
-    /// Automerge failed on the document: a defect of Starling. Nothing was written.
+    /// Automerge failed on the document, which is a bug in Starling. Nothing was written.
     #[error("internal error while loading or editing the document; nothing was written")]
     Internal,
 }

@@ -1,4 +1,5 @@
-//! What goes into a step and what comes out: [`Input`] and [`Effect`], and everything added since 0.1.
+//! Events and actions: the extensible inputs and outputs of a step. They wrap the [`Input`] and [`Effect`] of release
+//! 0.1.
 
 use super::command::Command;
 use super::effect::Effect;
@@ -10,7 +11,7 @@ use crate::exchange::MessageError;
 use crate::gossip::{ScreenedMessage, ScreenedNotice, Screener};
 use crate::id::{AuthorKey, DocumentName, SpaceId};
 
-/// One thing that happened.
+/// An input to a step.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Event {
@@ -18,37 +19,37 @@ pub enum Event {
     Input(Input),
     /// A local request, answered by [`Effect::Reply`].
     Command {
-        /// Comes back with the reply.
+        /// Identifies the request in its reply.
         ticket: RequestTicket,
         /// The space.
         space: SpaceId,
-        /// What to do.
+        /// The operation.
         command: Command,
     },
     /// A snapshot from [`crate::view::Reader::take_snapshots`].
     Snapshot(crate::view::SnapshotOffer),
-    /// Made by [`super::Load::run`].
+    /// The result of a background load, from [`super::Load::run`].
     Loaded(super::LoadResult),
-    /// A gossip message of a later kind. Made by [`Event::gossip`].
+    /// A gossip message of a kind added after 0.1. Created by [`Event::gossip`].
     #[non_exhaustive]
     Gossip {
-        /// The neighbour it came from.
+        /// The neighbour that forwarded it.
         from: AuthorKey,
-        /// Comes back with the verdict.
+        /// Identifies the message in its verdict.
         token: MessageToken,
         /// The space of its topic.
         space: Option<SpaceId>,
-        /// What it says.
+        /// The screened message.
         message: ScreenedMessage,
     },
-    /// A peer's one-way request. Made by [`Event::asked`].
+    /// A peer's one-way request. Created by [`Event::asked`].
     #[non_exhaustive]
     Notice {
-        /// Who sent it.
+        /// The sender.
         peer: AuthorKey,
-        /// Comes back with the answer.
+        /// Identifies the request in its response.
         id: u64,
-        /// What it says.
+        /// The screened notice.
         notice: ScreenedNotice,
     },
 }
@@ -66,7 +67,7 @@ impl Event {
         }
     }
 
-    /// Screens a peer's exchange request of any kind.
+    /// Screens a request or notice from a peer and returns its event.
     pub fn asked(screener: &Screener, peer: AuthorKey, id: u64, body: &[u8]) -> Self {
         let request = match screener.screen_request(body) {
             Err(MessageError::Codec(CodecError::UnknownKind { .. })) => match screener.screen_notice(body) {
@@ -78,7 +79,7 @@ impl Event {
         Input::Asked { peer, id, request }.into()
     }
 
-    /// The space it belongs to, if it names one; queues are fair between spaces.
+    /// Returns the event's space, if it names one. Queues use it for fairness between spaces.
     pub fn space(&self) -> Option<SpaceId> {
         match self {
             Self::Input(input) => input.space(),
@@ -96,7 +97,7 @@ impl From<Input> for Event {
     }
 }
 
-/// One thing to do, once the step is durable. Replication works in a shell that handles only [`Action::Effect`].
+/// An output of a step, to run after the commit. Replication works in a shell that handles only [`Action::Effect`].
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Action {
@@ -110,10 +111,10 @@ pub enum Action {
         space: SpaceId,
         /// Its name.
         name: DocumentName,
-        /// What the name shows now.
+        /// The entry now visible under the name, if any.
         entry: Option<Entry>,
     },
-    /// Connect to a member, through a relay if necessary. No result is expected but [`Input::PeerUp`].
+    /// Connect to a member, through a relay if necessary. The only expected result is [`Input::PeerUp`].
     Reach {
         /// The member.
         peer: AuthorKey,
@@ -123,7 +124,7 @@ pub enum Action {
 }
 
 impl Action {
-    /// The effect, if it is one of 0.1.
+    /// Returns the effect if this is an [`Action::Effect`].
     pub fn into_effect(self) -> Option<Effect> {
         match self {
             Self::Effect(effect) => Some(effect),

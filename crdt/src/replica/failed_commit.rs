@@ -1,8 +1,8 @@
-//! What a replica does from a commit that failed to the next one that succeeds.
+//! Degraded operation between a failed commit and the next successful one.
 //!
-//! Whether the failed one happened may show only when the disk answers again, and memory rests on what the store
-//! showed until then. So nothing is committed before the store was found to hold the very commit that memory knows
-//! as the last; and while it takes nothing, writes are refused and deltas of gossip ignored before anything is done.
+//! A failed commit may turn out to be durable once the disk recovers, while memory still reflects the earlier state.
+//! Each commit therefore first checks that the store and memory agree on the last commit. While the store rejects
+//! commits, writes are refused and gossiped deltas are ignored without being processed.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use crate::store::{Store, StoreError, WriteBatch};
 use crate::time::Moment;
 
 impl<S: Store> Replica<S> {
-    /// Commits what rests on the last commit, if that is the store's last as well.
+    /// Commits a batch. After a failure, first checks that the store's last commit is the one that the batch builds on.
     pub(super) fn commit(&mut self, batch: &WriteBatch) -> Result<(), StoreError> {
         if self.core.doubted {
             let mut nothing = WriteBatch::default();
@@ -28,8 +28,9 @@ impl<S: Store> Replica<S> {
         self.store.commit(batch)
     }
 
-    /// Refuses the writes among the inputs while the store takes none, and does without the deltas that gossip brings. Done
-    /// and then lost, each would have all of memory read from the store again.
+    /// Probes the store and, if it still fails, refuses the writes and ignores the gossiped deltas among `inputs`.
+    /// Processing them would fail the commit and force a full reload each time. Returns the remaining inputs and the
+    /// refusals.
     pub(super) fn refuse_writes(&mut self, now: Moment, inputs: Vec<Event>) -> (Vec<Event>, Vec<Effect>) {
         if !inputs.iter().any(brings_changes) {
             return (inputs, Vec::new());
@@ -58,8 +59,8 @@ impl<S: Store> Replica<S> {
         (others, refused)
     }
 
-    /// Lets the store find another handle on the disk, by a commit of nothing. Where it then holds another last commit
-    /// than memory knows, memory is read again before anything is committed.
+    /// Commits an empty batch, which lets the store reopen its file. If the store's last commit then differs from the
+    /// one in memory, marks the state as stale and fails.
     fn try_store(&mut self, nothing: &WriteBatch) -> Result<(), StoreError> {
         self.store.commit(nothing)?;
         if stored_meta(&self.store)?.commit == self.core.last_commit() {
@@ -70,7 +71,7 @@ impl<S: Store> Replica<S> {
     }
 }
 
-/// Whether an input brings changes that are to be kept.
+/// Returns true if the event is a local write or a gossiped delta that screening did not reject.
 fn brings_changes(event: &Event) -> bool {
     let Event::Input(input) = event else { return false };
     match input {

@@ -1,4 +1,4 @@
-//! What goes into a step.
+//! Inputs of a step: local requests and network events.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,130 +15,130 @@ use crate::identity::Identity;
 use crate::seal::EpochKey;
 use crate::verify::{AsideDigest, Damage};
 
-/// Names a local request until its reply.
+/// Identifies a local request until its reply.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct RequestTicket(pub u64);
 
-/// Names a gossip message until its verdict.
+/// Identifies a gossip message until its verdict.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct MessageToken(pub u64);
 
-/// One thing that happened.
+/// An input to a step.
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "the variants are public, and each input is moved once")]
 pub enum Input {
-    /// Somebody on this host asks.
+    /// A request from a local client.
     Local {
-        /// Comes back with the reply.
+        /// Identifies the request in its reply.
         ticket: RequestTicket,
-        /// What is asked.
+        /// The request.
         request: LocalRequest,
     },
-    /// Nobody waits any more for the reply to a local request: what only waits for other nodes ends.
+    /// The client cancelled a local request. This ends a pending wait or comparison.
     GivenUp {
-        /// The request's.
+        /// The cancelled request's ticket.
         ticket: RequestTicket,
-        /// The space of the request, whose order it keeps.
+        /// The request's space, so that the cancellation is queued behind the request.
         space: Option<SpaceId>,
     },
-    /// A gossip message arrived, screened.
+    /// A screened gossip message.
     Gossip {
-        /// The neighbour it came from.
+        /// The neighbour that forwarded it.
         from: AuthorKey,
-        /// Comes back with the verdict.
+        /// Identifies the message in its verdict.
         token: MessageToken,
-        /// The space of its topic, when this node holds it.
+        /// The space of its topic, if this node holds it.
         space: Option<SpaceId>,
-        /// What it says.
+        /// The screened frame.
         frame: ScreenedFrame,
     },
-    /// A peer asks.
+    /// A request from a peer.
     Asked {
-        /// Who.
+        /// The sender.
         peer: AuthorKey,
-        /// Comes back with the answer.
+        /// Identifies the request in its response.
         id: u64,
-        /// What, screened, or why it cannot be read.
+        /// The screened request, or the decoding error.
         request: Result<ScreenedRequest, MessageError>,
     },
-    /// A peer answered what this node asked, or did not.
+    /// A peer's response, or the failure of a request to it.
     Answered {
-        /// Who.
+        /// The peer.
         peer: AuthorKey,
-        /// The number given when asking.
+        /// The request's ID.
         id: u64,
-        /// The screened answer, or why there is none.
+        /// The screened response, or the reason for the failure.
         answer: Result<ScreenedAnswer, String>,
     },
-    /// The first connection to a peer stands.
+    /// The first connection to a peer was established.
     PeerUp {
-        /// Who.
+        /// The peer.
         peer: AuthorKey,
-        /// Where it was reached, or from where it came.
+        /// The connection's remote address.
         address: Address,
-        /// Whether the peer opened it.
+        /// True if the peer opened the connection.
         inbound: bool,
     },
-    /// The last connection to a peer is gone.
+    /// The last connection to a peer closed.
     PeerDown {
-        /// Who.
+        /// The peer.
         peer: AuthorKey,
     },
-    /// A dial this node asked for reached somebody, perhaps over a connection that stood already.
+    /// A requested dial succeeded, possibly over an existing connection.
     Dialled {
-        /// What it aimed at.
+        /// The dial's target.
         target: DialTarget,
-        /// Who is there.
+        /// The peer that was reached.
         peer: AuthorKey,
     },
-    /// A dial this node asked for failed.
+    /// A requested dial failed.
     DialFailed {
-        /// What it aimed at.
+        /// The dial's target.
         target: DialTarget,
     },
-    /// Addresses of a node became known.
+    /// Addresses of a node were discovered.
     Discovered {
-        /// Whose.
+        /// The node.
         peer: AuthorKey,
         /// The addresses.
         addresses: Vec<Address>,
-        /// Who says so.
+        /// The source of the addresses.
         source: AddressSource,
     },
-    /// A peer broke a rule below the core.
+    /// The shell detected a protocol violation.
     Offence {
-        /// Who.
+        /// The peer.
         peer: AuthorKey,
-        /// Which.
+        /// The kind of violation.
         offence: Offence,
-        /// A stable short code of the very fault.
+        /// A short, stable code for the specific fault.
         code: &'static str,
     },
-    /// A ping came back.
+    /// A ping completed.
     RoundTrip {
-        /// From whom.
+        /// The peer.
         peer: AuthorKey,
-        /// After how long.
+        /// The round-trip time.
         time: Duration,
     },
-    /// A document was built, as [`Effect::Build`](super::Effect::Build) asked.
+    /// A build requested by [`Effect::Build`](super::Effect::Build) finished.
     Built {
         /// The space.
         space: SpaceId,
         /// The document.
         document: DocumentName,
-        /// Changes that could not be applied, and why; none either where it could not be read.
+        /// The invalid changes, with reasons. Also empty if the document could not be read.
         poison: Vec<Poison>,
     },
     /// The addresses this node announces.
     Listening {
-        /// All of them.
+        /// The complete list.
         addresses: Vec<Address>,
     },
 }
 
 impl Input {
-    /// The space it belongs to, as far as it says so itself; queues are fair between spaces.
+    /// Returns the input's space, if it names one. Queues use it for fairness between spaces.
     pub fn space(&self) -> Option<SpaceId> {
         match self {
             Self::Local { request, .. } => request.space(),
@@ -150,20 +150,20 @@ impl Input {
     }
 }
 
-/// What a person or a program on this host asks.
+/// A request from a client on this host.
 #[derive(Debug)]
 #[expect(
     clippy::large_enum_variant,
     reason = "tickets are made rarely, and writes, which are not, have a box"
 )]
 pub enum LocalRequest {
-    /// Make a new space with this node as its founder.
+    /// Create a space with this node as its founder.
     CreateSpace {
-        /// Its name.
+        /// The space's name.
         name: Label,
-        /// From the operating system.
+        /// A random nonce from the operating system.
         nonce: [u8; 16],
-        /// From the operating system.
+        /// A random gossip key from the operating system.
         epoch_key: EpochKey,
     },
     /// Join a space.
@@ -171,106 +171,106 @@ pub enum LocalRequest {
         /// The ticket.
         ticket: Box<Ticket>,
     },
-    /// Leave a space and remove what this node holds of it.
+    /// Leave a space and delete this node's copy of it.
     LeaveSpace {
-        /// Which.
+        /// The space.
         space: SpaceId,
-        /// How long at most another node is waited for that holds all of it; absent to leave even if this
-        /// node holds the only copy.
+        /// Timeout for another node to confirm that it holds all the space's changes. `None` leaves even if this node
+        /// has the only copy.
         confirm: Option<Duration>,
     },
-    /// Make a ticket.
+    /// Create an invitation ticket.
     Invite {
-        /// Into which space.
+        /// The space.
         space: SpaceId,
-        /// With which role.
+        /// The role to grant.
         role: Role,
-        /// Limited to these names.
+        /// Limits the role to document names with this prefix.
         prefix: Option<Prefix>,
-        /// How many may join.
+        /// Maximum number of joins.
         uses: Option<u32>,
-        /// For how long.
+        /// The ticket's lifetime.
         expires_in: Option<Duration>,
-        /// The ticket's key pair, made from the operating system's randomness.
+        /// The ticket's key pair, generated from the operating system's randomness.
         secret: Identity,
     },
     /// Change a document.
     Write(Box<Write>),
-    /// Building a document outside the replica found changes that cannot be applied.
+    /// Quarantine invalid changes that a build outside the replica found.
     Quarantine {
         /// The space.
         space: SpaceId,
         /// The document.
         document: DocumentName,
-        /// The changes, and why.
+        /// The invalid changes, with reasons.
         poison: Vec<Poison>,
     },
-    /// Wait until other nodes hold what this one holds now.
+    /// Wait until other nodes hold the changes that this node holds now.
     Wait {
         /// The space.
         space: SpaceId,
-        /// One document, or all.
+        /// The document, or `None` for the whole space.
         document: Option<DocumentName>,
-        /// How many others, or all that are not away.
+        /// The number of other nodes to wait for.
         nodes: Nodes,
-        /// How long at most.
+        /// Maximum time to wait.
         timeout: Duration,
     },
-    /// Which items differ between this node and a connected member?
+    /// List the items that differ between this node and a member.
     Compare {
         /// The space.
         space: SpaceId,
-        /// Only this document.
+        /// Restricts the comparison to this document.
         document: Option<DocumentName>,
-        /// With whom.
+        /// The member to compare with.
         peer: AuthorKey,
-        /// How long at most.
+        /// Maximum time to wait.
         timeout: Duration,
     },
     /// Dial this address and keep it as a seed.
     AddPeer {
-        /// As the operator gave it.
+        /// The address, as the operator gave it.
         address: Address,
     },
-    /// Forget these addresses as seeds.
+    /// Remove seeds.
     RemovePeer {
-        /// All that the operator's text stands for; it is enough that one is a seed.
+        /// All addresses that the operator's argument resolves to. At least one must be a seed.
         addresses: Vec<Address>,
     },
-    /// Neither talk to nor accept a peer.
+    /// Disconnect a peer and refuse its connections.
     Block {
-        /// Whom.
+        /// The peer.
         peer: AuthorKey,
-        /// For how long; for good if absent.
+        /// The block's duration, or `None` for a permanent block.
         duration: Option<Duration>,
     },
     /// Lift a block.
     Unblock {
-        /// Whose.
+        /// The peer.
         peer: AuthorKey,
     },
-    /// Merge adjacent deltas wherever that can be done, and tell what it gave.
+    /// Merge adjacent deltas in all documents and report statistics.
     Compact,
-    /// Put a place of the store right, as far as it is wrong.
+    /// Repair one part of the store, if it is still corrupt.
     Mend {
-        /// Which.
+        /// The part to repair.
         damage: Damage,
-        /// Damaged rows that are kept elsewhere: no other leaves the store.
+        /// Digests of the corrupt rows that have been saved elsewhere. No other row is removed.
         kept: BTreeSet<AsideDigest>,
     },
-    /// How is this node?
+    /// Report this node's status.
     Status,
-    /// Who belongs to a space, and how are they?
+    /// List a space's members and their states.
     Members {
         /// The space.
         space: SpaceId,
     },
-    /// Who is connected or blocked?
+    /// List the connected and blocked peers.
     Peers,
 }
 
 impl LocalRequest {
-    /// The space it is about, if it is about one.
+    /// Returns the request's space, if it has one.
     pub fn space(&self) -> Option<SpaceId> {
         match self {
             Self::Write(write) => Some(write.space),
@@ -293,7 +293,7 @@ impl LocalRequest {
         }
     }
 
-    /// About how many bytes of memory it holds: what bounds a queue of them.
+    /// Estimates the request's memory use in bytes, for queue limits.
     pub fn weight(&self) -> usize {
         match self {
             Self::Write(write) => 256 + write.document.as_str().len() + write.edit.weight(),
@@ -302,40 +302,40 @@ impl LocalRequest {
     }
 }
 
-/// How many other nodes are waited for.
+/// The number of other nodes to wait for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Nodes {
-    /// This many.
+    /// A fixed number.
     Count(usize),
-    /// Every member that is neither away nor left; one at least, where there are others.
+    /// Every member that is neither away nor left, and at least one if the space has other members.
     All,
 }
 
-/// One write: it becomes one change.
+/// A write request. It becomes one change.
 #[derive(Clone, Debug)]
 pub struct Write {
     /// The space.
     pub space: SpaceId,
     /// The document.
     pub document: DocumentName,
-    /// What to change.
+    /// The edit.
     pub edit: Edit,
-    /// Under which condition.
+    /// The precondition.
     pub condition: Condition,
-    /// Names the write, so that a repetition within 24 hours changes nothing and gets the same reply.
+    /// An idempotency key. Repeating the write within 24 hours changes nothing and returns the same reply.
     pub request_id: Option<String>,
 }
 
-/// What must hold of a document, as this node sees it, for a write to happen. All parts must hold.
+/// The precondition of a write, checked against this node's view of the document. All parts must hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Condition {
-    /// Its heads are exactly these.
+    /// The heads must be exactly these.
     pub heads: Option<Vec<ChangeHash>>,
-    /// Its entity tag is one of these.
+    /// The entity tag must be one of these.
     pub tags: Option<Vec<EntityTag>>,
-    /// It does not exist.
+    /// The document must not exist.
     pub absent: bool,
-    /// It exists.
+    /// The document must exist.
     pub present: bool,
 }
 

@@ -3,15 +3,15 @@
 use crate::address::Address;
 use crate::charter::Label;
 
-/// What a replica says about itself, and where it starts to look for others.
+/// A replica's name, version, seeds and quota.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// What this node calls itself.
+    /// This node's name.
     pub name: Label,
-    /// Version of the software. Pass [`crate::feature::VERSION`]: other members enable features by it.
+    /// The software version. Pass [`crate::feature::VERSION`], because other members use it to enable features.
     pub version: Label,
-    /// Addresses the operator gave, dialled for ever.
+    /// Addresses given by the operator, which are redialled indefinitely.
     pub seeds: Vec<Address>,
-    /// Bytes of changes kept of each space; absent for no bound. A step that reaches it is still taken whole.
+    /// Quota per space, in bytes of changes, or `None` for no limit. The step that reaches it may overshoot.
     pub space_bytes_max: Option<u64>,
 }

@@ -1,4 +1,4 @@
-//! What this node tells about itself, its spaces, members and peers.
+//! Builds the status reports for this node and its spaces, members and peers.
 
 use std::collections::BTreeSet;
 
@@ -61,7 +61,7 @@ impl Reporter<'_> {
         }
     }
 
-    /// What ended this node's membership, unless it is trying to join again.
+    /// Describes the removal of this node from the space, unless it is trying to rejoin.
     fn own_removal(&self, space: &Space) -> Option<String> {
         let own = self.own;
         let removal = space.charter.removal_of(own).filter(|_| space.ticket.is_none())?;
@@ -77,7 +77,7 @@ impl Reporter<'_> {
         Some(format!("revoked {how} (statement {:.12})", removal.id()))
     }
 
-    /// Members of a space, by key.
+    /// Reports a space's members, sorted by key.
     pub(super) fn member_reports(&self, now: Moment, id: SpaceId) -> Result<Vec<MemberReport>, Refusal> {
         let space = self.spaces.require(id)?;
         Ok(space.charter.nodes().map(|member| self.member_report(now, space, member)).collect())
@@ -91,7 +91,7 @@ impl Reporter<'_> {
     fn member_report(&self, now: Moment, space: &Space, member: Member) -> MemberReport {
         let seen = space.presence.member(member.key);
         let standing = seen.map(|seen| match space.presence.isolated_since() {
-            // An isolated node would not hear of a failure, so it cannot say that anybody is alive.
+            // An isolated node would not learn of a failure, so it reports no member as alive.
             Some(since) if seen.state == State::Alive => {
                 (State::Suspect, Reason::Remembered, now.since(since))
             }
@@ -111,7 +111,7 @@ impl Reporter<'_> {
         }
     }
 
-    /// Peers that are connected, blocked, or did wrong and have not been forgiven, by key.
+    /// Reports the peers that are connected, blocked or have penalty points, sorted by key.
     pub(super) fn peer_reports(&self, now: Moment) -> Vec<PeerReport> {
         let blocked: Vec<(AuthorKey, Option<Moment>)> = self.peers.policy().blocked().collect();
         let charged = self.peers.budget().offenders(now).filter(|(_, standing)| standing.score > 0);

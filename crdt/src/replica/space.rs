@@ -1,4 +1,4 @@
-//! One space as the replica holds it in memory.
+//! The in-memory state of one space.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,13 +25,14 @@ use crate::store::tables::{
 use crate::store::{StoreError, StoreRead, Table, cache};
 use crate::time::{Moment, Now};
 
-/// Writers whose rights are kept in memory per space. Past it the smallest are forgotten and judged anew.
+/// Maximum number of actors per space whose rights are cached. Beyond it, the lowest actor ID is evicted and evaluated
+/// again on its next use.
 const WRITERS_MAX: usize = 4_096;
 
-/// Damaged records told of when a space is loaded; more of them say nothing new.
+/// Maximum number of corrupt records reported when a space is loaded.
 const FAULTS_TOLD_MAX: usize = 16;
 
-/// A space.
+/// A space's charter, sync items, membership state and counters.
 pub(super) struct Space {
     pub(super) id: SpaceId,
     pub(super) index: SpaceIndex,
@@ -44,26 +45,26 @@ pub(super) struct Space {
     pub(super) presence: Presence,
     pub(super) views: ViewSchedule,
     pub(super) routes: Routes,
-    /// Documents that exist.
+    /// Number of existing documents.
     pub(super) documents: u64,
-    /// Clean changes.
+    /// Number of changes admitted to history.
     pub(super) changes: u64,
-    /// Bytes of all changes stored, as far as they were counted.
+    /// Size of all stored changes in bytes, according to the document records.
     pub(super) bytes: u64,
-    /// Bytes of the proofs of forks kept beside them.
+    /// Size of the stored fork proofs in bytes, not included in `bytes`.
     pub(super) proof_bytes: u64,
-    /// What this node came with, while nobody has witnessed it.
+    /// This node's invitation ticket, until a member witnesses the join.
     pub(super) ticket: Option<Box<Ticket>>,
     pub(super) join_refused: Option<String>,
     pub(super) own: Option<OwnIncarnation>,
-    /// Records that could not be read when the space was loaded, the first few.
+    /// Errors for the first few records that were unreadable when the space was loaded.
     pub(super) faults: Vec<StoreError>,
-    /// Long histories that had no summary when the space was loaded, until they are queued.
+    /// Long histories that had no summary when the space was loaded. They are moved to the validation queue.
     pub(super) uncached: Vec<DocumentName>,
     writers: BTreeMap<Actor, Writer>,
 }
 
-/// Whether a space takes more in.
+/// The state of a space's quota.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Room {
     Left,
@@ -74,20 +75,21 @@ pub(super) enum Room {
 pub(super) struct OwnIncarnation {
     pub(super) incarnation: VerifiedIncarnation,
     pub(super) born: Moment,
-    /// The rights it rests on: it is replaced when they change.
+    /// This node's rights when the incarnation was created. It is replaced when they change.
     pub(super) rights: Vec<Right>,
 }
 
-/// What an actor may do.
+/// An actor's cached rights.
 #[derive(Clone)]
 pub(super) struct Writer {
     pub(super) rights: Vec<Right>,
-    /// Its incarnation, until that is in the store: an outsider stores nothing.
+    /// The actor's incarnation, until it is stored with the first admitted change. Non-members therefore cannot store
+    /// anything.
     pub(super) unstored: Option<VerifiedIncarnation>,
 }
 
 impl Writer {
-    /// Whether it may write a document.
+    /// Returns true if the actor may write the document.
     pub(super) fn may_write(&self, document: &DocumentName) -> bool {
         self.rights.iter().any(|right| right.allows(Role::Writer, document))
     }
@@ -112,7 +114,7 @@ pub(super) fn stored_incarnation(
 }
 
 impl Space {
-    /// An empty one.
+    /// Creates an empty space.
     pub(super) fn new(
         genesis: Genesis,
         index: SpaceIndex,
@@ -151,7 +153,7 @@ impl Space {
         space
     }
 
-    /// What the store holds of it.
+    /// Loads a space from the store.
     pub(super) fn load(
         store: &dyn StoreRead,
         stored: &SpaceRecord,
@@ -167,8 +169,8 @@ impl Space {
         space.load_items(store)?;
 
         walk_prefix(store, Table::Documents, &space.index.all(), |key, value| {
-            // A damaged record is told of and keeps no other document from being served: what it said
-            // follows from history, and the next change of the document writes it anew.
+            // A corrupt record is reported and does not affect other documents. It is derived from history, and the
+            // document's next change rewrites it.
             let name = key.get(space.index.all().len()..).unwrap_or_default();
             let known = std::str::from_utf8(name)
                 .ok()
@@ -209,8 +211,8 @@ impl Space {
         Ok(space)
     }
 
-    /// Who was there when this node stopped. A damaged row is for `verify` to tell of: the next beacon of
-    /// that member replaces it.
+    /// Loads the stored member states. A corrupt row is skipped: `verify` reports it, and the member's next heartbeat
+    /// replaces it.
     fn load_sightings(&mut self, store: &dyn StoreRead, now: Now) -> Result<(), StoreError> {
         let all = self.index.all();
         walk_prefix(store, Table::Sightings, &all, |key, value| {
@@ -227,7 +229,7 @@ impl Space {
         walk_prefix(store, Table::Frontiers, &self.index.all(), |key, value| {
             let (document, actor) =
                 frontier_key(key).ok_or_else(|| StoreError::Corrupt("a frontier key is malformed".into()))?;
-            // Rows of one document follow each other, so its name is kept once.
+            // A document's rows are adjacent, so they can share one copy of its name.
             let document = match &last {
                 Some(name) if **name == document => name.clone(),
                 _ => Arc::new(document),
@@ -238,9 +240,9 @@ impl Space {
         })
     }
 
-    /// Counts a document's new record instead of its old one.
+    /// Updates the counters when a document's record is replaced.
     pub(super) fn recount(&mut self, old: Option<&DocumentRecord>, new: Option<&DocumentRecord>) {
-        // A record that was bent after it was counted may say more than there is.
+        // Saturate, because a record that was corrupted after it was counted may exceed the totals.
         if let Some(old) = old {
             self.changes = self.changes.saturating_sub(old.changes);
             self.bytes = self.bytes.saturating_sub(old.stored_bytes());
@@ -253,12 +255,12 @@ impl Space {
         }
     }
 
-    /// Whether there is room for more, where so many bytes are kept.
+    /// Compares the space's size with the quota `bytes_max`.
     pub(super) fn room(&self, bytes_max: Option<u64>) -> Room {
         if bytes_max.is_some_and(|most| self.bytes >= most) { Room::UsedUp } else { Room::Left }
     }
 
-    /// The row that says this space is held.
+    /// Returns the space's row in the store.
     pub(super) fn record(&self) -> SpaceRecord {
         SpaceRecord {
             index: self.index,
@@ -274,12 +276,12 @@ impl Space {
         screener.learn_key(self.topic, self.id, self.key.current().clone());
     }
 
-    /// How much of it this node holds.
+    /// Returns this node's fingerprint and its document and change counts.
     pub(super) fn progress(&self) -> Progress {
         Progress { fingerprint: self.items.fingerprint(), documents: self.documents, changes: self.changes }
     }
 
-    /// A neighbour holds the items with this fingerprint. That tells its progress only if they equal this node's.
+    /// Records a neighbour's items fingerprint. Its progress is known only if the fingerprint equals this node's.
     pub(super) fn note_fingerprint(&mut self, now: Moment, peer: AuthorKey, fingerprint: u64) {
         let progress = self.progress();
         if progress.fingerprint == fingerprint {
@@ -287,13 +289,13 @@ impl Space {
         }
     }
 
-    /// Tells presence who belongs here.
+    /// Passes the charter's members to the failure detector.
     pub(super) fn members_changed(&mut self, now: Moment) {
         let members: Vec<AuthorKey> = self.charter.nodes().map(|member| member.key).collect();
         self.presence.set_members(now, members);
     }
 
-    /// The incarnation of an actor, from the store.
+    /// Returns an actor's incarnation: this process's own from memory, any other from the store.
     pub(super) fn incarnation(
         &self,
         store: &dyn StoreRead,
@@ -305,7 +307,7 @@ impl Space {
         self.stored_incarnation(store, actor)
     }
 
-    /// The incarnation of an actor as its row says it.
+    /// Reads an actor's incarnation from the store.
     pub(super) fn stored_incarnation(
         &self,
         store: &dyn StoreRead,
@@ -314,12 +316,12 @@ impl Space {
         stored_incarnation(store, self.index, actor)
     }
 
-    /// What is remembered of an actor's rights.
+    /// Returns an actor's cached rights.
     pub(super) fn writer(&self, actor: Actor) -> Option<&Writer> {
         self.writers.get(&actor)
     }
 
-    /// Remembers an actor's rights.
+    /// Caches an actor's rights.
     pub(super) fn remember_writer(&mut self, actor: Actor, writer: Writer) {
         self.writers.insert(actor, writer);
         if self.writers.len() > WRITERS_MAX {
@@ -327,12 +329,12 @@ impl Space {
         }
     }
 
-    /// Forgets an actor's rights, since its incarnation is no longer in the store.
+    /// Evicts an actor's rights because its incarnation is no longer in the store.
     pub(super) fn forget_writer(&mut self, actor: Actor) {
         self.writers.remove(&actor);
     }
 
-    /// Notes that an actor's incarnation is in the store.
+    /// Records that an actor's incarnation has been stored.
     pub(super) fn writer_stored(&mut self, actor: Actor) {
         if let Some(writer) = self.writers.get_mut(&actor) {
             writer.unstored = None;

@@ -1,4 +1,4 @@
-//! What a node tells of itself, its spaces, members and peers when a local request asks.
+//! Status report types for a node and its spaces, members and peers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,149 +11,151 @@ use crate::presence::{BEACON_PERIOD_MIN, BEACON_SPACING_MIN, Reason, State, own_
 use crate::time::WallTime;
 use crate::view::Built;
 
-/// How this node is.
+/// A node's status.
 #[derive(Clone, Debug)]
 pub struct Status {
-    /// Its key.
+    /// The node's key.
     pub key: AuthorKey,
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// Where it listens, as it announces it.
+    /// The listen addresses that it announces.
     pub addresses: Vec<Address>,
-    /// Its spaces.
+    /// The spaces that it holds.
     pub spaces: Vec<SpaceReport>,
-    /// Connected peers.
+    /// Number of connected peers.
     pub peers: usize,
-    /// Its last commit.
+    /// Position of the last commit.
     pub position: Position,
-    /// Deltas that wait for something.
+    /// Number of deltas waiting for a dependency.
     pub orphans: usize,
-    /// What the writer has built.
+    /// Statistics of the writer's document cache.
     pub built: Built,
-    /// Whether another process speaks with this node's identity.
+    /// True if another process is using this node's identity.
     pub has_twin: bool,
 }
 
-/// One space as this node holds it.
+/// The status of one space on this node.
 #[derive(Clone, Debug)]
 pub struct SpaceReport {
-    /// Its id.
+    /// The space's ID.
     pub id: SpaceId,
-    /// Its name.
+    /// The space's name.
     pub name: String,
-    /// When its genesis says it was made.
+    /// Creation time, according to the genesis.
     pub created: WallTime,
-    /// Its founders.
+    /// The founders' keys.
     pub founders: Vec<AuthorKey>,
-    /// This node's membership; absent while it waits to be witnessed.
+    /// This node's membership, or `None` if it is not a member, such as before its join is witnessed.
     pub membership: Option<Member>,
-    /// Whether it holds a ticket by which it asks to be witnessed.
+    /// True if this node holds a ticket and is waiting for a member to witness its join.
     pub has_ticket: bool,
-    /// Why nobody witnessed it yet, in the words of the last peer that refused.
+    /// The reason given by the last peer that refused the join, or a description of this node's removal.
     pub join_refused: Option<String>,
-    /// Members known.
+    /// Number of known members.
     pub members: usize,
-    /// Documents that exist.
+    /// Number of existing documents.
     pub documents: u64,
-    /// Clean changes.
+    /// Number of changes admitted to history.
     pub changes: u64,
-    /// Bytes of changes, as far as they were counted.
+    /// Size of the stored changes in bytes, according to the document records.
     pub bytes: u64,
-    /// How many this node keeps at most.
+    /// The quota in bytes, if any.
     pub bytes_max: Option<u64>,
     /// Items fingerprint: equal on nodes that hold the same changes.
     pub fingerprint: u64,
-    /// Documents of more objects than advised, as far as the writer built them, each with its objects.
+    /// Documents with more objects than advised, and their object counts. Covers only documents that the writer has
+    /// built.
     pub large: BTreeMap<DocumentName, usize>,
 }
 
-/// One member as this node sees it.
+/// This node's view of one member.
 #[derive(Clone, Debug)]
 pub struct MemberReport {
-    /// What the charter says.
+    /// The member's entry in the charter.
     pub member: Member,
-    /// What it calls itself, or what the charter calls it.
+    /// The name that the member announces, or else its name in the charter.
     pub name: Option<String>,
-    /// Whether it is this node.
+    /// True if the member is this node.
     pub this_node: bool,
-    /// Alive, suspect, away, left; absent when never heard of.
+    /// Alive, suspect, away or left. `None` if the member has never been seen.
     pub state: Option<State>,
-    /// For how long.
+    /// Time spent in that state.
     pub since: Option<Duration>,
-    /// Why.
+    /// The reason for that state.
     pub reason: Option<Reason>,
-    /// What its last beacon said.
+    /// The member's last heartbeat or confirmation.
     pub last_word: Option<LastWord>,
-    /// Whether a connection stands.
+    /// True if the member is connected.
     pub connected: bool,
-    /// The last ping over it.
+    /// Round-trip time of the last ping.
     pub round_trip: Option<Duration>,
-    /// How far its clock was ahead of this node's when it was last heard, in milliseconds.
+    /// Offset of the member's clock when it was last seen, in milliseconds. Positive if it was ahead of this node's.
     pub clock_offset_ms: Option<i64>,
 }
 
 impl MemberReport {
-    /// Whether its figures differ from this node's but it may have caught up without having said so yet.
+    /// Returns true if the member appears out of sync, but may have caught up since its last heartbeat.
     ///
-    /// `unchanged_for` is the time since the space last changed here, and `members` its size. A member whose
-    /// documents change sends a heartbeat within one period, so a longer silence means that the figures still hold.
+    /// `unchanged_for` is the time since the space last changed on this node, and `members` is the number of members. A
+    /// member whose documents change sends a heartbeat within one period, so a longer silence means that its counts are
+    /// still current.
     pub fn is_stale(&self, unchanged_for: Duration, members: usize) -> bool {
         let Some(word) = self.last_word.as_ref().filter(|word| !word.in_sync) else { return false };
         let with_jitter = |period: Duration| period.mul_f64(1.25);
-        // Under constant writes nothing is ever newer than the last change.
+        // Under constant writes, no heartbeat is ever newer than the last change.
         let is_recent = word.age <= unchanged_for.clamp(BEACON_SPACING_MIN, with_jitter(BEACON_PERIOD_MIN));
         let is_settled = word.age.min(unchanged_for) > with_jitter(own_beacon_period(members));
         matches!(self.state, Some(State::Alive | State::Suspect)) && !is_recent && !is_settled
     }
 }
 
-/// What a member said last, in a beacon or a confirmation.
+/// The contents of a member's last heartbeat or confirmation.
 #[derive(Clone, Debug)]
 pub struct LastWord {
-    /// How long ago it came.
+    /// Time since it arrived.
     pub age: Duration,
-    /// Its name for itself.
+    /// The name that the member announced.
     pub name: String,
-    /// Its software's version.
+    /// The member's software version.
     pub version: String,
-    /// Its addresses.
+    /// The member's addresses.
     pub addresses: Vec<Address>,
-    /// Documents it held.
+    /// Number of documents that the member held.
     pub documents: u64,
-    /// Changes it held.
+    /// Number of changes that the member held.
     pub changes: u64,
-    /// Documents this node holds now.
+    /// Number of documents that this node holds now.
     pub own_documents: u64,
-    /// Changes this node holds now.
+    /// Number of changes that this node holds now.
     pub own_changes: u64,
-    /// Whether it held exactly what this node holds now.
+    /// True if the member held exactly what this node holds now.
     pub in_sync: bool,
 }
 
-/// One peer.
+/// The status of one peer.
 #[derive(Clone, Debug)]
 pub struct PeerReport {
-    /// Its key.
+    /// The peer's key.
     pub key: AuthorKey,
-    /// Its name, where a charter or beacon gives one.
+    /// The peer's name, if a charter or heartbeat gives one.
     pub name: Option<String>,
-    /// The connection, if one stands.
+    /// The connection, if the peer is connected.
     pub connection: Option<ConnectionReport>,
-    /// If blocked: for how much longer; `None` inside for good.
+    /// The remaining duration if the peer is blocked. `Some(None)` is a permanent block.
     pub blocked: Option<Option<Duration>>,
-    /// What it did wrong, if anything that is remembered.
+    /// The peer's recorded protocol violations, if any.
     pub standing: Option<Standing>,
 }
 
-/// One connection.
+/// The status of one connection.
 #[derive(Clone, Debug)]
 pub struct ConnectionReport {
     /// The peer's address.
     pub address: Address,
-    /// Whether the peer opened it.
+    /// True if the peer opened the connection.
     pub inbound: bool,
-    /// For how long it stands.
+    /// Time since the connection was established.
     pub age: Duration,
-    /// The last ping.
+    /// Round-trip time of the last ping.
     pub round_trip: Option<Duration>,
 }

@@ -1,4 +1,4 @@
-//! One step: what it reads, writes and will do.
+//! The working state of one step: its transaction, pending changes and effects.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use crate::store::{StoreError, StoreRead};
 use crate::time::{Now, WallTime};
 use crate::view::DocumentKey;
 
-/// Everything a step gathers. Nothing of it leaves before the commit.
+/// The state that a step accumulates. None of it leaves the process before the commit.
 pub(super) struct Step<'s> {
     pub(super) now: Now,
     /// The number this step's commit will have.
@@ -23,32 +23,33 @@ pub(super) struct Step<'s> {
     pub(super) effects: Vec<Effect>,
     /// Released before the effects, and dropped if the commit fails.
     pub(super) actions: Vec<Action>,
-    /// Documents whose record must be written anew.
+    /// Documents whose record must be rewritten.
     pub(super) touched: BTreeMap<(SpaceId, DocumentName), Touch>,
-    /// Own changes that wait for their signature: one delta per document at the end of the step.
+    /// Unsigned local changes. Each document's run becomes one delta at the end of the step.
     pub(super) runs: BTreeMap<(SpaceId, DocumentName), Run>,
-    /// Documents whose quarantine must be decided again.
+    /// Documents whose quarantine must be reviewed.
     pub(super) unreviewed: BTreeSet<(SpaceId, DocumentName)>,
-    /// How often each long document was rebuilt.
+    /// Number of rebuilds of each long document in this step.
     pub(super) rebuilds: BTreeMap<DocumentKey, u32>,
-    /// Documents that had no record before.
+    /// Documents created in this step.
     pub(super) made: Vec<DocumentKey>,
-    /// Peers that brought what this step keeps, or holds until something else comes.
+    /// Peers that sent data which this step stores or buffers. If the commit fails, the data is fetched from them
+    /// again.
     pub(super) brought_by: BTreeSet<AuthorKey>,
-    /// Somebody wants to know whether the store takes commits again.
+    /// Set to request a probe commit after a store failure.
     pub(super) tries_store: bool,
-    /// Since when changes were kept out that this step judges anew, by the keys of their rows.
+    /// Original quarantine times of the changes that this step revalidates, by row key.
     pub(super) kept_out_since: BTreeMap<Vec<u8>, WallTime>,
 }
 
-/// Whose change touched a document last.
+/// Author and time of a document's last change.
 #[derive(Clone, Copy)]
 pub(super) struct Touch {
     pub(super) author: AuthorKey,
     pub(super) time: WallTime,
 }
 
-/// Own changes of one document, consecutive, not signed yet.
+/// Consecutive unsigned local changes to one document.
 pub(super) struct Run {
     pub(super) actor: Actor,
     pub(super) changes: Vec<(ChangeChunk, Vec<u8>)>,
@@ -60,7 +61,7 @@ impl Run {
         Self { actor, changes: Vec::new(), bytes: 0 }
     }
 
-    /// Whether a change of this size still fits under the same signature.
+    /// Returns true if a change by `actor` of this size fits under the same signature.
     pub(super) fn fits(&self, actor: Actor, bytes: usize) -> bool {
         self.actor == actor
             && (self.changes.is_empty()

@@ -1,14 +1,13 @@
-//! What time alone brings about: beacons, dials, dialogues, and the upkeep of memory and store.
+//! Timer-driven work: heartbeats, dials, sync sessions, cache eviction and store maintenance.
 //!
-//! A node with nothing to do sleeps: whatever is due only while there is something to look after asks for
-//! no wake-up when there is nothing.
+//! An idle node sleeps: a component requests a wake-up only while it has work pending.
 
 use super::core::{Core, SyncParts};
 use super::step::Step;
 use crate::time::Moment;
 
 impl Core {
-    /// What time alone brings about.
+    /// Runs all work that is due.
     pub(super) fn tick(&mut self, step: &mut Step<'_>) {
         let now = step.now.monotonic;
         step.attempt(|step| self.admit_ripe(step));
@@ -35,12 +34,12 @@ impl Core {
         step.attempt(|step| self.compaction.tick(step, &self.spaces, self.arrival, &self.repair));
         self.check_tick(step);
         self.peers.persist(step, &mut self.spaces);
-        // What this step loaded counts as used, so nothing it still needs is dropped.
+        // Documents loaded in this step count as used, so none that it still needs is evicted.
         self.documents.drop_idle(now);
         step.attempt(|step| self.request_ids.tick(step));
     }
 
-    /// When time alone will bring something about.
+    /// Returns the earliest time at which a component has work due.
     pub(super) fn next_wakeup(&self) -> Moment {
         let presence = self.spaces.values().filter_map(|space| space.presence.next_wakeup());
         presence

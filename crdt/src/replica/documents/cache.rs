@@ -1,8 +1,7 @@
-//! The writer's in-memory state of documents: history indexes, built views, deltas that wait for a dependency,
-//! and the queue of documents to validate.
+//! The writer's document cache: history indexes, built views, orphans and the validation queue.
 //!
-//! All of it can be rebuilt from the store, and [`Documents::reload`] is the one way to do so. Nothing here
-//! writes to the store or knows the charter.
+//! All of it can be rebuilt from the store, and [`Documents::reload`] is the only way to do so. This module neither
+//! writes to the store nor reads the charter.
 
 mod scan;
 mod unchecked;
@@ -22,33 +21,33 @@ use crate::store::{StoreError, StoreRead};
 use crate::time::Moment;
 use crate::view::{Built, DocumentKey, LargeDocuments, ViewCache, WriterView};
 
-/// Between two passes that drop built documents and indexes not used since the one before.
+/// Interval between idle evictions. Each evicts the views and history indexes unused since the previous one.
 const DROP_IDLE_EVERY: Duration = Duration::from_secs(15);
 
-/// Memory a replica holds beside its store, in bytes, as far as it is measured.
+/// Estimated memory use of a replica's caches, in bytes. It excludes the store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Memory {
-    /// Deltas that wait for something.
+    /// Deltas that are waiting for a dependency.
     pub orphans: usize,
-    /// Indexes of documents' histories.
+    /// History indexes.
     pub histories: usize,
     /// Built documents.
     pub views: usize,
 }
 
-/// See the module.
+/// The writer's in-memory state of all documents.
 pub(crate) struct Documents {
     histories: ViewCache<DocumentHistory>,
     views: ViewCache<WriterView>,
     large: LargeDocuments,
     orphans: Orphans,
-    /// Stored deltas whose dependencies have arrived, until the end of the step that found them.
+    /// Stored deltas whose dependencies have arrived. The step that found them admits them before it ends.
     ripe: Vec<VerifiedDelta>,
     unchecked: Unchecked,
     drop_idle_at: Moment,
 }
 
-/// Which parts of a document were in memory.
+/// Records which parts of a document were cached.
 pub(crate) struct Loaded {
     history: bool,
     view: bool,
@@ -109,13 +108,13 @@ impl Documents {
         }
     }
 
-    /// Cached documents of the space age out by themselves, since its index is never reused.
+    /// Forgets a space. Its cached documents are left to age out, which is safe because its index is never reused.
     pub(crate) fn forget_space(&mut self, id: SpaceId, index: SpaceIndex) {
         self.large.forget(index);
         self.ripe.retain(|delta| delta.delta().space != id);
     }
 
-    /// A loaded history, now the most recently used.
+    /// Returns a cached history and marks it as most recently used.
     pub(crate) fn history(&mut self, key: &DocumentKey) -> Option<&mut DocumentHistory> {
         self.histories.touch(key)
     }
@@ -147,17 +146,17 @@ impl Documents {
         }
     }
 
-    /// A loaded view, now the most recently used.
+    /// Returns a cached view and marks it as most recently used.
     pub(crate) fn view(&mut self, key: &DocumentKey) -> Option<&mut WriterView> {
         self.views.touch(key)
     }
 
-    /// A loaded view, without keeping it in memory for longer.
+    /// Returns a cached view without changing the eviction order.
     pub(crate) fn peek_view(&mut self, key: &DocumentKey) -> Option<&mut WriterView> {
         self.views.peek(key)
     }
 
-    /// Replaces a document's view by one that is still empty.
+    /// Inserts or replaces a document's view. It counts as zero bytes until it is measured.
     pub(crate) fn start_view(&mut self, key: DocumentKey, view: WriterView) {
         self.views.insert(key, view, 0);
     }
@@ -178,7 +177,7 @@ impl Documents {
         &self.large
     }
 
-    /// Holds a delta until `waiting` arrives. Returns how many older ones were dropped for it.
+    /// Buffers an orphan until `waiting` arrives. Returns the number of older orphans evicted for it.
     pub(crate) fn hold(&mut self, waiting: Waiting, orphan: Orphan) -> usize {
         self.orphans.hold(waiting, orphan)
     }
@@ -228,7 +227,7 @@ impl Documents {
         self.views.bytes_max()
     }
 
-    /// Whether one step has loaded so much that trimming cannot wait for its end.
+    /// Returns true if the caches are so far over budget that eviction cannot wait for the end of the step.
     pub(crate) fn is_far_above_budget(&self) -> bool {
         self.histories.is_far_above_budget() || self.views.is_far_above_budget()
     }
@@ -239,7 +238,7 @@ impl Documents {
         self.views.trim();
     }
 
-    /// Whether [`Self::drop_idle`] could free anything.
+    /// Returns true if [`Self::drop_idle`] could free memory.
     fn may_drop_idle(&self) -> bool {
         self.histories.bytes() > HISTORIES_SPARED_BYTES || self.views.bytes() > DOCUMENTS_SPARED_BYTES
     }
@@ -258,7 +257,7 @@ impl Documents {
         Memory { orphans: self.orphans.bytes(), histories: self.histories.bytes(), views: self.views.bytes() }
     }
 
-    /// Cache statistics. Loading a history again counts like building a view again, which takes as long.
+    /// Cache statistics. Reloading a history counts as a rebuild, because it takes as long.
     pub(crate) fn built(&self) -> Built {
         self.views.built().with(Built { bytes: 0, ..self.histories.built() })
     }

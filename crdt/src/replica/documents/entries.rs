@@ -45,7 +45,8 @@ impl Entries {
         Ok(())
     }
 
-    /// A rejection depends on this node's clock, charter and limits, so it never counts against the sender.
+    /// Handles a gossiped entry. A rejection depends on this node's clock, charter and limits, so it never counts
+    /// against the sender.
     pub(crate) fn on_gossip(&mut self, now: Now, space: &Space, version: Signed<Version>) -> Verdict {
         let taken = space.charter.may_write(version.author(), &version.name)
             && self.0.entry(space.id).or_default().table.insert(now, version, Source::Gossip).is_ok();
@@ -80,7 +81,8 @@ impl Entries {
         for (version, remaining_ms) in page {
             let name = version.name.clone();
             let before = entries.table.shown(&name).map(|entry| entry.value);
-            // A sync often overtakes the gossip of a refresh. Spreading those would never end.
+            // Spread only changed values. A sync often overtakes the gossip of a refresh, and spreading those would
+            // never end.
             if space.charter.may_write(version.author(), &name)
                 && entries.table.insert(now, version, Source::Sync { remaining_ms }).is_ok()
                 && entries.table.shown(&name).map(|entry| entry.value) != before
@@ -98,7 +100,7 @@ impl Entries {
         }
     }
 
-    /// What has changed since the last call. It holds whether or not the step's commit succeeded.
+    /// Reports the entries that changed since the last call, whether or not the step's commit succeeded.
     pub(crate) fn report(&mut self, spaces: &Spaces, actions: &mut Vec<Action>) {
         self.0.retain(|space, entries| {
             let is_held = spaces.contains_key(space);

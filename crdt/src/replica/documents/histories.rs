@@ -1,4 +1,4 @@
-//! Saves the summaries and snapshots of long histories, and loads what a partial history lacks.
+//! Loads document histories, extends partial ones on demand, and saves summaries and snapshots of long ones.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::store::{StoreError, Table};
 use crate::view::{DocumentKey, Effort, Size, SnapshotOffer, WriterView};
 
 impl Core {
-    /// Brings the history of a document into memory. Stored deltas are verified again the first time.
+    /// Loads a document's history unless it is cached. Stored deltas are verified again on first load.
     pub(crate) fn load_history(
         &mut self,
         step: &Step<'_>,
@@ -41,7 +41,7 @@ impl Core {
             None => self.stored_incarnation(step, space_id, actor),
         };
         let loaded = Source { store, space: space.index, name: document }.load(space_id, start, &incarnation);
-        // Whoever reads of the damage wants to know where it is.
+        // Name the document, so that the operator can locate the corruption.
         let (history, pending) = loaded.map_err(|error| match error {
             StoreError::Corrupt(what) if !what.contains(document.as_str()) => {
                 StoreError::Corrupt(format!("document {document:?}: {what}"))
@@ -52,7 +52,7 @@ impl Core {
         Ok(())
     }
 
-    /// The history loaded before in this step.
+    /// Returns a history that was loaded earlier in this step.
     pub(crate) fn loaded_history(
         &mut self,
         space: SpaceId,
@@ -62,7 +62,8 @@ impl Core {
         self.documents.history(&key).ok_or(Refusal::Internal)
     }
 
-    /// Saves what is due of a loaded document, all of whose changes must be in the transaction. A failure only costs speed.
+    /// Saves a loaded document's summary and snapshot if they are due. All its changes must be in the transaction. A
+    /// failure only affects performance.
     pub(crate) fn save_caches(&mut self, step: &mut Step<'_>, key: &DocumentKey) {
         if let Err(error) = self.try_save_caches(step, key) {
             self.documents.invalidate_view(key);
@@ -95,14 +96,14 @@ impl Core {
         Ok(())
     }
 
-    /// Whether a snapshot still fits the history is checked whenever it is used.
+    /// Stores a snapshot. It is checked against the history on each use, not here.
     pub(crate) fn store_snapshot(&self, step: &mut Step<'_>, offer: Option<SnapshotOffer>) {
         if let Some(offer) = offer.filter(|offer| self.spaces.by_index(offer.space).is_some()) {
             offer.store(&mut step.transaction);
         }
     }
 
-    /// Loads a history so that it can judge these chunks, and knows whether it contains these hashes.
+    /// Loads enough of a history to check `chunks` and to look up `hashes`.
     pub(crate) fn load_history_for(
         &mut self,
         step: &Step<'_>,
@@ -125,7 +126,7 @@ impl Core {
         Ok(())
     }
 
-    /// Loads every change of a history that is excluded, or that a removal, a fork or the `invalid` ones may exclude.
+    /// Loads every change that is excluded, or that a removal, a fork or an `invalid` change may exclude.
     pub(crate) fn load_for_review(
         &mut self,
         step: &Step<'_>,
@@ -150,7 +151,7 @@ impl Core {
         }
         let invalid: Vec<_> =
             invalid.iter().filter_map(|hash| history.actor_of(hash).zip(history.seq_of(hash))).collect();
-        // A late change below a head that stands is shown.
+        // A change past its cutoff is still shown if it is an ancestor of a valid head.
         let is_shown = |floor: &Floor| {
             let is_late_head = |(actor, cutoff): (_, &u64)| {
                 floor.tips.get(actor).is_some_and(|tip| tip.seq > *cutoff && floor.heads.contains(&tip.hash))
@@ -172,7 +173,7 @@ impl Core {
         start: Start,
     ) -> Result<(), StoreError> {
         self.read_history(step, space, document, start)?;
-        // The own changes of this step are not stored yet.
+        // This step's unsigned local changes are not in the transaction yet.
         let history = self.loaded_history(space, document).map_err(store_error)?;
         for (chunk, _) in step.runs.get(&(space, document.clone())).into_iter().flat_map(|run| &run.changes) {
             history.insert(chunk);

@@ -1,8 +1,7 @@
-//! Increments of one counter that wait together become one.
+//! Coalesces a step's increments of the same counter into one change.
 //!
-//! A counter costs a visit of every increment it ever had, each time it is touched, and many clients that
-//! count at once are what counters are for. What they add in one step is one change: its sum is the same, its
-//! author and its time are the same, and each of them has its reply.
+//! Every access to a counter visits all its past increments, and counters often have many concurrent clients.
+//! Coalescing preserves the sum, the author and the timestamp, and each client still gets its own reply.
 
 use std::collections::BTreeMap;
 
@@ -11,26 +10,27 @@ use crate::id::{DocumentName, SpaceId};
 use crate::replica::event::Event;
 use crate::replica::input::{Condition, Input, LocalRequest, RequestTicket, Write};
 
-/// What one step does at a time.
+/// A unit of work in a step.
 #[expect(
     clippy::large_enum_variant,
     reason = "most are inputs, each moved once: a box for each would cost more"
 )]
 pub(crate) enum Work {
-    /// An input on its own.
+    /// A single event.
     One(Event),
-    /// Increments of one counter, all up or all down.
+    /// Increments of one counter, all with the same sign.
     Increments {
-        /// Who asked, and for how much.
+        /// The ticket and amount of each request.
         each: Vec<(RequestTicket, i64)>,
-        /// The first of them, by the sum of all.
+        /// The first write, with its amount replaced by the sum.
         write: Box<Write>,
     },
 }
 
-/// The inputs of a step in order, but for increments, which are done with the first of their counter that
-/// waits. Between them lies nothing that could tell the difference: no other write to their document, and no
-/// request but writes.
+/// Converts a step's inputs to work, in order, merging each increment into an earlier one of the same counter.
+///
+/// An increment never moves past an input that could observe the difference: another write to its document, or a local
+/// request that is not a write.
 pub(crate) fn gathered(inputs: Vec<Event>) -> Vec<Work> {
     let mut works: Vec<Work> = Vec::with_capacity(inputs.len());
     let mut open: BTreeMap<(SpaceId, DocumentName), usize> = BTreeMap::new();
@@ -63,7 +63,7 @@ pub(crate) fn gathered(inputs: Vec<Event>) -> Vec<Work> {
     works
 }
 
-/// By how much a write adds to a counter, if that is all it asks for.
+/// Returns the amount if the write is an increment without a request ID or precondition.
 fn increment(write: &Write) -> Option<i64> {
     match write.edit {
         Edit::Increment { by, .. }
@@ -75,8 +75,8 @@ fn increment(write: &Write) -> Option<i64> {
     }
 }
 
-/// Adds an increment to those of its document, if they are of the same counter and their sum is no less than
-/// each of them.
+/// Adds an increment to a group if it has the same counter and sign and the sum does not overflow. Returns true if it
+/// was added.
 fn join(work: &mut Work, ticket: RequestTicket, more: &Write) -> bool {
     let Work::Increments { each, write } = work else { return false };
     let (Edit::Increment { pointer, by: sum }, Edit::Increment { pointer: other, by }) =

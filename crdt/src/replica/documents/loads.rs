@@ -1,6 +1,6 @@
-//! Hands slow loads of a document to the shell, so that they hold up no other document.
+//! Background loads: the shell runs slow document loads, so that they do not block other documents.
 //!
-//! Meanwhile its writes wait in order. While its history loads, its deltas are left to anti-entropy.
+//! Writes to a loading document wait in order. Deltas that arrive while its history loads are left to anti-entropy.
 
 pub(crate) mod job;
 pub(crate) mod queue;
@@ -23,7 +23,7 @@ pub(crate) enum WriteError {
 }
 
 impl WriteError {
-    /// The reply to a write that cannot wait.
+    /// Converts the error to the refusal for a write that cannot be queued.
     pub(crate) fn into_refusal(self) -> Refusal {
         match self {
             Self::Loading => Refusal::TooMany { what: "writes waiting for a document to load" },
@@ -39,7 +39,7 @@ impl<E: Into<Refusal>> From<E> for WriteError {
 }
 
 impl Core {
-    /// Whether a history is in memory or quick to load. Otherwise it is being loaded now.
+    /// Returns true if the history is cached or can be loaded in the step. Otherwise starts a background load.
     pub(crate) fn has_history(
         &mut self,
         step: &Step<'_>,
@@ -58,17 +58,17 @@ impl Core {
         Ok(!is_slow)
     }
 
-    /// Takes the result of a load, and goes on with the writes that waited for it.
+    /// Installs the result of a load and resumes the writes that waited for it.
     pub(crate) fn loaded(&mut self, step: &mut Step<'_>, LoadResult { load, finished }: LoadResult) {
         let is_installed = finished.is_some_and(|finished| self.install(step, &load, *finished).is_ok());
-        // A sweep may have passed over it meanwhile.
+        // A review sweep may have skipped the document while it was loading.
         let (id, name) = (&load.id, &load.key.1);
         if let Some(space) =
             self.spaces.get_mut(id).filter(|space| space.charter.revision() > 0 || space.forks.affects(name))
         {
             space.review.queue.insert(name.clone());
         }
-        // After a failure steps load the document themselves, which reports the cause.
+        // After a failed load, the step loads the document inline, which reports the cause.
         for (ticket, write) in self.loads.finish(&load.key, is_installed) {
             self.write(step, ticket, &write);
         }

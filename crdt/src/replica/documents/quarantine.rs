@@ -1,4 +1,4 @@
-//! Documents brought up to date with their history, and changes that cannot be applied put out of them.
+//! Quarantines invalid changes, and releases those that another release's rules quarantined.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::store::tables::{QuarantineRecord, document_record, record, walk_prefi
 use crate::store::{StoreRead, Table};
 
 impl Core {
-    /// Puts changes that cannot be applied, and what rests on them, out of the view.
+    /// Excludes invalid changes and their descendants from the view.
     pub(crate) fn quarantine(
         &mut self,
         step: &mut Step<'_>,
@@ -25,7 +25,7 @@ impl Core {
             document,
             &Vec::from_iter(poison.iter().map(|poison| poison.hash)),
         )?;
-        // The view will be built anew from what is stored, so the own open run must be.
+        // The view will be rebuilt from the store, so sign and store the pending local changes first.
         self.sign_run(step, space_id, document)?;
         let index = self.space(space_id)?.index;
         let reasons: BTreeMap<ChangeHash, PoisonReason> =
@@ -66,8 +66,8 @@ impl Core {
         space_id: SpaceId,
         document: &DocumentName,
     ) -> Result<(), Refusal> {
-        // If an own change is excluded, this process goes on as another actor, since its next change could not
-        // rest on its last one, which rests on all before.
+        // If a local change is excluded, continue as a new actor. An actor's next change must depend on its last one,
+        // which depends on all earlier ones.
         let own = self.space(space_id)?.own.as_ref().map(|own| own.incarnation.actor());
         let history = self.loaded_history(space_id, document)?;
         let last = own.and_then(|actor| history.tip(actor));
@@ -79,8 +79,8 @@ impl Core {
         Ok(())
     }
 
-    /// Takes what other rules kept out of a document, whose history is loaded, back into its view, so that building it
-    /// judges anew.
+    /// Releases a document's quarantined changes, so that the next build validates them under the current rules. The
+    /// history must be loaded.
     pub(crate) fn take_outdated_back(
         &mut self,
         step: &mut Step<'_>,

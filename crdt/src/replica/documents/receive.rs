@@ -1,4 +1,4 @@
-//! What others wrote: deltas by gossip and by repair, admitted change by change.
+//! The receive path: handles gossip messages, and deltas that arrive by gossip or anti-entropy.
 
 mod admit;
 mod keep;
@@ -19,30 +19,30 @@ use crate::replica::members::heartbeats::Heartbeat;
 use crate::replica::step::Step;
 use crate::store::StoreError;
 
-/// Code of what an author whom the charter does not let write a document did there.
+/// Violation code for a change to a document that its author may not write.
 const NOT_ALLOWED: &str = "not_allowed";
 
-/// What became of a delta.
+/// The outcome of receiving a delta.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Taken {
-    /// All of it is in history now, or was before.
+    /// All its changes are in history, possibly from earlier.
     Whole,
-    /// It waits for something, at least its later part.
+    /// Some or all of its changes are waiting for a dependency.
     Waiting,
-    /// It can never be admitted, and no honest node would have passed it on.
+    /// The delta is invalid, and no honest node would have forwarded it.
     Refused(&'static str),
-    /// A change in it can never be admitted, though an honest node may have passed it on: one that
-    /// admitted its beginning keeps and serves it whole, one that saw the other side of a fork first
-    /// serves that.
+    /// One of its changes can never be admitted, but an honest node may have forwarded it. A node that admitted a
+    /// prefix stores and serves the whole delta, and a node that saw the other branch of a fork first serves that
+    /// branch.
     AuthorsFault,
-    /// This node cannot tell: it lacks what it needs to judge.
+    /// This node lacks the data to validate the delta.
     Unknown,
-    /// The space holds as much as this node keeps of one, or the history is loading: wanted again later.
+    /// The space's quota is used up, or the history is loading. The delta is fetched again later.
     NoRoom,
 }
 
 impl Core {
-    /// Handles a gossip message and judges it.
+    /// Handles a gossip message and returns its verdict.
     pub(crate) fn gossip(
         &mut self,
         step: &mut Step<'_>,
@@ -109,10 +109,11 @@ impl Core {
         }
     }
 
-    /// Judges an announcement, and asks its bringer soon for what it announces.
+    /// Validates an announcement and schedules a sync with its sender to fetch the delta.
     ///
-    /// An announcement stands for a delta that is too large for gossip and carries its signature. It is forwarded only if
-    /// its author may write the document and it is new here, so the gossip key alone cannot forge or replay one.
+    /// An announcement replaces a delta that is too large for gossip, and carries its signature. It is forwarded only
+    /// if its author may write the document and it is new to this node, so the gossip key alone cannot forge or replay
+    /// one.
     fn take_announcement(
         &mut self,
         step: &mut Step<'_>,
@@ -147,7 +148,7 @@ impl Core {
                 self.peers.refuse(step, from, Some(Offence::NotAllowed), NOT_ALLOWED);
                 return Ok(Verdict::Reject);
             }
-            // Its author's right is not known here yet.
+            // The author's rights are not known yet.
             Err(_) => Verdict::Ignore,
         };
         if let Some(brought) = brought {
@@ -157,7 +158,7 @@ impl Core {
         Ok(verdict)
     }
 
-    /// Takes a screened delta as far as it can be.
+    /// Admits as many changes of a screened delta as possible.
     pub(crate) fn take_delta(
         &mut self,
         step: &mut Step<'_>,
@@ -168,7 +169,7 @@ impl Core {
         let screened = match delta {
             ScreenedDelta::Verified(delta, brought) => Ok((delta, brought)),
             ScreenedDelta::Unverified(delta) => match self.verify_late(step, delta)? {
-                // Nothing it could bring would be kept.
+                // The space is full, so fetching the incarnation would be useless.
                 None if self.fullness(space).is_some() => return Ok(Taken::NoRoom),
                 None => return Ok(Taken::Unknown),
                 Some(verified) => verified.map(|delta| (delta, None)).map_err(Refused::from),
@@ -188,7 +189,7 @@ impl Core {
         }
     }
 
-    /// Verifies a delta whose incarnation only the store knows; nothing when nobody here knows it.
+    /// Verifies a delta whose incarnation the screener did not have. Returns `None` if the store lacks it too.
     fn verify_late(
         &self,
         step: &Step<'_>,
@@ -198,7 +199,7 @@ impl Core {
         Ok(incarnation.map(|incarnation| screen_delta(delta, &incarnation)))
     }
 
-    /// An incarnation that only the store knows: from now on the screener knows it as well.
+    /// Reads an incarnation from the store and adds it to the screener's cache.
     pub(crate) fn stored_incarnation(
         &self,
         step: &Step<'_>,

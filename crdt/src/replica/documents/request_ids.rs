@@ -19,11 +19,11 @@ use crate::store::tables::{RequestRecord, SpaceIndex, record};
 use crate::store::{KeyRange, StoreError, StoreRead, Table};
 use crate::time::{Moment, WallTime};
 
-/// Least time between two rounds over remembered requests that drop what has expired.
+/// Minimum interval between scans for expired request IDs.
 const FORGET_REQUESTS_EVERY: Duration = Duration::from_secs(60);
-/// Between two pages of a round.
+/// Pause between the pages of a scan.
 const FORGET_REQUESTS_PAUSE: Duration = Duration::from_secs(1);
-/// Remembered requests looked at in one page.
+/// Rows scanned per page.
 const FORGET_REQUESTS_ROWS: usize = 512;
 
 /// The request ID of one write.
@@ -106,8 +106,8 @@ impl RequestIds {
         self.expire_page(step)
     }
 
-    /// Drops remembered requests that have expired, a page at a time, round and round. After a round the
-    /// next begins when the first of those left expires, if any is left.
+    /// Removes the expired IDs in one page. After the last page, schedules the next scan for the earliest remaining
+    /// expiry, if any.
     fn expire_page(&mut self, step: &mut Step<'_>) -> Result<(), StoreError> {
         let (now, time) = (step.now, self.clocks.time(step.now));
         let after = std::mem::take(&mut self.cursor);
@@ -124,7 +124,7 @@ impl RequestIds {
                     *first = known.expires.min(*first);
                 }
                 Ok(_) => step.transaction.remove(Table::Requests, key),
-                // A damaged row remembers nothing, and would be met again in each round.
+                // A corrupt row is useless, and every scan would report it again.
                 Err(error) => {
                     step.transaction.remove(Table::Requests, key);
                     step.note(Note::StoreFault { error });

@@ -1,4 +1,4 @@
-//! From a step's own changes to signed deltas, and the records of every document it touched.
+//! Signs a step's local changes, stores and publishes deltas, and writes the records of changed documents.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,16 +19,20 @@ use crate::replica::step::{Run, Step, Touch};
 use crate::store::tables::{DeltaRecord, DocumentRecord, FrontierRecord, SpaceIndex, document_record};
 use crate::store::{StoreRead, Table};
 
-/// New documents of one step that stay built after it. What single writes make is likely to be written
-/// again; of a bulk import nothing is touched again soon, and its peak would stay with the process, since
-/// the allocator gives little of it back.
+/// Maximum number of new documents in a step that stay cached. If a step creates more, all are evicted.
+///
+/// Individually created documents are likely to be written again, but bulk imports are not. Caching an import would
+/// raise memory use permanently, because the allocator returns little memory to the system.
 const MADE_KEPT_MAX: usize = 16;
 
-/// How long a new incarnation rides along with its deltas: whoever was there hears it at least once.
+/// Time for which a new incarnation is attached to its deltas, so that every online member receives it at least once.
 const INCARNATION_INLINE: Duration = Duration::from_secs(60);
 
-/// The row of an actor's last delta, with its first number, where its end waited: with the `new` changes behind number `known`,
-/// which may be that end. What rests on its beginning came after that, and is handed on after it, so its arrival stays.
+/// Extends an actor's last stored delta if its tail was waiting for a dependency. Returns the row and its first
+/// sequence number.
+///
+/// `new` holds the changes after sequence number `known`, and may repeat that tail. The row keeps its arrival number,
+/// because changes that depend on its prefix arrived later and must be served after it.
 fn continued(
     known: u64,
     step: &Step<'_>,
@@ -41,7 +45,7 @@ fn continued(
     let held = usize::try_from(known + 1 - first_seq).ok()?;
     let waited = last.changes.get(held..)?;
     if !waited.starts_with(new) {
-        // Of an author that contradicts itself both are kept: together they prove it.
+        // If the author equivocated, keep both rows: together they are the proof.
         if !new.starts_with(waited) {
             return None;
         }
@@ -75,7 +79,7 @@ impl Space {
 }
 
 impl Core {
-    /// Signs the open run of a document, stores it and queues its announcement.
+    /// Signs, stores and publishes a document's pending local changes.
     pub(crate) fn sign_run(
         &mut self,
         step: &mut Step<'_>,
@@ -101,7 +105,7 @@ impl Core {
         let sent = delta.delta();
         self.store_delta(step, sent.space, delta, delta.last_seq(), delta.last_hash());
         if self.repair.peers().is_empty() {
-            // Nobody could hear it; whoever connects later asks for what it lacks.
+            // No peer is connected. Peers that connect later fetch the delta by anti-entropy.
             return Ok(());
         }
         let space = self.space(sent.space)?;
@@ -113,8 +117,8 @@ impl Core {
         Ok(())
     }
 
-    /// Writes a delta and raises its actor's frontier to `seq`. Gives the first number of its row, and the bytes there that
-    /// are not in history.
+    /// Stores a delta and raises its actor's frontier to `seq`. Returns the row's first sequence number and the size in
+    /// bytes of its changes that are not admitted yet.
     pub(crate) fn store_delta(
         &mut self,
         step: &mut Step<'_>,
@@ -130,7 +134,8 @@ impl Core {
         let document = &sent.document;
         let held = space.items.item(ItemKey::of(document, sent.actor));
         let name = held.map_or_else(|| Arc::new(document.clone()), |item| item.document.clone());
-        // What is in history is not stored again: whoever signed a large change again and again would fill the disk with it.
+        // Skip changes that are already in history, or an author could fill the disk by signing a large change
+        // repeatedly.
         let known = held.map(|item| item.tip.seq).filter(|known| *known < seq).unwrap_or(0);
         let next = sent.first_seq.max(known + 1);
         let repeated = usize::try_from(next - sent.first_seq).unwrap_or(usize::MAX);
@@ -157,10 +162,10 @@ impl Core {
         Some((first_seq, stored.pending_bytes()))
     }
 
-    /// Ends the step: every run signed, every touched document's record written.
+    /// Ends the step: signs all pending local changes and writes the record of every changed document.
     pub(crate) fn finish(&mut self, step: &mut Step<'_>) -> Result<(), Refusal> {
         self.review_marked(step)?;
-        // One after the other, so that what signing takes stays in the processor's cache.
+        // Sign all runs back to back, so that the signing code and data stay in the CPU cache.
         let runs = std::mem::take(&mut step.runs);
         let signed = runs.into_iter().map(|(place, run)| self.signed(place, run));
         for delta in signed.collect::<Result<Vec<_>, _>>()? {
@@ -179,7 +184,7 @@ impl Core {
         Ok(())
     }
 
-    /// Writes the record of a document anew, from its history.
+    /// Rewrites a document's record from its history.
     pub(crate) fn write_record(
         &mut self,
         step: &mut Step<'_>,
@@ -190,7 +195,7 @@ impl Core {
         let history = self.loaded_history(space_id, document)?;
         let heads = history.view_heads();
         let known = DocumentRecord {
-            // What nothing is shown of does not exist, like what was deleted.
+            // A document without visible changes counts as deleted.
             deleted: history.deleted() || heads.is_empty(),
             heads,
             changes: history.changes(),
@@ -205,8 +210,7 @@ impl Core {
         self.put_record(step, space_id, document, Some(known))
     }
 
-    /// Puts a document's record, of the present commit, in the place of the one before, and tells watchers.
-    /// Without one, nothing is left of the document.
+    /// Replaces a document's record with one of the current commit, and notifies watchers. `None` removes the record.
     pub(crate) fn put_record(
         &mut self,
         step: &mut Step<'_>,
@@ -221,7 +225,7 @@ impl Core {
         if old.is_none() && known.is_some() {
             step.made.push((space.index, document.clone()));
         }
-        // What a damaged record said follows from history, and is written anew here.
+        // A corrupt record is reported and overwritten, since it is derived from history.
         let old = old.and_then(|value| match document_record(document, &value) {
             Ok(old) => Some(old),
             Err(error) => {

@@ -1,11 +1,13 @@
-//! Documents that others changed and nobody has built since: built when the node rests, so that what the
-//! validator refuses leaves the heads of every node, not only of those where somebody reads.
+//! Background validation: builds remotely changed documents, so that every node quarantines invalid changes even if no
+//! client reads them.
 //!
-//! Promises: a change of somebody else is looked at once its node has rested for a moment, and at the
-//! latest after ten minutes of a run; one step looks at few documents, and leaves those that take long to a reader; a restart
-//! forgets none, since the store's own row says up to which commit everything was looked at. What rules of another release
-//! kept out of a document is judged anew in the same way. Only a document that takes more memory than all built ones should
-//! is left to whoever asks for it, or a small host would end by it after each start.
+//! A remote change is validated once the node is briefly idle, or after ten minutes of uptime at the latest. A step
+//! builds only a few documents and hands slow ones to a reader. The meta record holds the commit up to which validation
+//! is complete, so a restart skips nothing. Changes quarantined under another release's rules are revalidated in the
+//! same way.
+//!
+//! A document that would exceed the whole memory budget for documents is built only on first use. Otherwise a small
+//! host would run out of memory after every start.
 
 use super::loads::WriteError;
 use crate::document::{OP_BYTES, Poison};
@@ -21,27 +23,28 @@ use crate::replica::step::Step;
 use crate::store::StoreError;
 use crate::view::DocumentKey;
 
-/// Documents looked at in one step.
+/// Maximum number of documents validated in one step.
 const CHECK_DOCUMENTS: usize = 32;
-/// Changes of the documents looked at in one step, the last document not counted: building takes about
-/// 10 µs a change.
+/// Maximum number of changes validated in one step, not counting the last document. Building takes about 10 µs per
+/// change.
 const CHECK_CHANGES: u64 = 2_000;
-/// A document of more changes stays built for a while after it was looked at, since building it again at
-/// each change would cost more than keeping it.
+/// A document with more changes than this stays cached after validation, because rebuilding it for each change would
+/// cost more.
 const CHEAP_CHANGES: u64 = 4;
-/// A large history of changes that take no more memory than this is probably one of rewrites, with a small snapshot.
+/// A large history whose changes average at most this much memory probably consists of overwrites and has a small
+/// snapshot.
 const SMALL_CHANGE_BYTES: u64 = 16 * 1024;
 
-/// What became of a document whose turn it was.
+/// The outcome of validating one document in a step.
 enum Looked {
-    /// It is done with, after so many changes.
+    /// The document can be dequeued. `changes` counts against the step's budget.
     Done { changes: u64 },
-    /// It takes long.
+    /// The document is too slow to build in a step.
     TakesLong,
 }
 
 impl Core {
-    /// Looks at some documents, if it is time.
+    /// Validates a batch of documents and starts a slow build, if either is due.
     pub(crate) fn check_tick(&mut self, step: &mut Step<'_>) {
         let now = step.now.monotonic;
         if self.documents.unchecked().is_due(now) {
@@ -68,29 +71,29 @@ impl Core {
                 }
                 Err(error) => step.note(Note::StoreFault { error }),
             }
-            // What cannot be built now is built, or refused, when somebody asks for it.
+            // A document that cannot be built now is built, or fails, on first use.
             self.documents.unchecked().built(&document);
         }
     }
 
-    /// Builds one document, unless it takes long.
+    /// Builds one document, unless it is slow.
     fn check(&mut self, step: &mut Step<'_>, document: &DocumentKey) -> Result<Looked, StoreError> {
         let Some(space) = self.spaces.by_index(document.0).map(|space| space.id) else {
             return Ok(Looked::Done { changes: 0 });
         };
         if !self.has_history(step, space, &document.1)? {
-            // It is queued again when it is loaded.
+            // The document is queued again when its load finishes.
             return Ok(Looked::Done { changes: 0 });
         }
         let before = self.documents.loaded(document);
         self.load_history(step, space, &document.1)?;
         if let Some(history) = self.documents.history(document).filter(|history| takes_long(history)) {
             let may_shrink = building_bytes(history) / history.changes() <= SMALL_CHANGE_BYTES;
-            // Half of what all built ones should take is the writer's.
+            // The writer's budget is half of the total for built documents.
             let is_too_large = building_bytes(history) / 2 > self.documents.budget() as u64;
             let source = Source { store: &step.transaction, space: document.0, name: &document.1 };
             let is_too_large = is_too_large && !may_shrink && !source.has_snapshot()?;
-            // Reading its history may have taken long enough for one step.
+            // Loading the history may have used up the step's time.
             let done = Looked::Done { changes: CHECK_CHANGES };
             return Ok(if is_too_large { done } else { Looked::TakesLong });
         }
@@ -104,14 +107,14 @@ impl Core {
         if !step.touched.contains_key(&(space, document.1.clone())) {
             self.save_caches(step, document);
         }
-        // The record of what was put in quarantine is written at the end of the step, from history.
+        // The end of the step needs the history to write the record of a document with newly quarantined changes.
         if changes <= CHEAP_CHANGES && !step.touched.contains_key(&(space, document.1.clone())) {
             self.documents.unload_since(document, &before);
         }
         Ok(Looked::Done { changes })
     }
 
-    /// Has a reader build a document.
+    /// Asks the shell to build a slow document on a reader.
     fn check_beside(&mut self, step: &mut Step<'_>, document: DocumentKey) {
         let Some(space) = self.spaces.by_index(document.0).map(|space| space.id) else {
             return self.documents.unchecked().built_beside(step.now.monotonic);
@@ -124,7 +127,7 @@ impl Core {
         step.effects.push(Effect::Build { space, document: document.1 });
     }
 
-    /// A reader has built a document, without these changes.
+    /// Handles the end of a reader's build, and quarantines the invalid changes that it found.
     pub(crate) fn checked_beside(
         &mut self,
         step: &mut Step<'_>,
@@ -140,7 +143,7 @@ impl Core {
     }
 }
 
-/// Whether building a document takes long, or much memory.
+/// Returns true if building the document takes much time or memory.
 pub(crate) fn takes_long(history: &DocumentHistory) -> bool {
     history.ops() > CHECK_OPS_MAX
         || history.change_bytes() > CHECK_BYTES_MAX
@@ -148,7 +151,7 @@ pub(crate) fn takes_long(history: &DocumentHistory) -> bool {
         || history.shown().graph_work() > CHECK_GRAPH_WORK_MAX
 }
 
-/// Estimated memory that building a document takes.
+/// Estimates the memory needed to build a document, in bytes.
 fn building_bytes(history: &DocumentHistory) -> u64 {
     let ops = history.ops().min(DOCUMENT_OPS_MAX) * OP_BYTES as u64;
     let changes = history.change_bytes();
@@ -163,7 +166,7 @@ mod tests {
     use crate::store::MemoryStore;
     use crate::time::Moment;
 
-    /// A history of so many actors, each with one change of so many bytes.
+    /// Creates a history in which each of `actors` actors has one change of `bytes` bytes.
     fn history(actors: u128, bytes: u32) -> DocumentHistory {
         let mut history = DocumentHistory::default();
         for number in 1..=actors {
@@ -207,7 +210,7 @@ mod tests {
             core.check_some(&mut step);
             core.documents.unchecked().next_long(Moment(0)).is_some()
         };
-        // Its changes, and once more while they are applied.
+        // The changes count twice: once stored, and once while they are applied.
         assert_eq!([16 << 20, 20 << 20].map(is_built), [false, true]);
     }
 

@@ -11,11 +11,11 @@ use crate::replica::effect::Refusal;
 use crate::replica::step::Step;
 use crate::view::{BuiltView, Effort, Size, WriterView};
 
-/// Rebuilds of one document in one step. Writes that alternate with late changes would each need one.
+/// Maximum rebuilds of one document in one step. Writes that alternate with late changes would each need one.
 const REBUILDS_MAX: u32 = 2;
 
 impl Core {
-    /// Brings history and built document of a name into memory, up to date with this step.
+    /// Loads a document's history and view, and brings both up to date with this step.
     pub(crate) fn load(
         &mut self,
         step: &mut Step<'_>,
@@ -28,8 +28,8 @@ impl Core {
             self.take_outdated_back(step, space, document)?;
         }
         self.review_if_due(step, space, document)?;
-        // A poisonous change makes the view differ from what history shows; once it is excluded a
-        // second pass agrees. More than a few passes would mean that building is not a function.
+        // An invalid change makes the view differ from history. Once it is quarantined, the next pass agrees. Needing
+        // more than a few passes would mean that building is not deterministic.
         for _ in 0..4 {
             let poison = self.refresh_view(step, space, document)?;
             if poison.is_empty() {
@@ -42,7 +42,8 @@ impl Core {
         Err(Refusal::Internal.into())
     }
 
-    /// Builds a document for an edit that takes all of it, or for one that reaches back; see [`BuiltView::before`].
+    /// Builds a document for an edit that cannot use the fast path, or whose base precedes the snapshot; see
+    /// [`BuiltView::before`].
     pub(crate) fn build(
         &mut self,
         step: &mut Step<'_>,
@@ -50,7 +51,7 @@ impl Core {
         document: &DocumentName,
         before: Option<u64>,
     ) -> Result<(), WriteError> {
-        // It is built from what is stored, so the own open run must be.
+        // The view is built from the store, so sign and store the pending local changes first.
         self.sign_run(step, space, document)?;
         let key = self.document_key(space, document)?;
         self.documents.start_view(

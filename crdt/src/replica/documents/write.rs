@@ -1,4 +1,4 @@
-//! Local writes: from a request to a change, which waits for the signature at the end of its step.
+//! The local write path: turns a write request into a change, which is signed at the end of the step.
 
 use super::loads::WriteError;
 use super::request_ids::RequestId;
@@ -20,7 +20,7 @@ use crate::time::WallTime;
 use crate::view::Size;
 
 impl Core {
-    /// Handles one write: it is refused as a whole, or becomes one change.
+    /// Handles one write. It becomes one change, is refused as a whole, or waits for its document to load.
     pub(crate) fn write(&mut self, step: &mut Step<'_>, ticket: RequestTicket, write: &Write) {
         let reply = self.try_write(step, write);
         let waits = matches!(reply, Err(WriteError::Loading))
@@ -52,7 +52,7 @@ impl Core {
             }
             return;
         }
-        // One by one, since some may succeed where the sum does not.
+        // Apply them separately, since some may succeed although the sum failed.
         for (ticket, one) in each {
             if let Edit::Increment { by, .. } = &mut write.edit {
                 *by = *one;
@@ -99,7 +99,7 @@ impl Core {
         })
     }
 
-    /// Refuses what a full document does not take before it is built, since that takes longest for a full one.
+    /// Rejects an edit of a full document before building it, because full documents are the slowest to build.
     fn check_room(&mut self, step: &Step<'_>, write: &Write) -> Result<(), Refusal> {
         self.load_history(step, write.space, &write.document)?;
         let history = self.loaded_history(write.space, &write.document)?;
@@ -112,10 +112,11 @@ impl Core {
         Ok(())
     }
 
-    /// Whether a document's history may grow past the limits that release 0.1.0 has.
+    /// Returns true if the size limits apply only to the live size, so that the history may exceed the limits of
+    /// release 0.1.0.
     fn limits_live_size(&mut self, write: &Write) -> Result<bool, Refusal> {
         let held = *self.loaded_history(write.space, &write.document)?.shown();
-        // Once it is past them, a member whose version is not known yet must not stop its writers.
+        // Once the history exceeds them, a member of unknown version must not block writes.
         Ok(Size { changes: held.changes, bytes: held.bytes }.is_long()
             && percent_used(&held) >= 50
             && (!fits(&held) || self.space(write.space)?.presence.lacking(Feature::ALL).next().is_none()))
@@ -167,7 +168,7 @@ impl Core {
         Ok(Written { heads, position: self.position(commit), changed, created })
     }
 
-    /// Makes the edit, as the actor that is returned; the document is built first where that takes all of it.
+    /// Applies the edit and returns the actor that it used. Builds the document first if the edit needs it.
     fn edit(
         &mut self,
         step: &mut Step<'_>,
@@ -181,7 +182,7 @@ impl Core {
         let changes = self.loaded_history(write.space, &write.document)?.shown().changes;
         let mut may_trim = is_live;
         loop {
-            // Building can find poison among the own changes, and this process then goes on as another actor.
+            // A build can quarantine local changes, which retires the actor, so fetch it on each attempt.
             let actor = self.own_actor(step, write.space)?;
             let commit = Commit { actor, time_seconds: step.now.wall.0.div_euclid(1_000), message: None };
             let view = self.loaded_view(write.space, &write.document)?;
@@ -203,7 +204,7 @@ impl Core {
                     let below = source.floor(|floor| floor.seq(author) <= seq)?.held.changes;
                     self.build(step, write.space, &write.document, Some(trimmed.min(below + 1)))?;
                 }
-                // The changes since the snapshot count until they are trimmed.
+                // Changes since the snapshot count towards the limit until they are trimmed.
                 Some(Err(EditError::Exhausted))
                     if may_trim && trimmed < changes && view.reach().is_none() =>
                 {
@@ -211,16 +212,18 @@ impl Core {
                     self.build(step, write.space, &write.document, None)?;
                 }
                 Some(edited) => return Ok((actor, edited)),
-                // Once built it says so no more.
+                // The fast path declined: build and retry.
                 None => self.build(step, write.space, &write.document, None)?,
             }
         }
     }
 
-    /// A document that automerge failed on is built anew next time; what was written stays.
+    /// Converts an edit error to a refusal. If Automerge failed, drops the view so that it is rebuilt. Earlier writes
+    /// are kept.
     fn edit_failed(&mut self, step: &mut Step<'_>, write: &Write, error: EditError) -> Refusal {
         let damaged = self.loaded_view(write.space, &write.document).is_ok_and(|view| view.is_damaged());
-        // A view that reaches back holds more than the live size, and may have failed to reach further.
+        // A view built from before the snapshot exceeds the live size, and may have failed to extend further back. Drop
+        // it too.
         let reaches_back =
             self.loaded_view(write.space, &write.document).is_ok_and(|view| view.reach().is_some());
         if !damaged && !reaches_back {
@@ -248,8 +251,8 @@ impl Core {
     ) -> Result<(), Refusal> {
         let chunk = &change.chunk;
         let history = self.loaded_history(write.space, &write.document)?;
-        // The document checks every change it makes, so this holds unless Starling itself is at fault;
-        // nothing was taken into history then.
+        // The document checks every change that it creates, so a failure here is a bug in Starling. History is
+        // unchanged.
         if history.check(chunk).is_err() {
             self.sign_run(step, write.space, &write.document)?;
             let key = self.document_key(write.space, &write.document)?;
@@ -268,8 +271,8 @@ impl Core {
         Ok(())
     }
 
-    /// The actor this process writes as in the space: a new one at the first write, and when the own
-    /// right has changed.
+    /// Returns this process's actor in the space. Creates an incarnation at the first write and after this node's
+    /// rights change.
     fn own_actor(&mut self, step: &mut Step<'_>, space: SpaceId) -> Result<Actor, Refusal> {
         let own_key = self.identity.key();
         let rights = self.space(space)?.charter.rights_of(own_key);
@@ -298,7 +301,7 @@ mod tests {
     use crate::limits::{CHANGE_OPS_MAX, DOCUMENT_OPS_MAX};
     use crate::store::MemoryStore;
 
-    /// As many operations as a document takes, in changes side by side.
+    /// Creates a history of concurrent changes with the maximum number of operations.
     fn full(bytes: u32) -> DocumentHistory {
         let mut history = DocumentHistory::default();
         for number in 1..=(DOCUMENT_OPS_MAX / CHANGE_OPS_MAX) as u8 {

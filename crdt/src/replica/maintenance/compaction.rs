@@ -1,12 +1,13 @@
-//! Compaction: adjacent deltas of one actor in one document become one, under the later signature.
+//! Compaction: merges adjacent deltas of one actor in one document, keeping the later signature.
 //!
-//! The later signature covers the whole run, because each change names the one before by its hash; so
-//! compaction needs no trusted party, and a merged delta is verified before it takes the place of its
-//! parts. A pass looks at the documents that changed since the pass before, a bounded slice in a step:
-//! at once when somebody asks, otherwise while the node is idle, or when it was not for long. A peer whose frontier lies inside a
-//! merged delta is served the rest of it.
+//! The later signature covers the whole run, because each change includes its predecessor's hash. Compaction therefore
+//! needs no trusted party. A merged delta is verified before it replaces its parts. A peer whose frontier lies inside a
+//! merged delta is served the remainder.
 //!
-//! Leaves out the pages of the disk: what is freed is used again by later writes.
+//! A pass scans the documents that changed since the previous pass, one bounded slice per step. It runs immediately on
+//! request, and otherwise when the node is idle or the pass is overdue.
+//!
+//! Compaction does not shrink the file. Later writes reuse the freed pages.
 
 mod group;
 mod pass;
@@ -24,23 +25,23 @@ use crate::store::tables::record;
 use crate::store::{StoreError, StoreRead, Table};
 use crate::time::Moment;
 
-/// How long nothing was written or received before an idle slice is done.
+/// Time without a stored delta after which the node counts as idle.
 const IDLE_AFTER: Duration = Duration::from_secs(1);
-/// Between two slices that nobody waits for.
+/// Pause between the slices of a background pass.
 const IDLE_PAUSE: Duration = Duration::from_millis(50);
 
-/// Key in [`Table::Meta`] of how far compaction has come.
+/// Key of the compaction progress record in [`Table::Meta`].
 const COMPACTED_KEY: &[u8] = b"compacted";
-/// Between two passes that nobody asked for.
+/// Interval between background passes.
 const PASS_EVERY: Duration = Duration::from_secs(600);
-/// How long a pass waits for that where a node never rests.
+/// Maximum time that a due pass waits for the node to become idle.
 const PASS_WAIT_MAX: Duration = Duration::from_secs(600);
-/// Compaction between steps.
+/// The compaction schedule and the running pass.
 pub(crate) struct Compaction {
     done: CompactedRecord,
     pass: Option<Pass>,
     due: Moment,
-    /// When the pass has waited long enough for the node to rest.
+    /// Time from which the pass runs even if the node is busy.
     overdue: Moment,
     busy: Moment,
 }
@@ -51,22 +52,22 @@ impl Compaction {
         Self { done: CompactedRecord::default(), pass: None, due, overdue: due + PASS_WAIT_MAX, busy: now }
     }
 
-    /// A pass ended: the next one is due later.
+    /// Schedules the next pass.
     fn end_pass(&mut self, now: Moment) {
         self.due = now + PASS_EVERY;
         self.overdue = self.due + PASS_WAIT_MAX;
     }
 
-    /// Reads how far it has come. A pass on the way is given up.
+    /// Reads the progress record and abandons any running pass.
     pub(crate) fn reload(&mut self, store: &dyn StoreRead) -> Result<(), StoreError> {
         let row = store.value(Table::Meta, COMPACTED_KEY)?;
-        // How far it came is worth nothing when it cannot be read: then everything is looked at again.
+        // If the record is corrupt, the next pass scans everything.
         self.done = row.and_then(|row| record(&row, "compaction record").ok()).unwrap_or_default();
         self.pass = None;
         Ok(())
     }
 
-    /// A delta was stored: idle work waits.
+    /// Records that a delta was stored, which postpones background compaction.
     pub(crate) fn note_work(&mut self, now: Moment) {
         self.busy = now;
     }
@@ -75,7 +76,7 @@ impl Compaction {
         self.pass.as_ref().is_some_and(|pass| !pass.waiting.is_empty())
     }
 
-    /// Looks at everything, and replies when done. Who asks while others wait is told with them.
+    /// Starts a pass over all documents and replies when it ends. Concurrent requests share one pass.
     pub(crate) fn request(
         &mut self,
         step: &Step<'_>,
@@ -94,13 +95,13 @@ impl Compaction {
         Ok(())
     }
 
-    /// The store takes nothing: gives who waits for compaction.
+    /// Abandons the pass after a failed commit. Returns the requests that were waiting for it.
     pub(crate) fn abort(&mut self) -> Vec<RequestTicket> {
         self.pass.take().map(|pass| pass.waiting).unwrap_or_default()
     }
 
-    /// When the next slice is due. Unless somebody waits, who is told if it fails, not while the store takes
-    /// nothing.
+    /// Time of the next slice. A background pass waits out the backoff after a failed commit. A requested pass does
+    /// not, because its client is notified of a failure.
     pub(crate) fn wakeup(&self, now: Moment, arrival: u64, repair: &Repair) -> Option<Moment> {
         if self.is_wanted() {
             return Some(now);
@@ -110,7 +111,7 @@ impl Compaction {
         needed.then(|| repair.after_backoff(self.due.max(rests)))
     }
 
-    /// Does a slice if one is due.
+    /// Runs a slice if one is due.
     pub(crate) fn tick(
         &mut self,
         step: &mut Step<'_>,

@@ -1,8 +1,8 @@
-//! Leaving a space: farewell, and what the node held of it removed.
+//! Deletes the rows of spaces that this node has left.
 //!
-//! The space is gone with the commit of the request: nothing reads, serves or announces it any more.
-//! Its rows follow page by page, so that a large space keeps no step long; a mark in the store makes a
-//! node that stopped halfway go on.
+//! A space is no longer read, served or announced once the leave request commits. Its rows are then removed one page
+//! per step, so that a large space does not stall the replica. A marker in the store resumes the removal after a
+//! restart.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -14,9 +14,9 @@ use crate::store::tables::{LEAVING_PREFIX, SpaceIndex, Transaction, evicted_key,
 use crate::store::{KeyRange, Store, StoreError, StoreRead, Table, after_prefix, cache};
 use crate::time::Moment;
 
-/// Rows removed in one step. A row holds up to 1 MiB and is read before it goes.
+/// Maximum number of rows removed in one step. Each holds up to 1 MiB and is read before its removal.
 const ROWS_REMOVED_MAX: usize = 64;
-/// After rows of a space that was left could not be read, how long until the next try.
+/// Retry delay after the rows could not be read.
 const UNREADABLE_PAUSE: Duration = Duration::from_secs(60);
 
 /// The spaces that this node has left and whose rows are still in the store.
@@ -118,7 +118,7 @@ fn remove_page(
     Ok(count)
 }
 
-/// The spaces that were left and of which rows remain.
+/// Returns the spaces that this node has left and that still have rows.
 ///
 /// # Errors
 /// [`StoreError`] of the store.

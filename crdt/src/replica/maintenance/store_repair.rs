@@ -1,9 +1,8 @@
-//! Places of the store that a verification found wrong, put right between all other inputs.
+//! Online store repair: fixes the corruption that verification found, between other inputs.
 //!
-//! A place is judged again here, against what the step has written so far; what was written since it was
-//! found counts. What this process remembers rightly heals what the store forgot. A row that goes must be
-//! kept elsewhere before: where one is not, nothing is done, and the reply names it. Nothing is remembered
-//! between two requests.
+//! Each part is checked again against the step's transaction, so writes since the verification are taken into account.
+//! Lost rows are restored from memory where possible. A row is removed only if the caller has saved it elsewhere;
+//! otherwise it is left unchanged and the reply lists it. No state is kept between requests.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -22,7 +21,7 @@ use crate::store::{KeyRange, StoreError, StoreRead, Table, after_prefix, cache};
 use crate::verify::{Aside, AsideDigest, Authors, Checked, Damage, DocumentCheck, Finding, Mended};
 
 impl Core {
-    /// Mends one place, as far as it is still wrong.
+    /// Repairs one part of the store, if it is still corrupt.
     pub(crate) fn mend(
         &mut self,
         step: &mut Step<'_>,
@@ -42,7 +41,7 @@ impl Core {
         Ok(Reply::Mended(Box::new(mended)))
     }
 
-    /// Writes a space's row and its statements anew where the store says something else.
+    /// Rewrites a space's row and statements, and the meta record, where they differ from memory.
     fn mend_charter(&self, step: &mut Step<'_>, id: SpaceId) -> Result<Mended, StoreError> {
         let mut mended = Mended::default();
         let Some(space) = self.spaces.get(&id) else { return Ok(mended) };
@@ -51,7 +50,7 @@ impl Core {
         let counters = counters.and_then(|row| record::<MetaRecord>(&row, "meta record").ok());
         if counters.unwrap_or_default().commit != self.last_commit() {
             find("meta", "the store's counters were not those of this node".to_owned());
-            // Each step that writes anything puts the present ones there.
+            // Any write makes the step store the current counters, which overwrite this placeholder.
             step.transaction.put(Table::Meta, META_KEY.to_vec(), &MetaRecord::default());
         }
         let row = step.transaction.value(Table::Spaces, &id.0)?;
@@ -74,7 +73,7 @@ impl Core {
         Ok(mended)
     }
 
-    /// Removes a row that says nothing, or writes it anew from memory.
+    /// Removes a corrupt row, or rewrites it from memory.
     fn mend_row(
         &mut self,
         step: &mut Step<'_>,
@@ -83,7 +82,7 @@ impl Core {
         kept: &BTreeSet<AsideDigest>,
     ) -> Result<(), StoreError> {
         let Some(value) = step.transaction.value(table, key)? else { return Ok(()) };
-        // What was written since is not what was found wrong.
+        // Skip a row that was not saved elsewhere, or was rewritten since verification.
         if !kept.contains(&AsideDigest::of(table, key, &value)) {
             return Ok(());
         }
@@ -114,13 +113,13 @@ impl Core {
         Ok(())
     }
 
-    /// The incarnation of an actor as this process remembers it, written anew.
+    /// Restores an actor's incarnation row from memory. Returns `None` if it is not cached.
     fn recall(&mut self, step: &mut Step<'_>, id: SpaceId, actor: Actor) -> Option<VerifiedIncarnation> {
         let space = self.spaces.get_mut(&id)?;
         let own = space.own.as_ref().map(|own| own.incarnation.clone());
         let known = own.filter(|own| own.actor() == actor).or_else(|| self.screener.incarnation(actor));
         let Some(known) = known.filter(|known| known.space() == id) else {
-            // Whoever brings it again has it stored.
+            // Forget the writer, so that its incarnation is stored again when a peer next sends it.
             space.forget_writer(actor);
             return None;
         };
@@ -129,7 +128,7 @@ impl Core {
         Some(known)
     }
 
-    /// Who wrote a document, and what was wrong with the rows that say so.
+    /// Returns a document's authors, and findings for the incarnation rows that had to be restored.
     fn authors_of(
         &mut self,
         step: &mut Step<'_>,
@@ -154,7 +153,7 @@ impl Core {
         Ok((authors, findings))
     }
 
-    /// Judges a document with everything that follows from its deltas, and puts it right.
+    /// Verifies and repairs a document's deltas and derived rows.
     fn mend_document(
         &mut self,
         step: &mut Step<'_>,
@@ -163,7 +162,7 @@ impl Core {
         kept: &BTreeSet<AsideDigest>,
     ) -> Result<Mended, Refusal> {
         let Some(index) = self.spaces.get(&id).map(|space| space.index) else { return Ok(Mended::default()) };
-        // What this step wrote of it is judged with the rest.
+        // Flush this step's changes to the document, so that they are verified too.
         self.sign_run(step, id, document)?;
         if let Some(touch) = step.touched.remove(&(id, document.clone())) {
             self.write_record(step, id, document, touch)?;
@@ -182,7 +181,7 @@ impl Core {
         Ok(Mended { findings, losses, keep })
     }
 
-    /// Writes what puts a document right, and makes memory agree with it.
+    /// Writes a document's repairs and updates the in-memory state to match.
     fn put_right(
         &mut self,
         step: &mut Step<'_>,
@@ -196,7 +195,7 @@ impl Core {
                 (Table::Meta, None) if key.starts_with(cache::PREFIX) => {
                     step.transaction.remove(table, key.to_vec())
                 }
-                // These follow as they do after any change.
+                // These rows are updated as after any other change.
                 (Table::Documents | Table::Changed | Table::Meta, _) => {}
                 (table, Some(value)) => step.transaction.put_bytes(table, key.to_vec(), value.to_vec()),
                 (table, None) => step.transaction.remove(table, key.to_vec()),
@@ -211,7 +210,7 @@ impl Core {
             && let Some(item) = space.items.item(ItemKey::of(document, own))
             && tips.get(&own).is_none_or(|tip| tip.seq < item.tip.seq)
         {
-            // Its numbers were used: this process goes on as another actor, or it would fork itself.
+            // Local changes were lost. Continue as a new actor, because reusing their sequence numbers would be a fork.
             space.own = None;
         }
         space.items.replace(&Arc::new(document.clone()), &tips);
@@ -236,7 +235,7 @@ fn found(code: &'static str, space: SpaceId, what: String) -> Finding {
     Finding { code, space: Some(space), document: None, what, mendable: true }
 }
 
-/// Whether a row of the order of changes names its document's last commit.
+/// Returns true if a change feed row refers to its document's last commit.
 fn is_last_change(step: &Step<'_>, key: &[u8]) -> Result<bool, StoreError> {
     let (Some((commit, name)), Some(index)) = (changed_key(key), key.first_chunk::<4>()) else {
         return Ok(false);
@@ -247,7 +246,7 @@ fn is_last_change(step: &Step<'_>, key: &[u8]) -> Result<bool, StoreError> {
     Ok(known.is_some_and(|known| known.commit == commit))
 }
 
-/// Every actor that rows of a document name.
+/// Returns every actor that occurs in a document's delta, frontier or fork rows.
 fn actors(
     store: &dyn StoreRead,
     index: SpaceIndex,
@@ -264,7 +263,7 @@ fn actors(
         {
             let actor = key.get(rows.len()..).and_then(<[u8]>::first_chunk::<16>).map(|actor| Actor(*actor));
             actors.extend(actor);
-            // Past all rows of that actor; past this one row where it names none.
+            // Skip the actor's remaining rows, or only this row if its key is malformed.
             let next = actor.and_then(|actor| after_prefix(&index.actor_rows(document, actor)));
             start = next.unwrap_or_else(|| [key.as_slice(), &[0]].concat());
         }

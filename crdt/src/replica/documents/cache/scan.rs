@@ -9,10 +9,10 @@ use crate::store::tables::{QuarantineRecord, SpaceIndex, changed_key, named_key,
 use crate::store::{KeyRange, StoreError, StoreRead, Table, after_prefix};
 use crate::view::DocumentKey;
 
-/// Rows of the change order read at once when a store is opened.
+/// Change feed rows read per page when a store is opened.
 const CHANGED_ROWS: usize = 1_024;
 
-/// The documents of a space that changed after a commit, each with the commit.
+/// Collects the documents of a space that changed after `commit`, each with its last commit.
 pub(super) fn changed_since(
     store: &dyn StoreRead,
     space: SpaceIndex,
@@ -28,7 +28,7 @@ pub(super) fn changed_since(
         let rows = store.rows(Table::Changed, range, CHANGED_ROWS)?;
         let full = rows.len() == CHANGED_ROWS;
         for (key, _) in &rows {
-            // A damaged key is for `verify` to tell of.
+            // Skip a corrupt key; `verify` reports it.
             into.extend(changed_key(key).map(|(commit, name)| (commit, (space, name))));
         }
         let Some((last, _)) = rows.into_iter().next_back().filter(|_| full) else { return Ok(()) };
@@ -37,7 +37,7 @@ pub(super) fn changed_since(
     }
 }
 
-/// The documents of a space of which rules of another release kept something out.
+/// Collects the documents of a space with changes quarantined under another release's validation rules.
 pub(super) fn judged_otherwise(
     store: &dyn StoreRead,
     space: SpaceIndex,
@@ -50,8 +50,8 @@ pub(super) fn judged_otherwise(
     })
 }
 
-/// Whether a row of the quarantine tells a verdict by other rules than those of this release. What only rests on others
-/// has none of its own.
+/// Returns true if a quarantine row was decided by another release's rules. A change that only depends on a quarantined
+/// change has no verdict of its own.
 fn is_outdated(row: &[u8]) -> bool {
     let row = record::<QuarantineRecord>(row, "quarantine record");
     row.is_ok_and(|row| row.code.is_some() && row.rules != Some(RULES))

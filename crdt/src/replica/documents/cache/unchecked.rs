@@ -1,7 +1,8 @@
-//! What nobody has built since others changed it, and when its turn comes.
+//! The background validation queue: documents that have not been built since a remote change.
 //!
-//! Promises: none is forgotten, and each waits once; those that take long are built one at a time, each in its turn however
-//! often others change, and take no more than a small share of a processor. Leaves out the building.
+//! No document is lost from the queue, and none is queued twice. Slow documents are built one at a time, oldest first,
+//! however often other documents change. They use only a small share of one CPU. This module only schedules builds;
+//! `validation` runs them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,17 +13,17 @@ use crate::store::{StoreError, StoreRead};
 use crate::time::Moment;
 use crate::view::DocumentKey;
 
-/// How long nothing of others has been admitted when a node counts as resting.
+/// Time without remote changes after which the node counts as idle.
 const CHECK_QUIET: Duration = Duration::from_secs(5);
-/// How long a change waits to be looked at where a node never rests.
+/// Maximum delay before validation on a node that is never idle.
 const CHECK_WAIT_MAX: Duration = Duration::from_secs(600);
-/// Between two steps that look at documents, so that whoever writes or reads gets in between.
+/// Pause between validation steps, so that reads and writes can run in between.
 const CHECK_PAUSE: Duration = Duration::from_millis(50);
-/// After a document that took long, none like it is built for so many times as long, or [`CHECK_WAIT_MAX`]: one that others
-/// change all the time would otherwise be built without end.
+/// After a slow build, the next one waits this multiple of its duration, up to [`CHECK_WAIT_MAX`]. Otherwise a document
+/// that changes constantly would be rebuilt continuously.
 const CHECK_LONG_REST: u32 = 20;
 
-/// Documents in an order, each once.
+/// A set of documents ordered by rank.
 #[derive(Default)]
 struct Ranked {
     ranks: BTreeMap<DocumentKey, u64>,
@@ -30,7 +31,7 @@ struct Ranked {
 }
 
 impl Ranked {
-    /// Puts a document in its place, unless it has one.
+    /// Inserts a document. One that is already present keeps its rank.
     fn insert(&mut self, document: DocumentKey, rank: u64) {
         if !self.ranks.contains_key(&document) {
             self.ranks.insert(document.clone(), rank);
@@ -53,28 +54,28 @@ impl Ranked {
     }
 }
 
-/// See the module.
+/// The validation queue and its timers.
 #[derive(Default)]
 pub(crate) struct Unchecked {
-    /// By the commit with which each came here.
+    /// Queued documents, ranked by the commit that queued them.
     waiting: Ranked,
     due: Option<Moment>,
-    /// When the oldest has waited long enough.
+    /// Deadline for the oldest queued document.
     overdue: Moment,
-    /// The pause after the last look ends then.
+    /// End of the pause after the last validation step.
     paused_until: Moment,
-    /// Those that take long, by the commit with which each came here.
+    /// Slow documents, ranked by the commit that queued them.
     long: Ranked,
-    /// That of the one that a reader builds, and since when.
+    /// Rank and start time of the slow build that is running on a reader.
     building: Option<(u64, Moment)>,
-    /// No reader builds another before.
+    /// Earliest start of the next slow build.
     long_at: Moment,
-    /// Documents of which rules of another release kept something out.
+    /// Documents with changes quarantined under another release's rules.
     outdated: BTreeSet<DocumentKey>,
 }
 
 impl Unchecked {
-    /// Reads from the store what has not been looked at.
+    /// Rebuilds the queue from the store.
     pub(super) fn reload(
         &mut self,
         store: &dyn StoreRead,
@@ -98,12 +99,12 @@ impl Unchecked {
         Ok(())
     }
 
-    /// Whether the document's quarantine was decided by another release's rules. True only once.
+    /// Returns true if another release's rules decided the document's quarantine, and clears that mark.
     pub(crate) fn take_outdated(&mut self, document: &DocumentKey) -> bool {
         self.outdated.remove(document)
     }
 
-    /// Somebody else's change of a document was admitted.
+    /// Queues a document after a remote change was admitted.
     pub(crate) fn note(&mut self, now: Moment, commit: u64, document: DocumentKey) {
         if self.waiting.lowest().is_none() {
             self.overdue = now + CHECK_WAIT_MAX;
@@ -112,20 +113,20 @@ impl Unchecked {
         self.waiting.insert(document, commit);
     }
 
-    /// A document was built with everything it holds.
+    /// Dequeues a document that was built with all its changes.
     pub(crate) fn built(&mut self, document: &DocumentKey) {
         self.waiting.remove(document);
         self.long.remove(document);
     }
 
-    /// The last commit up to which everything was looked at, if `commit` is the present one.
+    /// Returns the commit up to which every document has been validated. `commit` is the current commit.
     pub(crate) fn checked(&self, commit: u64) -> u64 {
         let building = self.building.map(|(commit, _)| commit);
         let oldest = [self.waiting.lowest(), self.long.lowest(), building].into_iter().flatten().min();
         oldest.map_or(commit, |oldest| oldest.saturating_sub(1))
     }
 
-    /// Whether it is time to look.
+    /// Returns true if a validation step is due.
     pub(crate) fn is_due(&self, now: Moment) -> bool {
         self.due.is_some_and(|due| due <= now)
     }
@@ -134,20 +135,20 @@ impl Unchecked {
         self.waiting.first()
     }
 
-    /// Some were looked at.
+    /// Starts the pause that follows a validation step.
     pub(crate) fn pause(&mut self, now: Moment) {
         self.paused_until = now + CHECK_PAUSE;
         self.due = self.waiting.lowest().map(|_| self.paused_until);
     }
 
-    /// A document that waits takes long to build: a reader's turn.
+    /// Moves a queued document to the queue of slow documents, which a reader builds.
     pub(crate) fn takes_long(&mut self, document: &DocumentKey) {
         if let Some(commit) = self.waiting.remove(document) {
             self.long.insert(document.clone(), commit);
         }
     }
 
-    /// The next one for a reader, if it is time. Until [`Unchecked::built_beside`] there is no other.
+    /// Takes the next slow document if a build is due. Returns no other until [`Unchecked::built_beside`] is called.
     pub(crate) fn next_long(&mut self, now: Moment) -> Option<DocumentKey> {
         self.long_due().filter(|due| *due <= now)?;
         let document = self.long.first()?;
@@ -155,7 +156,7 @@ impl Unchecked {
         Some(document)
     }
 
-    /// A reader has built what was its turn. What came since waits anew.
+    /// Records the end of a slow build and starts the pause. Changes that arrived meanwhile are queued separately.
     pub(crate) fn built_beside(&mut self, now: Moment) {
         if let Some((_, since)) = self.building.take() {
             let rest = now.since(since).saturating_mul(CHECK_LONG_REST);
@@ -168,15 +169,15 @@ impl Unchecked {
         is_free.then_some(self.long_at)
     }
 
-    /// When there is something to do next.
+    /// Time of the next validation step or slow build.
     pub(crate) fn wakeup(&self) -> Option<Moment> {
         self.due.into_iter().chain(self.long_due()).min()
     }
 
-    /// Goes on from before what waits was read from the store again.
+    /// Carries the timers and the running build over a reload.
     fn go_on(&mut self, before: &Self) {
         if before.waiting.lowest().is_some() {
-            // What waited before a commit failed waits no longer for it.
+            // A failed commit must not extend the deadline.
             self.overdue = before.overdue;
         }
         (self.building, self.long_at) = (before.building, before.long_at);
@@ -224,7 +225,7 @@ mod tests {
         unchecked.built(&document("b"));
         unchecked.built(&document("a"));
         assert_eq!((unchecked.checked(11), unchecked.next()), (11, None));
-        // As in a store without a commit.
+        // Commit 0, as in an empty store.
         unchecked.note(Moment(0), 0, document("a"));
         assert_eq!(unchecked.checked(1), 0);
     }
@@ -240,7 +241,7 @@ mod tests {
         assert_eq!((unchecked.wakeup(), unchecked.checked(9)), (Some(Moment(0)), 2));
         assert_eq!(unchecked.next_long(Moment(0)), Some(document("busy")));
         assert_eq!((unchecked.next_long(Moment(1)), unchecked.wakeup()), (None, None));
-        // It changes meanwhile, and somebody else builds another.
+        // The document changes during its build, and another is built on demand.
         unchecked.note(Moment(1), 9, document("busy"));
         unchecked.built(&document("a"));
         assert_eq!(unchecked.checked(9), 2);

@@ -13,9 +13,10 @@ use crate::id::{AuthorKey, SpaceId};
 use crate::replica::sync::notices::Outbox;
 use crate::time::{Moment, Now};
 
-/// The time between digests starts here and doubles: a new neighbour may not know every author's rights yet.
+/// Initial interval between digests, which then doubles. It is short because a new neighbour may not know every
+/// author's rights yet.
 const PERIOD_MIN: Duration = Duration::from_millis(500);
-/// How long an entry can be missing after its gossip was lost.
+/// Maximum interval between digests. It bounds how long an entry is missing after its gossip was lost.
 const PERIOD_MAX: Duration = Duration::from_secs(30);
 /// A page ends above this size, so that it does not delay other notices on a slow link.
 const PAGE_BYTES: usize = 64 * 1024;
@@ -31,7 +32,7 @@ pub(super) struct SpaceEntries {
 struct Neighbour {
     digest_at: Moment,
     period: Duration,
-    /// Its digest differed, and it waits for ours.
+    /// Set when the neighbour's digest differed and it expects ours in reply.
     wants_reply: bool,
     transfer: Option<Transfer>,
 }
@@ -60,7 +61,8 @@ impl SpaceEntries {
         }
     }
 
-    /// A sync brought something that gossip had missed, so the other neighbours probably lack it too.
+    /// Sends the next digests early. A sync delivered an entry that gossip missed, so other neighbours probably lack it
+    /// too.
     pub(super) fn spread(&mut self, now: Moment) {
         for neighbour in self.neighbours.values_mut() {
             neighbour.digest_at = neighbour.digest_at.min(now + PERIOD_MIN);
@@ -74,7 +76,7 @@ impl SpaceEntries {
         self.table.tick(now);
         for (peer, neighbour) in &mut self.neighbours {
             let digest = neighbour.digest(now.monotonic, charter.space(), &self.table);
-            // Pages are made one at a time, so they take no memory while they wait and their times are fresh.
+            // Build pages on demand, so that they use no memory in the queue and their remaining lifetimes are current.
             let page = (neighbour.transfer.is_some() && outbox.is_idle(*peer))
                 .then(|| neighbour.page(now.monotonic, charter.space(), &self.table));
             for notice in digest.into_iter().chain(page.flatten()).filter(|_| charter.is_member(*peer)) {

@@ -1,4 +1,4 @@
-//! A load that runs beside the replica.
+//! A document load that runs on another thread.
 
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -21,7 +21,8 @@ pub(crate) enum Part {
     View(Option<u64>),
 }
 
-/// Work from [`crate::replica::Replica::take_loads`]. Its event must reach the replica, or writes wait for ever.
+/// A background load from [`crate::replica::Replica::take_loads`]. The event it produces must reach the replica, or
+/// writes to the document wait indefinitely.
 #[derive(Clone, Debug)]
 pub struct Load {
     pub(crate) id: SpaceId,
@@ -30,12 +31,12 @@ pub struct Load {
 }
 
 pub(super) enum Finished {
-    /// With the record from before it was read.
+    /// The history, with the document record as it was before the load.
     History(Option<DocumentRecord>, Box<Loaded>),
     View(Box<BuiltView>, Refreshed),
 }
 
-/// What [`Load::run`] found.
+/// The result of [`Load::run`].
 pub struct LoadResult {
     pub(super) load: Load,
     pub(super) finished: Option<Box<Finished>>,
@@ -48,7 +49,7 @@ impl std::fmt::Debug for LoadResult {
 }
 
 impl Load {
-    /// Does the work, on any thread.
+    /// Runs the load, on any thread.
     pub fn run(self, store: &dyn StoreRead) -> Event {
         let finished = catch_unwind(AssertUnwindSafe(|| self.read(store).ok())).ok().flatten();
         Event::Loaded(LoadResult { load: self, finished: finished.map(Box::new) })
@@ -60,7 +61,7 @@ impl Load {
         let refreshed = match self.part {
             Part::History => {
                 let (record, known) = (source.record()?, Cell::new(None));
-                // An actor's deltas are verified one after the other.
+                // An actor's deltas are verified consecutively, so caching the last incarnation is enough.
                 let incarnation = |actor| {
                     let same = known.take().filter(|known: &VerifiedIncarnation| known.actor() == actor);
                     let found =

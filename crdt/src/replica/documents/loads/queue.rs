@@ -1,4 +1,4 @@
-//! The loads that wait or run, and the writes that wait for them.
+//! The queue of background loads, and the writes that wait for them.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -7,18 +7,19 @@ use crate::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};
 use crate::replica::input::{RequestTicket, Write};
 use crate::view::{DocumentKey, Effort};
 
-/// Loads that run at once.
+/// Maximum number of concurrent loads.
 const RUNNING_MAX: usize = 2;
-/// Documents that are tracked. Further ones are loaded in the step.
+/// Maximum number of tracked documents. Further documents are loaded in the step.
 const DOCUMENTS_MAX: usize = 4_096;
-/// Loads in a row after which the waiting writes load their document in the step, so that they end.
+/// Maximum number of consecutive loads that a write waits for. The step then loads the document, so that the write
+/// cannot starve.
 const ROUNDS_MAX: u32 = 32;
 
 #[derive(Default)]
 struct Tracked {
     is_loading: bool,
     has_failed: bool,
-    /// The write that has waited longest, and for how many loads.
+    /// The oldest waiting write. `rounds` counts the loads it has waited for.
     first: Option<RequestTicket>,
     rounds: u32,
     writes: Vec<(RequestTicket, Write)>,
@@ -34,7 +35,7 @@ pub(crate) struct Loads {
 }
 
 impl Loads {
-    /// The loads to run now. From the first call on, slow loads are left to the caller.
+    /// Takes the loads to run now. The first call enables background loading.
     pub(crate) fn take(&mut self) -> Vec<Load> {
         self.is_enabled = true;
         let count = self.queued.len().min(RUNNING_MAX - self.running);
@@ -42,7 +43,7 @@ impl Loads {
         self.queued.drain(..count).collect()
     }
 
-    /// How long a step may take to load this document.
+    /// Returns the effort that a step may spend on loading this document.
     pub(crate) fn effort(&self, key: &DocumentKey) -> Effort {
         let has_room = self.is_enabled && self.documents.len() < DOCUMENTS_MAX;
         let may_wait = self
@@ -56,14 +57,14 @@ impl Loads {
         self.documents.get(key).is_some_and(|tracked| tracked.is_loading)
     }
 
-    /// Does nothing while the document has a load.
+    /// Queues a load, unless the document is already loading.
     pub(crate) fn start(&mut self, load: Load) {
         if !std::mem::replace(&mut self.documents.entry(load.key.clone()).or_default().is_loading, true) {
             self.queued.push_back(load);
         }
     }
 
-    /// Returns whether the write now waits for its document's load.
+    /// Queues a write behind its document's load. Returns false if there is no load or the queue is full.
     pub(crate) fn hold(&mut self, key: &DocumentKey, ticket: RequestTicket, write: &Write) -> bool {
         let (writes, bytes) = self
             .documents
@@ -98,7 +99,7 @@ impl Loads {
         }
     }
 
-    /// A step has loaded the document, so an earlier failure is over.
+    /// Clears an earlier failure after a step has loaded the document.
     pub(crate) fn succeeded(&mut self, key: &DocumentKey) {
         if self.documents.get(key).is_some_and(|tracked| tracked.has_failed) {
             self.documents.remove(key);

@@ -18,7 +18,7 @@ use crate::replica::step::Step;
 use crate::store::StoreError;
 
 impl Core {
-    /// Admits a verified delta and whatever waited for it.
+    /// Admits a verified delta and the orphans that waited for it.
     pub(super) fn admit(
         &mut self,
         step: &mut Step<'_>,
@@ -29,7 +29,7 @@ impl Core {
         let (space, document) = (delta.delta().space, delta.delta().document.clone());
         let mut queue = VecDeque::new();
         let first = self.admit_one(step, from, delta, brought, &mut queue)?;
-        // Each round takes an orphan out for good or holds it for something else that is missing.
+        // This terminates: each retried orphan is either removed or held for a different missing dependency.
         while let Some(change) = queue.pop_front() {
             for orphan in self.documents.wake_change(space, &document, change) {
                 self.admit_one(step, orphan.from, orphan.delta, None, &mut queue)?;
@@ -38,7 +38,7 @@ impl Core {
         Ok(first)
     }
 
-    /// Lets what waited for a statement try again.
+    /// Retries the orphans that waited for a statement.
     pub(crate) fn wake_statement(
         &mut self,
         step: &mut Step<'_>,
@@ -51,10 +51,10 @@ impl Core {
         Ok(())
     }
 
-    /// Admits what was found in the store to wait for nothing any more.
+    /// Admits the stored deltas whose dependencies have arrived.
     pub(crate) fn admit_ripe(&mut self, step: &mut Step<'_>) -> Result<(), StoreError> {
         while let Some(delta) = self.documents.take_ripe() {
-            // The stored end of an evicted branch must not take the pinned one's place again.
+            // The stored tail of an evicted fork branch must not replace the pinned branch again.
             let sent = delta.delta();
             if self
                 .spaces
@@ -80,7 +80,7 @@ impl Core {
         let writer = match self.writer(step, space, actor, brought.as_ref())? {
             Ok(writer) => writer,
             Err(Some(waiting)) => {
-                // It is not stored before its author is known to be admitted, but needed again then.
+                // The incarnation is stored only once its author is known to be a member. Cache it for the retry.
                 if let Some(brought) = brought {
                     self.screener.learn_incarnation(brought);
                 }
@@ -117,7 +117,7 @@ impl Core {
         }
     }
 
-    /// What follows from a change that can never be admitted here, in a delta that may have begun to be.
+    /// Handles a change that can never be admitted. `begun` is true if earlier changes of the delta are in history.
     fn misfit(
         &mut self,
         step: &mut Step<'_>,
@@ -157,7 +157,7 @@ impl Core {
         }
     }
 
-    /// Judges a delta of which nothing can be admitted, because the space is over its quota.
+    /// Checks a delta that cannot be admitted because the space is over its quota.
     ///
     /// Fork proofs are still kept, since this may be the only node that sees both branches. Their size is bounded.
     fn judge_without_room(
@@ -182,8 +182,8 @@ impl Core {
         Ok(Taken::NoRoom)
     }
 
-    /// Whether any change of the delta has a number that its actor used here, or the next one. What begins further
-    /// up contradicts nothing.
+    /// Returns true if the delta overlaps or directly follows its actor's stored changes. A delta that starts later
+    /// cannot contradict them.
     fn meets_history(&self, delta: &VerifiedDelta) -> bool {
         let sent = delta.delta();
         let held = self.spaces.get(&sent.space);
@@ -191,7 +191,7 @@ impl Core {
         item.is_some_and(|item| sent.first_seq <= item.tip.seq.saturating_add(1))
     }
 
-    /// Notes what the author of a delta did, whoever brought it.
+    /// Charges a protocol violation to the delta's author, not to the peer that relayed it.
     fn blame_author(&mut self, step: &mut Step<'_>, author: AuthorKey, offence: Offence, code: &'static str) {
         step.count(Counted::Refused(code), 1);
         if author != self.identity.key() {
@@ -225,7 +225,8 @@ impl Core {
         admission
     }
 
-    /// What an actor may do; or what must come before that can be told.
+    /// Returns an actor's rights. The inner error names the missing statement, or is `None` if the space or incarnation
+    /// is unknown.
     pub(crate) fn writer(
         &mut self,
         step: &Step<'_>,
@@ -261,12 +262,12 @@ impl Core {
     }
 }
 
-/// How far a delta came.
+/// The result of inserting a delta's changes into history.
 #[derive(Default)]
 struct Admission {
     admitted: Vec<(u64, ChangeHash)>,
     out_of_view: Vec<ChangeHash>,
-    /// At least one of its changes is in history.
+    /// True if at least one of the delta's changes is in history.
     begun: bool,
     ended: Option<Misfit>,
 }

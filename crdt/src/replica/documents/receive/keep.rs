@@ -1,5 +1,4 @@
-//! What becomes of an admitted delta, of one that waits, and of one that proves a fork; and the history
-//! of a document, brought into memory.
+//! Stores admitted deltas and fork proofs, and buffers orphans.
 
 use super::Taken;
 use crate::admission::{Orphan, Waiting};
@@ -79,7 +78,7 @@ impl Core {
         step.count(Counted::Orphaned, 1);
         step.brought_by.insert(from);
         if is_planted("drop-orphan-silently") {
-            // Believed to be held, it is not asked for again either.
+            // The frontier includes the dropped delta, so it is never requested again.
             let sent = delta.delta();
             if let Some(space) = self.spaces.get_mut(&sent.space) {
                 let tip = FrontierRecord { seq: delta.last_seq(), hash: delta.last_hash() };
@@ -92,8 +91,8 @@ impl Core {
         Taken::Waiting
     }
 
-    /// Keeps both signed runs: whoever sees them knows that their author equivocated. The earliest
-    /// fork of a run is proof enough. Returns whether this one is news.
+    /// Stores both conflicting deltas as proof that their author equivocated. Only an actor's earliest fork in a
+    /// document is needed. Returns true if the proof is new.
     pub(super) fn store_fork(
         &mut self,
         step: &mut Step<'_>,

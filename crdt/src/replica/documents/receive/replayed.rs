@@ -1,20 +1,20 @@
-//! Gossip that somebody recorded and sends again.
+//! Detects replayed gossip.
 //!
-//! Whoever follows a topic sees its messages, with or without the space's key, and gossipsub forgets one within a minute. So
-//! what is held here and was made long ago is not passed on, or one neighbour could have all nodes hand the whole past round,
-//! again and again.
+//! Any subscriber can record a topic's messages, even without the space's key, and gossipsub forgets a message within a
+//! minute. Old messages that this node already has are therefore not forwarded. Otherwise one neighbour could make all
+//! nodes gossip the whole history repeatedly.
 
 use crate::gossip::{ScreenedDelta, ScreenedFrame};
 use crate::history::ItemKey;
 use crate::replica::space::Space;
 use crate::time::WallTime;
 
-/// How long after it was made, by its author's clock, something is passed on although it is held here already, in
-/// milliseconds: repair is faster than gossip where much of that waits for a slow line.
+/// Age in milliseconds, by the author's clock, up to which an already known message is still forwarded. Anti-entropy
+/// can overtake gossip that is queued on a slow link.
 const PASSED_ON_MS: i64 = 10 * 60 * 1_000;
 
 impl Space {
-    /// Whether a frame brings nothing that is new here, or was lately.
+    /// Returns true if the frame is an old delta or statement that this node already has.
     pub(super) fn is_replayed(&self, now: WallTime, frame: &ScreenedFrame) -> bool {
         let is_old = |made: WallTime| now.0.saturating_sub(made.0) > PASSED_ON_MS;
         match frame {

@@ -3,22 +3,22 @@
 use crate::limits::REQUEST_MEMORY;
 use crate::time::{Moment, Now, WallTime};
 
-/// The wall clock was put forward if it gained more than this on the monotonic one between two looks, in milliseconds:
-/// less costs a remembered request nothing that matters.
+/// The wall clock has jumped if it gains more than this many milliseconds on the monotonic clock between two readings.
+/// A smaller gain barely shortens an ID's lifetime.
 const CLOCK_DRIFT_MS: i64 = 60_000;
 
-/// Notices when the wall clock is put forward, by which remembered requests expire.
+/// Detects forward jumps of the wall clock, which would expire request IDs early.
 #[derive(Default)]
 pub(super) struct Clocks {
     last: Option<Now>,
-    /// How far it was put forward, in milliseconds, and until when that counts.
+    /// Sum of the forward jumps in milliseconds. It is subtracted until `until`.
     ahead: i64,
     until: Moment,
 }
 
 impl Clocks {
-    /// The time by which requests expire: that of the wall clock, less what it was put forward while any is remembered
-    /// that was written before.
+    /// Returns the time for expiry checks: the wall clock, minus its forward jumps for as long as IDs from before a
+    /// jump may be live.
     pub(super) fn time(&mut self, now: Now) -> WallTime {
         let passed =
             |since: Now| i64::try_from(now.monotonic.since(since.monotonic).as_millis()).unwrap_or(0);

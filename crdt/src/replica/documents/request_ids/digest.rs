@@ -1,13 +1,13 @@
-//! What tells one write from another that has the same request id.
+//! The digest that distinguishes writes with the same request ID.
 //!
-//! The digest is kept in the store for a day, so it is a hash over fields, like everything that is
-//! signed: no version of this program and no change of a type's shape gives one write two digests.
+//! It is stored for a day, so it must be stable across releases and changes to type layout. Like all signed data, it is
+//! therefore hashed field by field.
 
 use crate::codec::Signable;
 use crate::document::{Edit, Patch, PatchStep};
 use crate::replica::input::{Condition, Write};
 
-/// A hash over document, edit and condition.
+/// Hashes the document name, edit and condition.
 pub(super) fn digest(write: &Write) -> [u8; 32] {
     let start = Signable::new("starling/request").bytes(write.document.as_str().as_bytes());
     with_condition(with_edit(start, &write.edit), &write.condition).hash()
@@ -62,7 +62,7 @@ fn with_condition(fields: Signable, condition: &Condition) -> Signable {
     fields.number(u64::from(*absent)).number(u64::from(*present))
 }
 
-/// An optional list is 0, or one more than its length and then its items.
+/// Encodes an optional list: 0 for `None`, otherwise its length plus one, followed by its items.
 fn with_list<T>(fields: Signable, list: Option<&[T]>, bytes: impl Fn(&T) -> &[u8]) -> Signable {
     let Some(list) = list else { return fields.number(0) };
     list.iter().fold(fields.number(1 + list.len() as u64), |fields, item| fields.bytes(bytes(item)))

@@ -11,10 +11,10 @@ pub(super) struct Group {
     pub(super) first_seq: u64,
     pub(super) merged: DeltaRecord,
     bytes: usize,
-    /// Bytes of its rows as they were read.
+    /// Size of the original rows, in bytes.
     pub(super) read: u64,
     pub(super) parts: u64,
-    /// Keys of the parts after the first, and of deltas that the others hold already.
+    /// Keys of the rows to remove: every part after the first, and deltas that the group already contains.
     pub(super) gone: Vec<Vec<u8>>,
 }
 
@@ -32,7 +32,7 @@ impl Group {
         stored.admitted == stored.changes.len() as u64
     }
 
-    /// The part of this group at which a later delta would lie, if it lies inside.
+    /// Returns true if the group already contains all changes of a later delta.
     fn covered(&self, first_seq: u64, stored: &DeltaRecord) -> bool {
         let at = usize::try_from(first_seq.saturating_sub(self.first_seq)).unwrap_or(usize::MAX);
         self.merged.changes.get(at..).is_some_and(|rest| rest.starts_with(&stored.changes))
@@ -59,7 +59,7 @@ impl Group {
         self.bytes += stored.changes.iter().map(|change| change.len()).sum::<usize>();
         self.merged.admitted += stored.admitted;
         self.merged.signature = stored.signature;
-        // The place of the first part in the order of arrival: what others built on it follows.
+        // Keep the earliest arrival number, so that changes that depend on the first part are served after it.
         self.merged.arrival = self.merged.arrival.min(stored.arrival);
         self.merged.changes.extend(stored.changes);
     }

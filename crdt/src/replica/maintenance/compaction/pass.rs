@@ -15,33 +15,33 @@ use crate::replica::step::Step;
 use crate::store::tables::{DeltaRecord, SpaceIndex, changed_key, delta_key, record};
 use crate::store::{KeyRange, StoreError, StoreRead, Table, after_prefix};
 
-/// Deltas looked at in one slice. A run of changes that were signed one by one fits in it.
+/// Maximum number of deltas scanned in one slice. It is enough to fill a merged delta from individually signed changes.
 const SLICE_DELTAS: usize = DELTA_CHANGES_MAX;
 
-/// Documents looked at in one slice.
+/// Maximum number of documents scanned in one slice.
 const SLICE_DOCUMENTS: usize = 128;
 
-/// How far compaction has come, across restarts.
+/// Compaction progress, persisted across restarts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Encode, Decode)]
 #[cbor(map)]
 pub(super) struct CompactedRecord {
-    /// Documents changed by later commits have not been looked at.
+    /// Documents changed after this commit have not been scanned.
     #[n(0)]
     pub(super) commit: u64,
-    /// Deltas stored when the last pass began.
+    /// Arrival number of the last delta when the last pass began.
     #[n(1)]
     pub(super) arrival: u64,
 }
 
-/// One pass over what changed.
+/// The state of a running pass.
 pub(super) struct Pass {
     pub(super) begun: CompactedRecord,
-    /// Documents of commits up to this one were looked at by an earlier pass.
+    /// An earlier pass scanned the documents changed up to this commit.
     since: u64,
     space: Option<SpaceId>,
-    /// The last row of the order of changes that was taken.
+    /// Key of the last change feed row read.
     after: Vec<u8>,
-    /// The document on the way, and where in its deltas.
+    /// The current document, and the position in its deltas.
     document: Option<(SpaceIndex, DocumentName, Bound<Vec<u8>>)>,
     pub(super) told: Compacted,
     pub(super) waiting: Vec<RequestTicket>,
@@ -60,7 +60,7 @@ impl Pass {
         }
     }
 
-    /// Does a bounded part of a pass; `true` when nothing is left.
+    /// Runs one bounded slice of the pass. Returns true if the pass is complete.
     pub(super) fn slice(&mut self, step: &mut Step<'_>, spaces: &Spaces) -> Result<bool, StoreError> {
         let mut room = SLICE_DELTAS;
         for _ in 0..SLICE_DOCUMENTS {
@@ -68,7 +68,7 @@ impl Pass {
                 return Ok(true);
             }
             let looked = match self.compact_document(step, spaces) {
-                // Verification says what is damaged. The rest of that document stays as it is, and the others follow.
+                // Skip the rest of this document and continue with the others. Verification reports the details.
                 Err(error @ StoreError::Corrupt(_)) => {
                     self.told.refused += 1;
                     step.note(Note::StoreFault { error });
@@ -84,7 +84,7 @@ impl Pass {
         Ok(false)
     }
 
-    /// Takes the next document in the order of changes; `false` when there is none.
+    /// Advances to the next document in the change feed. Returns false if there is none.
     fn next_document(&mut self, step: &Step<'_>, spaces: &Spaces) -> Result<bool, StoreError> {
         loop {
             let from = self.space.map_or(Bound::Unbounded, Bound::Included);
@@ -116,7 +116,7 @@ impl Pass {
         }
     }
 
-    /// Merges what it can among the next deltas of the document on the way; gives how many it looked at.
+    /// Compacts the next page of the current document's deltas. Returns the number of deltas scanned.
     fn compact_document(&mut self, step: &mut Step<'_>, spaces: &Spaces) -> Result<usize, StoreError> {
         let Some((index, name, start)) = self.document.take() else { return Ok(0) };
         let past = after_prefix(&index.document_rows(&name));
@@ -128,7 +128,7 @@ impl Pass {
         };
         let rows = step.transaction.rows(Table::Deltas, KeyRange { start: from, end }, SLICE_DELTAS)?;
         let (looked, is_full) = (rows.len(), rows.len() == SLICE_DELTAS);
-        // All of them are read before any is counted or merged.
+        // Decode the whole page before counting or merging anything.
         let deltas = rows.into_iter().map(|(key, value)| {
             let place =
                 delta_key(&key).ok_or_else(|| StoreError::Corrupt("a delta key is malformed".into()))?;
@@ -151,7 +151,7 @@ impl Pass {
                 }
             }
         }
-        // The last group of a full page may go on: it is begun anew, unless it filled the page.
+        // The last group of a full page may continue on the next page. Restart from it, unless it filled the page.
         match group {
             Some(last) if is_full && last.parts < looked as u64 => {
                 self.told.deltas_before -= last.parts;
@@ -167,7 +167,7 @@ impl Pass {
         Ok(looked)
     }
 
-    /// Puts a merged delta in the place of its parts, once its signature was checked.
+    /// Verifies a merged delta's signature and replaces its parts with it.
     fn close(
         &mut self,
         step: &mut Step<'_>,
@@ -183,7 +183,7 @@ impl Pass {
         }
         let (key, value) = (group.key.clone(), crate::codec::encode(&group.merged));
         if !Self::is_signed(step, spaces, index, name, &group)? {
-            // One of the parts is damaged: verification says which, and nothing is touched here.
+            // One of the parts is corrupt. Leave them all unchanged; verification identifies it.
             self.told.deltas_after += group.parts;
             self.told.bytes_after += group.read;
             self.told.refused += 1;
