@@ -95,6 +95,7 @@ impl<S: Store> Replica<S> {
 
     /// Returns the startup effects, which the shell must run once after opening: topic subscriptions, peer blocks and
     /// reports of unreadable records.
+    #[doc(alias = "startup_effects")]
     pub fn standing_effects(&self) -> Vec<Effect> {
         self.core.standing_effects()
     }
@@ -315,6 +316,7 @@ impl<S: Store> Replica<S> {
     ///
     /// History indexes take about half as much memory. Their budget is half of `bytes_max` or
     /// [`crate::limits::HISTORIES_BYTES_MAX`], whichever is larger.
+    #[doc(alias = "set_memory_budget")]
     pub fn bound_documents(&mut self, bytes_max: usize) {
         self.core.documents.set_budget(bytes_max);
     }
@@ -345,6 +347,7 @@ impl<S: Store> Replica<S> {
     }
 
     /// Returns the stateless validator for incoming messages, which can run on any thread.
+    #[doc(alias = "validator")]
     pub fn screener(&self) -> Screener {
         self.core.screener.clone()
     }

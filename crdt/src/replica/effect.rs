@@ -44,6 +44,7 @@ pub enum Effect {
         verdict: Verdict,
     },
     /// Send a request to a peer. The response arrives as an input.
+    #[doc(alias = "send_request")]
     Ask {
         /// The recipient.
         peer: AuthorKey,
@@ -53,6 +54,7 @@ pub enum Effect {
         body: Vec<u8>,
     },
     /// Send a response to a peer.
+    #[doc(alias = "send_response")]
     Answer {
         /// The recipient.
         peer: AuthorKey,
@@ -92,6 +94,7 @@ pub enum Effect {
         document: DocumentName,
     },
     /// A peer violated the protocol.
+    #[doc(alias = "protocol_violation")]
     Offence {
         /// The peer.
         peer: AuthorKey,
@@ -147,6 +150,7 @@ pub struct DocumentChange {
 }
 
 /// The replica's counter metrics.
+#[doc(alias = "metric")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Counted {
     /// Local writes that changed a document.
@@ -164,6 +168,7 @@ pub enum Counted {
     /// Changes put into quarantine.
     Quarantined,
     /// Sync sessions started.
+    #[doc(alias = "sync_sessions")]
     Exchanges,
     /// Bytes of deltas served to peers.
     ServedBytes,
@@ -172,6 +177,7 @@ pub enum Counted {
 }
 
 /// An event for the operator's log.
+#[doc(alias = "log_event")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Note {
     /// A member witnessed this node's join, so it is now a member.
@@ -211,6 +217,7 @@ pub enum Note {
         reason: String,
     },
     /// A peer refused a sync session.
+    #[doc(alias = "sync_refused")]
     ExchangeRefused {
         /// The peer.
         peer: AuthorKey,
@@ -256,6 +263,7 @@ pub enum Reply {
     /// The result of a compaction pass.
     Compacted(Compacted),
     /// The result of a store repair.
+    #[doc(alias = "repaired")]
     Mended(Box<Mended>),
     /// This node's status.
     Status(Box<Status>),

@@ -68,6 +68,7 @@ impl Event {
     }
 
     /// Screens a request or notice from a peer and returns its event.
+    #[doc(alias = "request")]
     pub fn asked(screener: &Screener, peer: AuthorKey, id: u64, body: &[u8]) -> Self {
         let request = match screener.screen_request(body) {
             Err(MessageError::Codec(CodecError::UnknownKind { .. })) => match screener.screen_notice(body) {

@@ -35,6 +35,7 @@ pub enum Input {
         request: LocalRequest,
     },
     /// The client cancelled a local request. This ends a pending wait or comparison.
+    #[doc(alias = "cancelled")]
     GivenUp {
         /// The cancelled request's ticket.
         ticket: RequestTicket,
@@ -53,6 +54,7 @@ pub enum Input {
         frame: ScreenedFrame,
     },
     /// A request from a peer.
+    #[doc(alias = "request")]
     Asked {
         /// The sender.
         peer: AuthorKey,
@@ -62,6 +64,7 @@ pub enum Input {
         request: Result<ScreenedRequest, MessageError>,
     },
     /// A peer's response, or the failure of a request to it.
+    #[doc(alias = "response")]
     Answered {
         /// The peer.
         peer: AuthorKey,
@@ -106,6 +109,7 @@ pub enum Input {
         source: AddressSource,
     },
     /// The shell detected a protocol violation.
+    #[doc(alias = "protocol_violation")]
     Offence {
         /// The peer.
         peer: AuthorKey,
@@ -252,6 +256,7 @@ pub enum LocalRequest {
     /// Merge adjacent deltas in all documents and report statistics.
     Compact,
     /// Repair one part of the store, if it is still corrupt.
+    #[doc(alias = "repair")]
     Mend {
         /// The part to repair.
         damage: Damage,

@@ -110,6 +110,7 @@ impl MemberReport {
 }
 
 /// The contents of a member's last heartbeat or confirmation.
+#[doc(alias = "heartbeat")]
 #[derive(Clone, Debug)]
 pub struct LastWord {
     /// Time since it arrived.

@@ -78,6 +78,7 @@ impl Purge {
 ///
 /// # Errors
 /// [`StoreError`] of the store. The removal can be resumed.
+#[doc(alias = "purge")]
 pub fn finish_leaving(store: &mut impl Store) -> Result<(), StoreError> {
     while let Some(index) = still_leaving(store)?.pop_first() {
         let mut transaction = Transaction::new(store);
