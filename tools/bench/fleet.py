@@ -5,94 +5,64 @@ Exits with 1 if a required figure is missed. With loss or delay, the figures are
 """
 
 import argparse
-import http.client
 import json
 import math
 import signal
-import socket
 import statistics
-import subprocess
 import sys
 import tempfile
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 import fleet_network as network
 
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from nodes import Node
+
 GIVE_UP_SECONDS = 90
 CUT_SECONDS = 50
+SPACE = "/v1/spaces/shops"
 LOG_LEVEL = "info,starling_node::network::task::reachability=debug"
 
 
-class Node:
+class Site(Node):
+    """A node in its own network namespace, optionally behind NAT."""
+
     def __init__(self, binary: str, root: Path, number: int, *, nat: bool) -> None:
-        self.binary, self.name = binary, f"{'leaf' if nat else 'node'}{number}"
-        self.directory = root / self.name
-        self.address = network.add_host(self.name, number, nat=nat)
-        self.start()
+        name = f"{'leaf' if nat else 'node'}{number}"
+        flags = ["--name", name, "--profile", "wan", "--log-level", LOG_LEVEL]
+        super().__init__(binary, root / name, flags, wrapper=["ip", "netns", "exec", name], timeout=GIVE_UP_SECONDS)
+        self.address = network.add_host(name, number, nat=nat)
+        self.log = self.directory.with_suffix(".log")
+        self.boot()
 
-    def command(self, *args: str) -> list[str]:
-        return ["ip", "netns", "exec", self.name, self.binary, *args, "--data-dir", str(self.directory)]
-
-    def start(self) -> None:
-        with self.directory.with_suffix(".log").open("ab") as log:
-            up = self.command("up", "--name", self.name, "--profile", "wan", "--no-mdns", "--log-level", LOG_LEVEL)
-            # Linux shares the CPU between sessions, and each node stands for a host.
-            self.process = subprocess.Popen(up, stdout=log, stderr=log, start_new_session=True)
-        if math.isinf(seconds_until([self], Node.serves)):
-            sys.exit(f"{self.name} did not start")
-
-    def serves(self) -> bool:
-        try:
-            self.request("GET", "members")
-        except (FileNotFoundError, ConnectionError):
-            return False
-        return True
-
-    def stop(self, how: signal.Signals) -> None:
-        self.process.send_signal(how)
-        self.process.wait()
-
-    def cli(self, *args: str) -> subprocess.CompletedProcess[str]:
-        return subprocess.run(self.command(*args), capture_output=True, text=True, check=False)
-
-    def request(self, method: str, path: str, body: str | None = None) -> tuple[int, Any]:
-        with socket.socket(socket.AF_UNIX) as stream:
-            stream.settimeout(GIVE_UP_SECONDS)
-            stream.connect(str(self.directory / "api.sock"))
-            connection = http.client.HTTPConnection("localhost")
-            connection.sock = stream
-            connection.request(method, f"/v1/spaces/shops/{path}", body, {"content-type": "application/json"})
-            response = connection.getresponse()
-            return response.status, json.loads(response.read())
+    def boot(self) -> None:
+        with self.log.open("ab") as log:
+            # Linux divides CPU time between sessions, so each node gets an equal share, as separate hosts would.
+            self.start(log=log, new_session=True)
 
     def write(self) -> str:
-        path = f"docs/{time.monotonic_ns()}"
-        status, body = self.request("PUT", path, "{}")
+        path = f"{SPACE}/docs/{time.monotonic_ns()}"
+        status, body = self.request("PUT", path, {})
         if status != 201:
             sys.exit(f"{self.name} refused a write: {body}")
         return path
 
     def alive(self) -> int:
-        members = self.request("GET", "members")[1].get("items", [])
+        members = self.request("GET", f"{SPACE}/members")[1].get("items", [])
         return sum(member["state"] in ("alive", "self") for member in members)
 
-    def proc(self, file: str, label: str) -> list[str]:
-        lines = Path(f"/proc/{self.process.pid}/{file}").read_text().splitlines()
-        return next(line.split()[1:] for line in lines if line.split()[0] == label)
-
     def punched_holes(self) -> int:
-        lines = self.directory.with_suffix(".log").read_text().splitlines()
+        lines = self.log.read_text().splitlines()
         return sum('event="hole_punch"' in line and " error=" not in line for line in lines)
 
     def sent_bytes(self) -> int:
-        return int(self.proc("net/dev", "wan:")[8])
+        return int(self.proc("net/dev").split("wan:")[1].split()[8])
 
 
-def seconds_until(nodes: list[Node], condition: Callable[[Node], bool]) -> float:
-    """The time until the condition has held at every node; infinite if it does not happen."""
+def seconds_until(nodes: list[Site], condition: Callable[[Site], bool]) -> float:
+    """Returns the time until the condition has held at every node, or infinity on a timeout."""
     began = time.monotonic()
     for node in nodes:
         while not condition(node):
@@ -103,19 +73,19 @@ def seconds_until(nodes: list[Node], condition: Callable[[Node], bool]) -> float
     return time.monotonic() - began
 
 
-def arrival(nodes: list[Node], *paths: str) -> float:
+def arrival(nodes: list[Site], *paths: str) -> float:
     return seconds_until(nodes, lambda node: all(node.request("GET", path)[0] == 200 for path in paths))
 
 
 class Benchmark:
     def __init__(self, binary: str, root: Path, hubs: int, leaves: int) -> None:
-        self.nodes = [Node(binary, root, n + 1, nat=0 < hubs <= n) for n in range(hubs + leaves)]
+        self.nodes = [Site(binary, root, n + 1, nat=0 < hubs <= n) for n in range(hubs + leaves)]
         self.hubs, self.leaves = self.nodes[:hubs], self.nodes[hubs:]
         self.missed = False
-        self.nodes[0].cli("space", "create", "shops").check_returncode()
-        ticket = self.nodes[0].cli("invite", "--role", "writer", "--uses", "1000").stdout.strip()
+        self.nodes[0].run("space", "create", "shops")
+        ticket = self.nodes[0].run("invite", "--role", "writer", "--uses", "1000")
         for node in self.nodes[1:]:
-            node.cli("join", ticket).check_returncode()
+            node.run("join", ticket)
         self.report("all alive after the last join (s)", self.all_alive())
 
     def report(self, what: str, value: float, limit: float = math.inf) -> None:
@@ -126,7 +96,7 @@ class Benchmark:
         return seconds_until(self.nodes, lambda node: node.alive() == len(self.nodes))
 
     def idle(self, settle: float) -> None:
-        """Also lets connections grow old enough to be pruned."""
+        """Measures idle traffic. The wait before it also lets connections become old enough to be pruned."""
         time.sleep(settle)
         before = [leaf.sent_bytes() for leaf in self.leaves]
         time.sleep(30)
@@ -142,7 +112,7 @@ class Benchmark:
         times, failed = [], 0
         for n in range(count):
             began = time.monotonic()
-            _, body = self.leaves[n % len(self.leaves)].request("PUT", f"docs/confirmed/{n}?confirm=all", "{}")
+            _, body = self.leaves[n % len(self.leaves)].request("PUT", f"{SPACE}/docs/confirmed/{n}?confirm=all", {})
             times.append(time.monotonic() - began)
             failed += body["confirmed"]["count"] != len(self.nodes) - 1
         self.report(f"writes not confirmed by every member, of {count}", failed, 0)
@@ -151,16 +121,16 @@ class Benchmark:
 
     def inspection(self) -> None:
         leaf = self.leaves[0]
-        leaf.cli("wait")
+        leaf.attempt("wait")
         findings = [
             check
-            for check in json.loads(leaf.cli("doctor", "--output", "json").stdout)["checks"]
+            for check in json.loads(leaf.attempt("doctor", "--output", "json").stdout)["checks"]
             if check["state"] != "ok"
         ]
         self.report("findings of doctor at a leaf", len(findings), 0)
         for finding in findings[:3]:
             print(f"  {finding['message']}")
-        comparisons = [leaf.cli("compare", other.name) for other in self.leaves[1:11]]
+        comparisons = [leaf.attempt("compare", other.name) for other in self.leaves[1:11]]
         failed = [comparison for comparison in comparisons if comparison.returncode != 0]
         self.report("failed comparisons with up to ten other leaves", len(failed), 0)
         for comparison in failed[:3]:
@@ -187,7 +157,7 @@ class Benchmark:
         self.nodes[0].stop(how)
         paths = self.leaves[-2].write(), self.leaves[-1].write()
         time.sleep(downtime)
-        self.nodes[0].start()
+        self.nodes[0].boot()
         waited = arrival(self.nodes, self.nodes[0].write(), *paths)
         self.report(f"all caught up after {how.name} and {downtime} s down (s)", waited, 15)
         time.sleep(5)
@@ -203,7 +173,7 @@ class Benchmark:
             if nodes:
                 self.report(
                     f"peak memory of a {kind} (MiB)",
-                    max(int(node.proc("status", "VmHWM:")[0]) for node in nodes) / 1024,
+                    max(node.peak_memory_kib() for node in nodes) / 1024,
                 )
 
 

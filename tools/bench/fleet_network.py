@@ -1,4 +1,4 @@
-"""A private internet of network namespaces, with NAT routers, cuts, loss and delay. Needs root, iproute2 and nftables."""
+"""An isolated network of namespaces, with NAT, partitions, loss and delay. Needs root, iproute2 and nftables."""
 
 import collections
 import fcntl
@@ -22,7 +22,7 @@ table ip router {
 
 
 def isolate() -> None:
-    """Runs this script again in namespaces of its own. No packet leaves them, and nothing outlives the script."""
+    """Runs this script again in new namespaces. No packet leaves them, and nothing outlives the script."""
     if "FLEET_ISOLATED" not in os.environ or os.getpid() != 1:
         os.environ["FLEET_ISOLATED"] = "1"
         flags = ["--net", "--mount", "--pid", "--kill-child", "--mount-proc"]
@@ -37,7 +37,7 @@ def run(*commands: str, stdin: str = "") -> None:
 
 
 def attach(name: str, upstream: str, link: str, subnet: str) -> None:
-    """Makes a namespace with the address SUBNET.2. `upstream` is the ip command of its gateway."""
+    """Creates a namespace with the address SUBNET.2. `upstream` is the `ip` command for its gateway's namespace."""
     run(
         f"ip netns add {name}",
         f"{upstream} link add {link} type veth peer name wan netns {name}",

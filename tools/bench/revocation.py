@@ -8,9 +8,7 @@ The author's late changes reach only the member, because the admin blocks both u
 count from the start of `revoke`, so all but the first include reconnecting.
 """
 
-import http.client
 import json
-import socket
 import subprocess
 import sys
 import tempfile
@@ -18,61 +16,42 @@ import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
-from typing import Any
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from nodes import ANY_LOOPBACK_PORT, Node, until
 
 WINDOW_S = 4
 TIMEOUT_S = 300
 
 
-def until(condition: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + TIMEOUT_S
-    while not condition():
-        if time.monotonic() > deadline:
-            raise TimeoutError
-        time.sleep(0.02)
+def start_node(directory: Path, stack: ExitStack) -> Node:
+    return Node(sys.argv[1], directory, ["--name", directory.name, "--listen", ANY_LOOPBACK_PORT]).start_in(stack)
 
 
-class Node:
-    def __init__(self, directory: Path, stack: ExitStack) -> None:
-        self.socket = directory / "api.sock"
-        self.command = [sys.argv[1], "--data-dir", str(directory)]
-        up = ["up", "--no-mdns", "--name", directory.name, "--listen", "/ip4/127.0.0.1/tcp/0"]
-        process = subprocess.Popen(self.command + up, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-        stack.enter_context(process)
-        stack.callback(process.kill)
-        until(self.socket.exists)
+def quarantined(node: Node) -> int:
+    return len(node.run("quarantine").splitlines())
 
-    def run(self, *args: str, stdin: str = "") -> str:
-        return subprocess.check_output([*self.command, *args], input=stdin, text=True).strip()
 
-    def query(self, *args: str) -> Any:
-        return json.loads(self.run("--output", "json", *args))
-
-    def quarantined(self) -> int:
-        return len(self.run("quarantine").splitlines())
-
-    def slowest_write_ms(self, stop: threading.Event) -> float:
-        client = http.client.HTTPConnection("localhost")
-        client.sock = socket.socket(socket.AF_UNIX)
-        client.sock.connect(str(self.socket))
-        slowest = 0.0
+def slowest_write_ms(node: Node, stop: threading.Event) -> float:
+    slowest = 0.0
+    with closing(node.connect()) as client:
         while not stop.wait(0.01):
             start = time.monotonic()
-            client.request("PUT", f"/v1/spaces/bench/docs/probe/{self.socket.parent.name}", json.dumps({"at": start}))
+            client.request("PUT", f"/v1/spaces/bench/docs/probe/{node.name}", json.dumps({"at": start}))
             response = client.getresponse()
             body = response.read()
             if response.status >= 300:
                 raise RuntimeError(body)
             slowest = max(slowest, time.monotonic() - start)
-        return round(slowest * 1000, 1)
+    return round(slowest * 1000, 1)
 
 
 def probe(label: str, nodes: list[Node], action: Callable[[], None]) -> None:
     stop = threading.Event()
     with ThreadPoolExecutor() as pool:
-        clients = [pool.submit(node.slowest_write_ms, stop) for node in nodes]
+        clients = [pool.submit(slowest_write_ms, node, stop) for node in nodes]
         try:
             action()
             time.sleep(WINDOW_S)
@@ -88,7 +67,7 @@ def main() -> None:
     late = int(sys.argv[3]) if len(sys.argv) > 3 else 1_000
     with ExitStack() as stack:
         home = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        admin, member, author = (Node(home / name, stack) for name in ("admin", "member", "author"))
+        admin, member, author = (start_node(home / name, stack) for name in ("admin", "member", "author"))
         admin.run("space", "create", "bench")
         for node in (member, author):
             node.run("join", admin.run("invite"))
@@ -102,7 +81,7 @@ def main() -> None:
         author.run("peers", "add", address)
         for name in ("member", "author"):
             admin.run("peers", "block", name)
-        until(lambda: admin.query("status")["peers"] == 0)
+        until("the admin is cut off", lambda: admin.query("status")["peers"] == 0, TIMEOUT_S)
         lines = (json.dumps({"op": "put", "doc": f"d/{n}", "value": {"late": n}}) for n in range(late))
         author.run("batch", stdin="\n".join(lines))
         author.run("wait", "--nodes", "2", "--timeout", f"{TIMEOUT_S}s")
@@ -111,17 +90,17 @@ def main() -> None:
             start = time.monotonic()
 
             def report(label: str, condition: Callable[[], bool]) -> None:
-                until(condition)
+                until(label, condition, TIMEOUT_S)
                 print(f"{label} after {time.monotonic() - start:.2f} s")
 
-            with subprocess.Popen([*admin.command, "revoke", "author", "--yes"]):
+            with subprocess.Popen(admin.command("revoke", "author", "--yes")):
                 report("in effect on the admin", lambda: "author" not in admin.run("members"))
                 admin.run("peers", "unblock", "member")
                 admin.run("peers", "add", address)
                 report("reconnected", lambda: admin.query("status")["peers"] > 0)
                 report("in effect on the member", lambda: "author" not in member.run("members"))
-                report(f"{late} late changes quarantined on the member", lambda: member.quarantined() == late)
-                report(f"{late} late changes quarantined on the admin", lambda: admin.quarantined() == late)
+                report(f"{late} late changes quarantined on the member", lambda: quarantined(member) == late)
+                report(f"{late} late changes quarantined on the admin", lambda: quarantined(admin) == late)
 
         probe("revocation", [admin, member], revoke)
 

@@ -1,4 +1,4 @@
-"""A stand-in for a container engine: runs the image's command in namespaces."""
+"""Emulates a container engine by running the image's command in namespaces."""
 
 import json
 import os

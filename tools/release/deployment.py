@@ -34,7 +34,7 @@ def until(what: str, condition: Callable[[], bool], seconds: float = 90) -> None
 
 
 def get(host: str, port: int, path: str) -> str:
-    """The body of a 200 response, or an empty string."""
+    """Returns the body of a 200 response, or an empty string."""
     connection = http.client.HTTPConnection(host, port, timeout=5)
     try:
         connection.request("GET", path)
@@ -139,7 +139,7 @@ def alerts() -> set[tuple[str, str, str]]:
 
 
 def until_alerts(what: str, expected: set[tuple[str, str, str]]) -> None:
-    """Prints each change, so that a slow or failed run shows which rule held it up."""
+    """Waits for exactly these alerts. Prints each change, to show which rule is late."""
     last = None
 
     def matches() -> bool:
@@ -170,7 +170,7 @@ def check_monitoring(shared: Path) -> None:
     until("all are scraped", lambda: len(query("up == 1")) == len(nodes))
     until_alerts("no alert is pending", set())
 
-    # The cut host can still reach Prometheus, at the top of the subnet.
+    # The isolated host can still reach Prometheus, whose address is outside this /25.
     shell(f"ip -n {nodes[-1].name} route add blackhole 10.77.0.0/25")
     expected = {
         ("StarlingIsolated", "firing", targets[-1]),

@@ -2,24 +2,25 @@
 
 Usage: upgrade.py OLD_BINARY NEW_BINARY
 
-The procedures come from docs/upgrading.md. Every other request comes from
-the old CLI. No acknowledged write may be lost, and no node may record a protocol
-violation against another.
+OLD_BINARY is any release. The procedures come from docs/upgrading.md.
+Every other command uses the old CLI. No acknowledged write may be lost, and no node
+may record a protocol violation against another.
 """
 
 import json
-import socket
+import signal
 import subprocess
 import sys
 import tempfile
 import threading
-import time
-from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
-from typing import Any
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from nodes import Node, free_loopback_address, until
 
 TIMEOUT_SECONDS = 60
+COMMAND_TIMEOUT_SECONDS = 120
 GUIDE = Path(__file__).resolve().parents[2] / "docs/upgrading.md"
 NODES = 4
 WRITES_PER_STAGE = 10
@@ -44,70 +45,47 @@ OLD_COMMANDS = [
     *"ls export history conflicts quarantine forks members peers".split(),
     *"status id invite log-level compact verify".split(),
 ]
+COMMANDS_SINCE_0_2_0 = [
+    "put entry {} --ttl 30s",
+    "ls --values --where @.n==1",
+    "charter",
+    "invite list",
+    "grant n1 --role admin",
+    "revoke n2 --dry-run",
+    "token create app",
+    "token list",
+    "token revoke app",
+]
 
 
-def until(what: str, condition: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + TIMEOUT_SECONDS
-    while not condition():
-        if time.monotonic() > deadline:
-            raise TimeoutError(what)
-        time.sleep(0.05)
+class Host(Node):
+    """A node that either binary can serve. Commands use the old CLI."""
 
-
-class Node:
-    """One data directory and port, served by either binary."""
-
-    def __init__(self, directory: Path, cli: str) -> None:
-        self.name = directory.name
+    def __init__(self, directory: Path, old: str) -> None:
+        flags = ["--profile=local", "--log-level=error", f"--name={directory.name}"]
+        flags.append(f"--listen={free_loopback_address()}")
+        super().__init__(old, directory, flags, timeout=COMMAND_TIMEOUT_SECONDS)
         self.acknowledged = 0
-        self._directory = directory
-        self._cli = cli
-        self._installed = cli
+        self._installed = old
         directory.mkdir(mode=0o700)
         (directory / "starling.toml").write_text("mdns = false\n")
-        self._process: subprocess.Popen[bytes] | None = None
         # Held across a restart, so that every write has a definite outcome.
         self._serving = threading.RLock()
-        with socket.create_server(("127.0.0.1", 0)) as probe:
-            self._listen = f"/ip4/127.0.0.1/tcp/{probe.getsockname()[1]}"
 
-    def _run(self, *args: str) -> subprocess.CompletedProcess[str]:
-        command = [self._cli, "--output=json", f"--data-dir={self._directory}", *args]
-        return subprocess.run(
-            command, capture_output=True, text=True, timeout=120, check=False
-        )
-
-    def output(self, *args: str) -> str:
-        done = self._run(*args)
-        assert done.returncode == 0, f"{self.name} {args}: {done.stdout}{done.stderr}"
-        return done.stdout
-
-    def ask(self, *args: str) -> Any:
-        return json.loads(self.output(*args))
-
-    def restart(self, binary: str, *, kill: bool = False) -> None:
+    def restart(self, how: signal.Signals = signal.SIGTERM) -> None:
         with self._serving:
-            self.stop(kill=kill)
-            self._process = subprocess.Popen(
-                [binary, "up", "--no-mdns", "--profile=local", "--log-level=error"]
-                + [f"--data-dir={self._directory}", f"--name={self.name}"]
-                + [f"--listen={self._listen}"],
-                stdout=subprocess.DEVNULL,
-            )
-            until(f"{self.name} starts", lambda: self._run("peers").returncode == 0)
+            self.stop(how)
+            self.start(binary=self._installed, log=None)
 
-    def stop(self, *, kill: bool) -> None:
-        if self._process:
-            (self._process.kill if kill else self._process.terminate)()
-            self._process.wait(TIMEOUT_SECONDS)
-
-    def follow(self, heading: str, old: str, new: str, *, kill: bool = False) -> None:
-        """Runs a procedure of the guide, standing in for `install` and systemd."""
+    def follow(
+        self, heading: str, old: str, new: str, how: signal.Signals = signal.SIGTERM
+    ) -> None:
+        """Runs a procedure of the guide, and emulates its `install` and `systemctl` lines."""
         section = GUIDE.read_text().split(f"\n## {heading}\n")[1]
         script = section.split("```sh\n")[1].split("```")[0]
-        backup = Path(f"{self._directory}.backup")
+        backup = Path(f"{self.directory}.backup")
         script = script.replace("/root/before-upgrade.backup", str(backup))
-        script = script.replace("/var/lib/starling", str(self._directory))
+        script = script.replace("/var/lib/starling", str(self.directory))
         if "starling backup" in script:
             backup.unlink(missing_ok=True)
         with self._serving:
@@ -118,33 +96,33 @@ class Node:
                             source
                         ]
                     case ["systemctl", "start" | "restart", "starling"]:
-                        self.restart(self._installed, kill=kill)
+                        self.restart(how)
                     case ["systemctl", "stop", "starling"]:
-                        self.stop(kill=kill)
+                        self.stop(how)
                     case ["starling", *args]:
-                        program = [self._installed, f"--data-dir={self._directory}"]
-                        subprocess.check_output(program + args, timeout=120)
+                        command = self.command(*args, binary=self._installed)
+                        subprocess.check_output(command, timeout=self.timeout)
                     case ["mv" | "cp", _, _] as command:
                         subprocess.check_call(command)
                     case _:
                         raise ValueError(f"{heading}: cannot run {line!r}")
             if "starling restore" in script:
-                until("its own writes return", self._has_own_writes)
+                until("its own writes return", self._has_own_writes, TIMEOUT_SECONDS)
 
     def _has_own_writes(self) -> bool:
-        found = self._run("export").stdout or "{}"
+        found = self.attempt("--output=json", "export").stdout or "{}"
         return bool(json.loads(found).get(self.name) == {"n": self.acknowledged})
 
     def write_until(self, done: threading.Event) -> None:
         while not done.wait(0.05):
             with self._serving:
-                self.ask("inc", "shared", "/count")
-                self.ask("insert", "shared", "/log/-", json.dumps(self.name))
-                self.ask("put", self.name, json.dumps({"n": self.acknowledged + 1}))
+                self.query("inc", "shared", "/count")
+                self.query("insert", "shared", "/log/-", json.dumps(self.name))
+                self.query("put", self.name, json.dumps({"n": self.acknowledged + 1}))
                 self.acknowledged += 1
 
 
-def check_stage(name: str, fleet: list[Node], writers: list[Future[None]]) -> None:
+def check_stage(name: str, fleet: list[Host], writers: list[Future[None]]) -> None:
     """Waits for more writes, then checks that every node replicates to every other."""
     goals = {node: node.acknowledged + WRITES_PER_STAGE for node in fleet}
 
@@ -153,15 +131,15 @@ def check_stage(name: str, fleet: list[Node], writers: list[Future[None]]) -> No
             writer.result()
         return all(node.acknowledged >= goal for node, goal in goals.items())
 
-    until("writes continue", progressed)
+    until("writes continue", progressed, TIMEOUT_SECONDS)
     for node in fleet:
-        node.ask("wait", node.name, f"--nodes={len(fleet)}", "--timeout=60s")
-        peers = node.ask("peers")["items"]
+        node.query("wait", node.name, f"--nodes={len(fleet)}", "--timeout=60s")
+        peers = node.query("peers")["items"]
         assert not any(peer.get("offences") for peer in peers), peers
     print(f"ok: {name}", flush=True)
 
 
-def upgrade(fleet: list[Node], old: str, new: str) -> None:
+def upgrade(fleet: list[Host], old: str, new: str) -> None:
     done = threading.Event()
     with ThreadPoolExecutor(len(fleet)) as pool:
         writers = [pool.submit(node.write_until, done) for node in fleet]
@@ -172,7 +150,8 @@ def upgrade(fleet: list[Node], old: str, new: str) -> None:
                     fleet[-1].follow(procedure, old, new)
                     check_stage(f"canary: {procedure}", fleet, writers)
             for index, node in enumerate(fleet):
-                node.follow("Upgrade a host", old, new, kill=index % 2 == 1)
+                how = signal.SIGKILL if index % 2 else signal.SIGTERM
+                node.follow("Upgrade a host", old, new, how)
                 check_stage(f"{node.name} upgraded", fleet, writers)
         finally:
             done.set()
@@ -180,43 +159,49 @@ def upgrade(fleet: list[Node], old: str, new: str) -> None:
         writer.result()
 
 
-def check_content(readers: list[Node], writers: list[Node]) -> None:
+def check_content(readers: list[Host], writers: list[Host]) -> None:
     log = [node.name for node in writers for _ in range(node.acknowledged)]
     for node in writers:
-        node.ask("wait", f"--nodes={len(readers)}", "--timeout=60s")
-    export = readers[0].ask("export")
+        node.query("wait", f"--nodes={len(readers)}", "--timeout=60s")
+    export = readers[0].query("export")
     assert export["shared"]["count"] == {"$counter": len(log)}, export
     assert sorted(export["shared"]["log"]) == log, export
     assert all(export[node.name] == {"n": node.acknowledged} for node in writers)
     for node in readers:
-        assert node.ask("export") == export, node.name
-        assert not node.output("quarantine"), node.name
-        node.ask("verify")
+        assert node.query("export") == export, node.name
+        assert not node.run("--output=json", "quarantine"), node.name
+        node.query("verify")
     print(f"ok: {3 * len(log)} acknowledged writes are on every node")
+
+
+def check_old_commands(node: Host) -> None:
+    is_0_1_0 = node.run("--version").split()[1] == "0.1.0"
+    commands = OLD_COMMANDS + ([] if is_0_1_0 else COMMANDS_SINCE_0_2_0)
+    for command in commands:
+        node.run("--output=json", *command.split())
+    print(f"ok: {len(commands)} commands of the old CLI on a new node")
 
 
 def main(old: str, new: str) -> None:
     with tempfile.TemporaryDirectory() as root:
-        nodes = [Node(Path(root, f"n{index}"), old) for index in range(NODES + 1)]
+        nodes = [Host(Path(root, f"n{index}"), old) for index in range(NODES + 1)]
         *fleet, late = nodes
         try:
             for node in nodes:
-                node.restart(old)
-            fleet[0].ask("space", "create", "shop")
-            fleet[0].ask("put", "shared", '{"count":{"$counter":0},"log":[]}')
+                node.restart()
+            fleet[0].query("space", "create", "shop")
+            fleet[0].query("put", "shared", '{"count":{"$counter":0},"log":[]}')
             for node in fleet[1:]:
-                node.ask("join", fleet[0].ask("invite")["ticket"])
-            fleet[0].ask("wait", f"--nodes={NODES}")
+                node.query("join", fleet[0].query("invite")["ticket"])
+            fleet[0].query("wait", f"--nodes={NODES}")
             upgrade(fleet, old, new)
-            # A released node joins the upgraded fleet with a ticket from it.
-            late.ask("join", fleet[0].ask("invite")["ticket"])
+            # A node on the old release joins with a ticket from the upgraded fleet.
+            late.query("join", fleet[0].query("invite")["ticket"])
             check_content(nodes, fleet)
-            for command in OLD_COMMANDS:
-                fleet[0].output(*command.split())
-            print(f"ok: {len(OLD_COMMANDS)} commands of the old CLI on a new node")
+            check_old_commands(fleet[0])
         finally:
             for node in nodes:
-                node.stop(kill=True)
+                node.stop()
 
 
 if __name__ == "__main__":
