@@ -1,32 +1,44 @@
 #!/usr/bin/env bash
-# Checks this checkout against the last release. Run it after changing a format or a public type, and before a release.
+# Checks this checkout against every release. Run it after changing a format or a public type, and before a release.
 #
 #     tools/release-check.sh [upgrade|semver|install|deploy|clients|console|torture]...    # default: all
 #
-# Needs git, cargo, python3, npm and chromium. The released build and the tools are cached in STARLING_RELEASE_CACHE
-# (default: target/release-check).
+# Needs git, cargo, python3, npm and chromium. The tools are cached in STARLING_RELEASE_CACHE (default:
+# target/release-check), and so are each release's binary (COMMIT.starling) and API description (COMMIT.api).
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-released=73fb893
+releases=(
+    73fb893  # 0.1.0
+    136125b3 # 0.2.0
+)
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 cache=$(realpath -m "${STARLING_RELEASE_CACHE:-$target/release-check}")
-old=$cache/$released
 libraries=(starling-crdt starling-store starling-api starling-node starling-simulations)
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
 
-checkout_release() {
-    [[ -d $old ]] || git clone --quiet . "$old"
-    git -C "$old" checkout --quiet "$released"
+checkout_release() { # COMMIT
+    [[ -d $cache/$1 ]] || git clone --quiet . "$cache/$1"
+    git -C "$cache/$1" checkout --quiet "$1"
+}
+
+# The releases share a target directory, to build common dependencies once. This checkout does not use it, because cargo
+# would confuse its crates with those of a release with the same version.
+build_release() { # COMMIT
+    checkout_release "$1"
+    (cd "$cache/$1" && cargo build --locked --bin starling --target-dir "$cache/target")
+    cp "$cache/target/debug/starling" "$cache/$1.starling"
 }
 
 # A mixed fleet under writes, driven by the released CLI.
 check_upgrade() {
-    checkout_release
-    [[ -x $old/target/release/starling ]] || (cd "$old" && cargo build --locked --release --target-dir target)
     cargo build --locked
-    python3 tools/release/upgrade.py "$old/target/release/starling" "$target/debug/starling"
+    for release in "${releases[@]}"; do
+        echo "--- upgrade from $release"
+        [[ -x $cache/$release.starling ]] || build_release "$release"
+        python3 tools/release/upgrade.py "$cache/$release.starling" "$target/debug/starling"
+    done
 }
 
 # cargo-semver-checks would resolve and build the dependencies anew for each crate, so it gets rustdoc's JSON instead.
@@ -39,15 +51,20 @@ describe_api() { # CHECKOUT OUT
 }
 
 check_semver() {
-    checkout_release
     export PATH=$cache/bin:$PATH
     command -v cargo-semver-checks >/dev/null || cargo install --locked --root "$cache" cargo-semver-checks
-    [[ -d $old.api ]] || describe_api "$old" "$old.api"
     describe_api . "$scratch/api"
     local failed=0
-    for library in "${libraries[@]//-/_}"; do
-        cargo semver-checks --release-type minor \
-            --baseline-rustdoc "$old.api/$library.json" --current-rustdoc "$scratch/api/$library.json" || failed=1
+    for release in "${releases[@]}"; do
+        echo "--- semver against $release"
+        if [[ ! -d $cache/$release.api ]]; then
+            checkout_release "$release"
+            describe_api "$cache/$release" "$cache/$release.api"
+        fi
+        for library in "${libraries[@]//-/_}"; do
+            cargo semver-checks --release-type minor --baseline-rustdoc "$cache/$release.api/$library.json" \
+                --current-rustdoc "$scratch/api/$library.json" || failed=1
+        done
     done
     return "$failed"
 }
