@@ -10,14 +10,14 @@ use starling_api::{ClientError, ExitCode as Exit};
 
 /// Backoff parameters.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Growth {
+pub(crate) struct Backoff {
     /// Upper bound of the first delay.
     pub(crate) first: Duration,
     /// Upper bound of any delay.
     pub(crate) most: Duration,
 }
 
-impl Growth {
+impl Backoff {
     /// Returns the delay after `failures` consecutive failures, jittered by `random`.
     pub(crate) fn pause(self, failures: u32, random: u64) -> Duration {
         let doubled = self.first.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1)));
@@ -34,7 +34,7 @@ pub(crate) fn random() -> u64 {
 }
 
 /// Returns true if the error is transient, as when the node is restarting or busy.
-pub(crate) fn comes_back(error: &ClientError) -> bool {
+pub(crate) fn is_transient(error: &ClientError) -> bool {
     match error {
         ClientError::Unreachable(_) | ClientError::Lost { .. } | ClientError::TimedOut { .. } => true,
         ClientError::Refused(problem) => problem.exit_code() == Exit::TryLater,
@@ -44,10 +44,10 @@ pub(crate) fn comes_back(error: &ClientError) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{Growth, random};
+    use super::{Backoff, random};
     use std::time::Duration;
 
-    const GROWTH: Growth = Growth { first: Duration::from_millis(200), most: Duration::from_secs(30) };
+    const BACKOFF: Backoff = Backoff { first: Duration::from_millis(200), most: Duration::from_secs(30) };
 
     #[test]
     fn pauses_double_up_to_the_bound_and_keep_within_their_half() {
@@ -55,7 +55,7 @@ mod tests {
         {
             let whole = Duration::from_millis(whole);
             for random in [0, 1, u64::MAX / 3, u64::MAX, random()] {
-                let pause = GROWTH.pause(failures, random);
+                let pause = BACKOFF.pause(failures, random);
                 assert!(pause >= whole / 2 && pause <= whole, "{failures} {random}: {pause:?}");
             }
         }
@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     fn pauses_differ() {
-        let pauses: std::collections::BTreeSet<_> = (0..16).map(|_| GROWTH.pause(5, random())).collect();
+        let pauses: std::collections::BTreeSet<_> = (0..16).map(|_| BACKOFF.pause(5, random())).collect();
         assert!(pauses.len() > 8, "{pauses:?}");
     }
 }

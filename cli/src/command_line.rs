@@ -39,8 +39,8 @@ pub(crate) struct Cli {
 /// Builds the clap command, with an environment variable for every flag.
 pub(crate) fn command() -> ClapCommand {
     let command = help::extend(Cli::command());
-    let command = command.mut_args(|arg| with_twin(arg, "STARLING_"));
-    command.mut_subcommands(|sub| with_twins(sub, Some("")))
+    let command = command.mut_args(|arg| with_variable(arg, "STARLING_"));
+    command.mut_subcommands(|sub| with_variables(sub, Some("")))
 }
 
 /// Parses the process's arguments. Help and version requests are returned as errors, like usage errors.
@@ -67,17 +67,17 @@ pub(crate) fn variable_at_fault(error: &clap::Error) -> Option<String> {
         return None;
     }
     let mut twins = BTreeSet::new();
-    twins_of(flag, &command(), &mut twins);
-    let said = |variable: &String| std::env::var_os(variable).is_some_and(|value| !value.is_empty());
-    let mut said = twins.into_iter().filter(said);
+    variables_of(flag, &command(), &mut twins);
+    let set_variables = |variable: &String| std::env::var_os(variable).is_some_and(|value| !value.is_empty());
+    let mut set_variables = twins.into_iter().filter(set_variables);
     // Several commands may have a flag of this name. If more than one of their variables is set, name none.
-    said.next().filter(|_| said.next().is_none())
+    set_variables.next().filter(|_| set_variables.next().is_none())
 }
 
-fn twins_of(flag: &str, command: &ClapCommand, found: &mut BTreeSet<String>) {
+fn variables_of(flag: &str, command: &ClapCommand, found: &mut BTreeSet<String>) {
     let named = command.get_arguments().filter(|arg| arg.get_long() == Some(flag));
     found.extend(named.filter_map(|arg| Some(arg.get_env()?.to_str()?.to_owned())));
-    command.get_subcommands().for_each(|sub| twins_of(flag, sub, found));
+    command.get_subcommands().for_each(|sub| variables_of(flag, sub, found));
 }
 
 fn given(matches: &ArgMatches, found: &mut BTreeSet<String>) {
@@ -90,16 +90,18 @@ fn given(matches: &ArgMatches, found: &mut BTreeSet<String>) {
 
 /// Adds environment variables to a subcommand's flags. `above` is the prefix from the parent commands, or `None` if the
 /// flags are configuration keys.
-fn with_twins(command: ClapCommand, above: Option<&str>) -> ClapCommand {
+fn with_variables(command: ClapCommand, above: Option<&str>) -> ClapCommand {
     let path = match command.get_name() {
         "up" | "config" => None,
         name => above.map(|above| format!("{above}{}_", upper(name))),
     };
     let prefix = format!("STARLING_{}", path.as_deref().unwrap_or_default());
-    command.mut_args(|arg| with_twin(arg, &prefix)).mut_subcommands(|sub| with_twins(sub, path.as_deref()))
+    command
+        .mut_args(|arg| with_variable(arg, &prefix))
+        .mut_subcommands(|sub| with_variables(sub, path.as_deref()))
 }
 
-fn with_twin(arg: Arg, prefix: &str) -> Arg {
+fn with_variable(arg: Arg, prefix: &str) -> Arg {
     let Some(flag) = arg.get_long().filter(|flag| !matches!(*flag, "help" | "version")) else {
         return arg;
     };

@@ -18,7 +18,7 @@ use crate::failure::Failure;
 use crate::output::note;
 
 /// The hint for a user without permission to open the node's socket.
-pub(crate) const SOCKET_OPENED_BY: &str = "use sudo, or join the group set in the node's api_socket_group";
+pub(crate) const SOCKET_ACCESS_HINT: &str = "use sudo, or join the group set in the node's api_socket_group";
 
 /// A client for one node, and the space given on the command line.
 pub(crate) struct Session {
@@ -144,7 +144,7 @@ fn none_found(refusals: &[(&Path, io::Error)]) -> Failure {
     let failure = if denied {
         let own = "or start your own node with `starling up`, or select one with --data-dir";
         Failure::new(Exit::NotAllowed, "not-allowed", "no permission to connect to this host's node")
-            .next(format!("{SOCKET_OPENED_BY}; {own}"))
+            .next(format!("{SOCKET_ACCESS_HINT}; {own}"))
     } else {
         Failure::new(Exit::Unreachable, "unreachable", "no running node found")
             .next("start a node with `starling up`, or select one with --node or --data-dir")
@@ -204,7 +204,7 @@ mod tests {
         let absent = (Path::new("/a/api.sock"), io::Error::from(io::ErrorKind::NotFound));
         let failure = none_found(&[absent, denied]);
         assert_eq!(failure.exit(), Exit::NotAllowed);
-        assert!(failure.told().contains("unix:/b/api.sock: permission denied"), "{}", failure.told());
+        assert!(failure.summary().contains("unix:/b/api.sock: permission denied"), "{}", failure.summary());
     }
 
     #[test]

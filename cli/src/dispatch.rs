@@ -154,8 +154,8 @@ fn interruptible(command: impl Future<Output = Outcome>) -> Outcome {
     // A separate thread receives the signal even while the command blocks on its input. An abrupt exit damages nothing,
     // because the node does the durable work.
     std::thread::spawn(|| {
-        let heard = runtime().map(|runtime| runtime.block_on(tokio::signal::ctrl_c()));
-        if matches!(heard, Ok(Ok(()))) {
+        let received = runtime().map(|runtime| runtime.block_on(tokio::signal::ctrl_c()));
+        if matches!(received, Ok(Ok(()))) {
             std::process::exit(Exit::Interrupted.number().into());
         }
     });

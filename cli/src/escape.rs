@@ -8,14 +8,14 @@ use std::fmt::Write as _;
 
 /// True for characters that move the cursor, colour, ring, hide or reorder: C0, DEL, C1, and the
 /// bidirectional controls of UAX #9 as listed in CVE-2021-42574.
-fn steers_a_terminal(c: char) -> bool {
+fn is_terminal_control(c: char) -> bool {
     c.is_control()
         || matches!(c, '\u{200e}' | '\u{200f}' | '\u{061c}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// Escapes text to one line. Unsafe characters become `\n`, `\t`, `\r` or `\u{…}`.
 pub(crate) fn one_line(text: &str) -> Cow<'_, str> {
-    escaped(text, steers_a_terminal)
+    escaped(text, is_terminal_control)
 }
 
 /// Escapes only control characters, for piped lines. Bidirectional controls are harmless to programs, and keeping them
@@ -26,17 +26,17 @@ pub(crate) fn controls(text: &str) -> Cow<'_, str> {
 
 /// Escapes multi-line text, keeping line breaks and tabs.
 pub(crate) fn lines(text: &str) -> Cow<'_, str> {
-    escaped(text, |c| steers_a_terminal(c) && !matches!(c, '\n' | '\t'))
+    escaped(text, |c| is_terminal_control(c) && !matches!(c, '\n' | '\t'))
 }
 
 /// Escapes JSON without changing its meaning. Unsafe characters occur only in strings, where `\uXXXX` is equivalent.
 pub(crate) fn json(text: &str) -> Cow<'_, str> {
-    if !text.chars().any(|c| steers_a_terminal(c) && !matches!(c, '\n' | '\t' | '\r')) {
+    if !text.chars().any(|c| is_terminal_control(c) && !matches!(c, '\n' | '\t' | '\r')) {
         return Cow::Borrowed(text);
     }
     let mut safe = String::with_capacity(text.len() + 16);
     for c in text.chars() {
-        if steers_a_terminal(c) && !matches!(c, '\n' | '\t' | '\r') {
+        if is_terminal_control(c) && !matches!(c, '\n' | '\t' | '\r') {
             // All unsafe characters are in the Basic Multilingual Plane, so four digits suffice.
             let _ = write!(safe, "\\u{:04x}", u32::from(c));
         } else {

@@ -88,7 +88,7 @@ impl Failure {
     }
 
     /// Returns the message and its reasons on one line.
-    pub(crate) fn told(&self) -> String {
+    pub(crate) fn summary(&self) -> String {
         [std::slice::from_ref(&self.what), &self.why].concat().join(": ")
     }
 

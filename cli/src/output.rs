@@ -59,7 +59,7 @@ const COLUMNS: usize = 80;
 const COLUMNS_MIN: usize = 20;
 
 /// Refresh interval of the activity indicator.
-const SIGN_OF_LIFE_PAUSE: Duration = Duration::from_secs(1);
+const ACTIVITY_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// True when `NO_COLOR` (no-color.org) asks for plain text.
 fn colour_refused() -> bool {
@@ -252,8 +252,8 @@ impl Output {
         if names.is_empty() {
             return Ok(());
         }
-        let told = format!("hidden to fit the terminal: {} (see --output json)", names.join(", "));
-        self.pieces(&[(Some(Colour::Dim), &told)])
+        let description = format!("hidden to fit the terminal: {} (see --output json)", names.join(", "));
+        self.pieces(&[(Some(Colour::Dim), &description)])
     }
 
     /// The lines of a table.
@@ -341,12 +341,12 @@ pub(crate) fn hint(text: &str) {
 
 /// Shows a label and the elapsed time on stderr until dropped, for work without measurable progress. Hidden unless
 /// stderr is a terminal.
-pub(crate) fn at_work(label: &'static str) -> ProgressBar {
+pub(crate) fn activity_indicator(label: &'static str) -> ProgressBar {
     let bar = progress(None, label).with_finish(ProgressFinish::AndClear);
     if let Ok(style) = ProgressStyle::with_template("{msg} {elapsed}") {
         bar.set_style(style);
     }
-    bar.enable_steady_tick(SIGN_OF_LIFE_PAUSE);
+    bar.enable_steady_tick(ACTIVITY_REFRESH_INTERVAL);
     bar
 }
 

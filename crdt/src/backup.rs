@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_read_is_what_was_written_however_it_comes() {
+    fn a_backup_round_trips_in_pieces_of_any_size() {
         let store = store();
         let bytes = [backup(&store), identity_frame(b"secret")].concat();
         for piece in [1 << 20, 7_919, 13] {
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_that_was_cut_short_is_told_wherever_it_was_cut() {
+    fn truncation_is_detected_at_any_offset() {
         let bytes = backup(&store());
         let cuts = (0..200).chain((200..bytes.len()).step_by(9_973)).chain(bytes.len() - 60..bytes.len());
         for cut in cuts {
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn an_altered_byte_anywhere_is_told() {
+    fn any_altered_byte_is_detected() {
         let bytes = [backup(&store()), identity_frame(b"secret")].concat();
         let places = (0..200).chain((200..bytes.len()).step_by(4_999)).chain(bytes.len() - 160..bytes.len());
         for place in places {

@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn waiting_as_told_is_enough_and_saves_no_more_than_the_burst() {
+    fn the_returned_wait_suffices_and_refill_stops_at_the_burst() {
         let mut bucket = Bucket::full(at(0), RATE);
         assert!(bucket.take(at(0), RATE, 20).is_ok());
         let wait = bucket.take(at(0), RATE, 7).unwrap_err();
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_stands_or_jumps_back_gives_nothing() {
+    fn a_stopped_or_reversed_clock_adds_no_tokens() {
         let mut bucket = Bucket::full(at(5_000), RATE);
         assert!(bucket.take(at(5_000), RATE, 20).is_ok());
         assert!(bucket.take(at(1_000), RATE, 1).is_err());

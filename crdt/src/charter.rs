@@ -177,16 +177,16 @@ impl Charter {
             self.graph.wait(statement);
             return Ok(Inserted::Waiting { missing });
         }
-        self.room_for(&statement)?;
+        self.check_capacity(&statement)?;
         let (mut effective, mut void) = (Vec::new(), Vec::new());
         let mut ready = vec![statement];
         // Terminates because each iteration consumes one statement, and a waiting statement is released only once.
         while let Some(statement) = ready.pop() {
             let id = statement.id();
-            if self.room_for(&statement).is_err() {
+            if self.check_capacity(&statement).is_err() {
                 continue;
             }
-            match self.judge(&statement) {
+            match self.authorise(&statement) {
                 Ok(authorised) => {
                     self.take_effect(statement, authorised);
                     effective.push(id);
@@ -213,7 +213,7 @@ impl Charter {
     ) -> Result<VerifiedStatement, IssueError> {
         let tips = self.citing(issuer.key(), body.invite());
         let statement = Statement::sign(issuer, self.space, tips, time, body).verify()?;
-        self.judge(&statement)?;
+        self.authorise(&statement)?;
         Ok(statement)
     }
 
@@ -225,20 +225,20 @@ impl Charter {
         let mut drafts = Drafts::new(self.space, issuer, self.citing(issuer, body.invite()), time);
         drafts.push(body);
         let draft = drafts.finish().remove(0);
-        self.judge(&draft.0.clone().for_trial())?;
+        self.authorise(&draft.0.clone().for_trial())?;
         Ok(draft)
     }
 
     /// Checks that a statement cites only known ones and is authorised by them.
     pub(crate) fn check(&self, statement: &VerifiedStatement) -> Result<(), VoidReason> {
-        self.judge(statement).map(drop)
+        self.authorise(statement).map(drop)
     }
 
     /// A copy of this charter as it would be with `drafts` signed. It must not be stored or sent.
     pub(crate) fn trial(&self, drafts: Vec<Draft>) -> Result<Self, VoidReason> {
         let mut trial = self.clone();
         for statement in drafts.into_iter().map(|draft| draft.0.for_trial()) {
-            let authorised = trial.judge(&statement)?;
+            let authorised = trial.authorise(&statement)?;
             trial.take_effect(statement, authorised);
         }
         Ok(trial)

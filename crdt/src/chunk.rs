@@ -18,7 +18,7 @@ use sha2::{Digest, Sha256};
 
 pub use error::ChunkError;
 pub(crate) use operations::{Action, Key, OpId, Operation, Operations, Scalar};
-pub(crate) use rows::OtherForm;
+pub(crate) use rows::NonCanonical;
 
 use crate::id::{Actor, ChangeHash};
 use crate::limits::{

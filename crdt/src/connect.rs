@@ -193,7 +193,7 @@ impl ConnectPolicy {
             return Err(TooManySeeds);
         }
         let seed = self.seeds.entry(address).or_default();
-        seed.retry.start_over(now);
+        seed.retry.reset_now(now);
         if seed.peer == Some(self.own) {
             // The address may since have moved to another node.
             seed.peer = None;
@@ -303,9 +303,9 @@ impl ConnectPolicy {
         }
         if alone && failures > 0 {
             // Connectivity has returned after an outage, so other peers are probably reachable too.
-            self.known.hope(moment, rng, RECOVERY_SPREAD);
+            self.known.reset_soon(moment, rng, RECOVERY_SPREAD);
             for seed in self.seeds.values_mut() {
-                seed.retry.hope(moment, rng, RECOVERY_SPREAD);
+                seed.retry.reset_soon(moment, rng, RECOVERY_SPREAD);
             }
         }
     }
@@ -318,7 +318,7 @@ impl ConnectPolicy {
         {
             seed.peer = Some(peer);
             if peer == self.own {
-                seed.retry.rest(now, RETRY_MAX);
+                seed.retry.pause_for(now, RETRY_MAX);
             }
         }
     }
@@ -337,7 +337,7 @@ impl ConnectPolicy {
         let retries = retries.map(|seed| &mut seed.retry).chain(self.known.retry_mut(peer));
         for retry in retries {
             if pruned {
-                retry.rest(now, PRUNE_AGE_MIN);
+                retry.pause_for(now, PRUNE_AGE_MIN);
             } else {
                 retry.lose(now, rng, stable);
             }

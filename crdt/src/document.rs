@@ -27,8 +27,10 @@ mod blame;
 pub mod body;
 mod bridge;
 mod canonical;
+mod capacity;
 mod compare;
 mod conflicts;
+mod describe;
 mod diff;
 mod digest;
 mod edit;
@@ -42,11 +44,9 @@ mod plain;
 mod pointer;
 mod read;
 mod record;
-mod room;
 mod snapshot;
 mod tag;
 mod timeline;
-mod told;
 mod validate;
 mod write;
 
@@ -61,8 +61,10 @@ pub use apply::{Poison, PoisonReason, RULES};
 pub use blame::{BlamePage, BlameRange, Blamed, TextPart};
 pub(crate) use canonical::check_form;
 pub use canonical::{CanonicalError, canonical};
+pub(crate) use capacity::{fits, has_capacity, live_percent_used, percent_used};
 pub use compare::{Difference, compare};
 pub use conflicts::{Conflict, ConflictValue};
+pub use describe::{Deed, TOLD_OPS_MAX, Telling, Told};
 pub use edit::{Commit, Deletion, Edit, EditError, Edited, LocalChange};
 pub use file::{AutomergeFileError, read_automerge_file};
 pub(crate) use index::OP_BYTES;
@@ -72,13 +74,11 @@ pub use patch::{Patch, PatchError, PatchStep};
 pub use plain::PlainDocument;
 pub use pointer::{Pointer, PointerError};
 pub use read::ReadError;
-pub(crate) use room::{fits, has_room, live_percent_used, percent_used};
 pub(crate) use snapshot::{Compactor, Extent, Snapshot};
 pub use timeline::{HeadsFault, PastChange};
-pub use told::{Deed, TOLD_OPS_MAX, Telling, Told};
 
+use capacity::Capacity;
 use index::Index;
-use room::Room;
 
 /// One document, built from the changes of its view.
 #[derive(Debug, Clone)]
@@ -88,7 +88,7 @@ pub struct Document {
     index: Index,
     /// Set when automerge failed in the middle of a change, which leaves its state undefined.
     damaged: bool,
-    room: Room,
+    capacity: Capacity,
     /// Number of local changes read back from automerge. Reading one back takes longer the more often a counter in it
     /// has been incremented.
     #[cfg(test)]
@@ -102,7 +102,7 @@ impl Document {
             automerge: bridge::empty(),
             index: Index::new(),
             damaged: false,
-            room: Room::new(),
+            capacity: Capacity::new(),
             #[cfg(test)]
             collected: 0,
         }
@@ -180,7 +180,7 @@ impl Document {
 
     /// Sets whether local edits may take the history past the size limits, provided that the live size is within them.
     pub(crate) fn limit_live_size(&mut self, is_live: bool) {
-        self.room.is_live = is_live;
+        self.capacity.is_live = is_live;
     }
 
     /// Serialises the document as a standard automerge file.

@@ -246,7 +246,7 @@ MC4CAQAwBQYDK2VwBCIEINTuctv5E1hK1bbY8fdp+K06/nwoy/HU++CXqI9EdVhC
     }
 
     #[test]
-    fn pem_errors_say_what_is_wrong() {
+    fn pem_errors_name_the_cause() {
         assert_eq!(Identity::from_pem("hello").unwrap_err(), PemError::NotPem);
         assert_eq!(Identity::from_pem("").unwrap_err(), PemError::NotPem);
         let public = RFC8410_V1.replace("PRIVATE", "PUBLIC");

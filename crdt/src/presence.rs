@@ -18,9 +18,9 @@ mod deadlines;
 mod health;
 mod memory;
 mod probe;
+mod schedule;
 mod state;
 mod view;
-mod voice;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -29,17 +29,17 @@ use rand_chacha::ChaCha8Rng;
 
 pub use beacon::{Beacon, BeaconError, Facts, Lost, VerifiedBeacon};
 pub use memory::{Everybody, SightingRecord};
-pub use state::{Progress, Reason, Seen, Sighting, State, StateChange};
-pub use view::{Hearsay, View};
-pub(crate) use view::{Liveness, ShortKey};
-pub use voice::{
+pub use schedule::{
     BEACON_MEMBERS_FLAT, BEACON_PERIOD_MAX, BEACON_PERIOD_MIN, BEACON_PERIOD_PER_MEMBER, BEACON_SPACING_MIN,
     CALM_DOUBLINGS_MAX, Holdings, own_beacon_period,
 };
+pub use state::{Progress, Reason, Seen, Sighting, State, StateChange};
+pub use view::{Hearsay, View};
+pub(crate) use view::{Liveness, ShortKey};
 
 use self::deadlines::Deadlines;
 use self::health::Health;
-use self::voice::{BEACONS, OwnVoice, REPORT_JITTER};
+use self::schedule::{HEARTBEAT_RATE, HeartbeatSchedule, REPORT_JITTER};
 use crate::feature::Feature;
 use crate::id::{AuthorKey, SpaceId};
 use crate::identity::{Identity, Signature};
@@ -56,7 +56,7 @@ pub const BEACONS_MISSED: u32 = 3;
 #[doc(alias = "suspicion timeout")]
 pub const SUSPECT_FOR: Duration = Duration::from_secs(4);
 /// Maximum counter gap between one author's heartbeats that is attributed to reordering in transit.
-const OVERTAKEN_MAX: u64 = 16;
+const REORDERING_MAX: u64 = 16;
 /// Number of unrefuted loss reports after which a neighbour sends no more. Connections time out seconds apart, and each
 /// report goes to the whole fleet. One would be enough if gossip were reliable.
 const LOSS_REPORTS_ENOUGH: u8 = 3;
@@ -67,7 +67,7 @@ const LOSS_REPORTS_ENOUGH: u8 = 3;
 pub struct Presence {
     space: SpaceId,
     own: AuthorKey,
-    voice: OwnVoice,
+    schedule: HeartbeatSchedule,
     /// True if this node is itself a member.
     belongs: bool,
     members: BTreeMap<AuthorKey, Sighting>,
@@ -89,7 +89,7 @@ impl Presence {
         Self {
             space,
             own,
-            voice: OwnVoice::new(counter, now),
+            schedule: HeartbeatSchedule::new(counter, now),
             belongs: false,
             members: BTreeMap::new(),
             connected: BTreeSet::new(),
@@ -108,7 +108,7 @@ impl Presence {
         self.news.extend(gone);
         self.members.retain(|author, _| members.contains(author));
         self.deadlines.keep_only(&members);
-        self.voice.report_only(|author| members.contains(author));
+        self.schedule.retain_reports(|author| members.contains(author));
         members.into_iter().for_each(|author| self.add_member(now, author));
     }
 
@@ -138,8 +138,8 @@ impl Presence {
         beacon: VerifiedBeacon,
     ) -> Vec<StateChange> {
         let author = beacon.author;
-        if author == self.own && beacon.space == self.space && beacon.counter > self.voice.counter {
-            self.voice.overtaken(now, beacon.counter);
+        if author == self.own && beacon.space == self.space && beacon.counter > self.schedule.counter {
+            self.schedule.overtaken(now, beacon.counter);
         }
         let Some(sighting) = self.members.get_mut(&author) else {
             return Vec::new();
@@ -151,9 +151,9 @@ impl Presence {
         if sighting.beacon.is_none() {
             self.news.insert(author);
         }
-        sighting.take_beacon(beacon, now.into());
+        sighting.store_heartbeat(beacon, now.into());
         sighting.former_neighbour = false;
-        self.voice.unsay(author);
+        self.schedule.cancel_report(author);
         let connected = self.connected.contains(&author);
         let own = if leaving {
             self.enter(author, now, State::Left, Reason::Farewell)
@@ -180,7 +180,7 @@ impl Presence {
     /// space.
     pub fn on_peer_up(&mut self, now: Moment, author: AuthorKey) -> Option<StateChange> {
         self.connected.insert(author);
-        self.voice.unsay(author);
+        self.schedule.cancel_report(author);
         let sighting = self.members.get_mut(&author)?;
         sighting.loss_reports = 0;
         if sighting.state == State::Left {
@@ -217,7 +217,11 @@ impl Presence {
             return None;
         }
         if sighting.loss_reports < LOSS_REPORTS_ENOUGH {
-            self.voice.report(author, sighting.counter(), now + between(rng, Duration::ZERO, REPORT_JITTER));
+            self.schedule.report(
+                author,
+                sighting.counter(),
+                now + between(rng, Duration::ZERO, REPORT_JITTER),
+            );
         }
         self.enter(author, now, State::Suspect, Reason::ConnectionLost)
     }
@@ -226,24 +230,24 @@ impl Presence {
     /// could not receive refutations, so each suspect's timeout restarts once.
     pub fn tick(&mut self, now: Moment) -> Vec<StateChange> {
         let mut changes = Vec::new();
-        let stood_still = self.deadlines.next().is_some_and(|due| Health::stood_still(now, due));
-        if stood_still {
-            self.health.worsens(now);
+        let was_paused = self.deadlines.next().is_some_and(|due| Health::was_paused(now, due));
+        if was_paused {
+            self.health.penalise(now);
         }
         while let Some((at, author)) = self.deadlines.take(now) {
             let Some(sighting) = self.members.get_mut(&author) else { continue };
-            if !self.deadlines.has_come(at, author, sighting) {
+            if !self.deadlines.is_expired(at, author, sighting) {
                 continue;
             }
             let (state, reason) = (sighting.state, sighting.reason);
             if state == State::Alive && std::mem::take(&mut sighting.former_neighbour) {
-                self.voice.report(author, sighting.counter(), now);
+                self.schedule.report(author, sighting.counter(), now);
             }
             changes.extend(match state {
-                State::Suspect if stood_still && !std::mem::replace(&mut sighting.spared, true) => {
-                    let deadline = now + self.health.patience(now, &sighting.doubts);
+                State::Suspect if was_paused && !std::mem::replace(&mut sighting.timeout_restarted, true) => {
+                    let deadline = now + self.health.suspicion_timeout(now, &sighting.recoveries);
                     sighting.deadline = Some(deadline);
-                    self.deadlines.meet(author, sighting);
+                    self.deadlines.ensure_scheduled(author, sighting);
                     None
                 }
                 State::Alive => self.enter(author, now, State::Suspect, Reason::Silent),
@@ -258,19 +262,19 @@ impl Presence {
     /// heartbeat is then due within the space's base interval, with jitter so that nodes do not all send at once.
     #[doc(alias = "reset_backoff")]
     pub fn notice(&mut self, now: Moment, rng: &mut ChaCha8Rng, holdings: Holdings) {
-        self.voice.notice(now, rng, holdings, self.members.len());
+        self.schedule.notice(now, rng, holdings, self.members.len());
     }
 
     /// Returns true if this node's next heartbeat is due.
     #[doc(alias = "heartbeat_due")]
     pub fn beacon_due(&self, now: Moment) -> bool {
-        self.voice.next() <= now
+        self.schedule.next() <= now
     }
 
     /// Schedules an early heartbeat, for a peer that has not received one from this node yet.
     #[doc(alias = "schedule_heartbeat")]
     pub fn speak_soon(&mut self, now: Moment, rng: &mut ChaCha8Rng) {
-        self.voice.speak_early(now + between(rng, Duration::ZERO, REPORT_JITTER));
+        self.schedule.schedule_early(now + between(rng, Duration::ZERO, REPORT_JITTER));
     }
 
     /// Builds this node's next heartbeat and schedules the following one.
@@ -282,26 +286,26 @@ impl Presence {
         identity: &Identity,
         facts: Facts,
     ) -> VerifiedBeacon {
-        let said = (facts.statements, facts.documents);
-        self.voice.say(now.monotonic, rng, said, self.members.len());
-        self.speak(now, identity, facts, false)
+        let fingerprints = (facts.statements, facts.documents);
+        self.schedule.on_sent(now.monotonic, rng, fingerprints, self.members.len());
+        self.sign_heartbeat(now, identity, facts, false)
     }
 
     /// Returns true if another process is sending heartbeats in this space with this node's identity.
     #[doc(alias = "has_duplicate_identity")]
     pub fn has_twin(&self, now: Moment) -> bool {
-        self.voice.has_twin(now)
+        self.schedule.has_twin(now)
     }
 
     /// Builds the leave announcement, this node's last heartbeat before it stops.
     #[doc(alias = "leave announcement")]
     pub fn farewell(&mut self, now: Now, identity: &Identity, facts: Facts) -> VerifiedBeacon {
-        self.speak(now, identity, facts, true)
+        self.sign_heartbeat(now, identity, facts, true)
     }
 
     /// Time of the next [`Self::tick`] or heartbeat. A non-member sends no heartbeats.
     pub fn next_wakeup(&self) -> Option<Moment> {
-        self.deadlines.next().into_iter().chain(self.belongs.then(|| self.voice.next())).min()
+        self.deadlines.next().into_iter().chain(self.belongs.then(|| self.schedule.next())).min()
     }
 
     /// Returns a stored heartbeat to send back to the author of `beacon`, if the stored counter is well above the new
@@ -313,7 +317,7 @@ impl Presence {
         let sighting = self.members.get_mut(&beacon.author)?;
         let is_recent = sighting.corrected.is_some_and(|at| now.since(at) < BEACON_PERIOD_MIN);
         let held = sighting.beacon.as_ref()?;
-        if is_recent || held.counter <= beacon.counter.saturating_add(OVERTAKEN_MAX) {
+        if is_recent || held.counter <= beacon.counter.saturating_add(REORDERING_MAX) {
             return None;
         }
         sighting.corrected = Some(now);
@@ -325,7 +329,7 @@ impl Presence {
     #[doc(alias = "charge_heartbeat")]
     pub fn may_speak(&mut self, now: Moment, author: AuthorKey) -> bool {
         let sighting = self.members.get_mut(&author);
-        sighting.is_some_and(|sighting| sighting.beacons.take(now, BEACONS, 1).is_ok())
+        sighting.is_some_and(|sighting| sighting.heartbeats.take(now, HEARTBEAT_RATE, 1).is_ok())
     }
 
     /// Every member but this node, ordered by key.
@@ -364,18 +368,24 @@ impl Presence {
 
     /// The counter of this node's last heartbeat.
     pub(crate) fn own_counter(&self) -> u64 {
-        self.voice.counter
+        self.schedule.counter
     }
 
     /// This node's current heartbeat interval.
     #[doc(alias = "heartbeat_interval")]
     pub fn own_period(&self) -> Duration {
-        self.voice.period(self.members.len())
+        self.schedule.period(self.members.len())
     }
 
-    fn speak(&mut self, now: Now, identity: &Identity, facts: Facts, leaving: bool) -> VerifiedBeacon {
-        let counter = self.voice.count();
-        let lost = self.voice.take_reports(now.monotonic);
+    fn sign_heartbeat(
+        &mut self,
+        now: Now,
+        identity: &Identity,
+        facts: Facts,
+        leaving: bool,
+    ) -> VerifiedBeacon {
+        let counter = self.schedule.count();
+        let lost = self.schedule.take_reports(now.monotonic);
         let beacon = Beacon {
             space: self.space,
             author: self.own,
@@ -399,14 +409,14 @@ impl Presence {
     ) -> Option<StateChange> {
         if lost.author == self.own {
             // Either the link is bad or this node was slow to respond, so its own suspicions may be false too.
-            if self.voice.refute(now, rng, lost.counter) {
-                self.health.worsens(now);
+            if self.schedule.refute(now, rng, lost.counter) {
+                self.health.penalise(now);
             }
             return None;
         }
-        if self.voice.lost.get(&lost.author).is_some_and(|counter| *counter <= lost.counter) {
+        if self.schedule.lost.get(&lost.author).is_some_and(|counter| *counter <= lost.counter) {
             // Another node reported the loss first, so this node's report is redundant.
-            self.voice.unsay(lost.author);
+            self.schedule.cancel_report(lost.author);
         }
         let sighting = self.members.get_mut(&lost.author)?;
         let unrefuted = sighting.state == State::Alive && sighting.counter() <= lost.counter;
@@ -423,10 +433,10 @@ impl Presence {
         let sighting = self.members.get_mut(&author)?;
         sighting.deadline = match to {
             State::Alive if !connected => Some(now + sighting.period() * BEACONS_MISSED),
-            State::Suspect => Some(now + self.health.patience(now, &sighting.doubts)),
+            State::Suspect => Some(now + self.health.suspicion_timeout(now, &sighting.recoveries)),
             State::Alive | State::Away | State::Left => None,
         };
-        self.deadlines.meet(author, sighting);
+        self.deadlines.ensure_scheduled(author, sighting);
         let from = std::mem::replace(&mut sighting.state, to);
         // A state assumed at startup, not observed, does not count as a recovery from suspicion.
         let was_seen = !matches!(sighting.reason, Reason::NeverHeard | Reason::Remembered);
@@ -436,14 +446,14 @@ impl Presence {
         }
         sighting.fresh = true;
         sighting.since = now.into();
-        sighting.spared = false;
+        sighting.timeout_restarted = false;
         sighting.unanswered_since = None;
         sighting.second_hand &= matches!(to, State::Alive | State::Left);
         if to == State::Alive && was_seen && from != State::Left {
-            sighting.doubts.clear(now);
+            sighting.recoveries.clear(now);
         }
         // A returning member may have missed or forgotten this node's last heartbeat.
-        self.voice.news |= matches!((from, to), (State::Away | State::Left, State::Alive));
+        self.schedule.news |= matches!((from, to), (State::Away | State::Left, State::Alive));
         let change = StateChange { author, from, to, reason };
         if !change.is_doubt() {
             self.news.insert(author);

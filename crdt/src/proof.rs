@@ -150,10 +150,11 @@ impl ForkProof {
         if document != second.delta().document {
             return Err(ProofFault::TwoDocuments);
         }
-        let told = |chunk: &ChangeChunk| Contradiction { hash: chunk.hash, time_seconds: chunk.time };
+        let contradiction_of =
+            |chunk: &ChangeChunk| Contradiction { hash: chunk.hash, time_seconds: chunk.time };
         let contradiction = first.chunks().iter().find_map(|one| {
             let other = second.chunks().iter().find(|other| other.seq == one.seq)?;
-            (one.hash != other.hash).then(|| (one.seq, [told(one), told(other)]))
+            (one.hash != other.hash).then(|| (one.seq, [contradiction_of(one), contradiction_of(other)]))
         });
         let (seq, changes) = contradiction.ok_or(ProofFault::NoContradiction)?;
         let (space, author, actor) = (incarnation.space(), incarnation.author(), incarnation.actor());

@@ -59,7 +59,7 @@ use crate::store::{Store, StoreError, StoreRead, Table, WriteBatch};
 use crate::time::{Moment, Now};
 
 /// Minimum interval between probe commits after a store failure. Peers can trigger probes at any rate.
-const STORE_TRIED_EVERY: Duration = Duration::from_secs(1);
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The state machine of one node, and its store.
 pub struct Replica<S: Store> {
@@ -137,7 +137,7 @@ impl<S: Store> Replica<S> {
 
     fn handle_all(&mut self, now: Now, inputs: Vec<Event>) -> Result<Vec<Effect>, StoreError> {
         self.ready(now)?;
-        if !self.core.doubted {
+        if !self.core.commit_uncertain {
             return self.handle(now, inputs);
         }
         let (inputs, mut effects) = self.refuse_writes(now.monotonic, inputs);
@@ -155,7 +155,7 @@ impl<S: Store> Replica<S> {
         self.stale |= is_behind;
         effects.extend(handled?);
         if !asked.is_empty() || self.core.server.has_fetches() {
-            let unanswered: Vec<Effect> = asked.iter().filter_map(put_off).collect();
+            let unanswered: Vec<Effect> = asked.iter().filter_map(retry_later_response).collect();
             effects.extend(self.handle(now, asked).unwrap_or(unanswered));
         }
         Ok(effects)
@@ -166,10 +166,10 @@ impl<S: Store> Replica<S> {
             core.acknowledge_requests(step);
             core.poll_members(step);
             let mut written = Ok(());
-            for work in documents::increments::gathered(inputs) {
+            for work in documents::increments::coalesce(inputs) {
                 core.work(step, work);
                 if core.documents.is_far_above_budget() {
-                    written = written.and(core.put_away(step));
+                    written = written.and(core.flush_and_evict(step));
                 }
             }
             core.tick(step);
@@ -196,26 +196,26 @@ impl<S: Store> Replica<S> {
         self.ready(now)?;
         // A space created by an uncertain commit may be durable after all.
         let reloaded =
-            if std::mem::take(&mut self.reloaded) { self.core.topics_followed() } else { Vec::new() };
+            if std::mem::take(&mut self.reloaded) { self.core.subscriptions() } else { Vec::new() };
         self.core.now = now.monotonic;
         let commit = self.core.last_commit() + 1;
         let mut step = Step::new(now, commit, &self.store);
         step.effects = reloaded;
         let worked = work(&mut self.core, &mut step);
         let finished = worked.and(self.core.finish(&mut step));
-        let Step { mut transaction, effects, actions, brought_by, tries_store, .. } = step;
+        let Step { mut transaction, effects, actions, source_peers, wants_probe, .. } = step;
         if !transaction.is_empty() {
-            let checked = self.core.documents.unchecked().checked(commit);
+            let checked = self.core.documents.validation_queue().checked(commit);
             let meta = MetaRecord { commit, arrival: self.core.arrival, checked };
             transaction.put(Table::Meta, META_KEY.to_vec(), &meta);
             self.core.timeline.save(commit, &mut transaction);
         }
         let batch = transaction.into_batch();
         let failure = match finished {
-            Ok(()) if batch.is_empty() && !self.needs_a_sound_store(&effects) => {
-                if tries_store && now.monotonic >= self.probe_at {
-                    self.probe_at = now.monotonic + STORE_TRIED_EVERY;
-                    self.core.doubted = self.commit(&batch).is_err();
+            Ok(()) if batch.is_empty() && !self.needs_empty_commit(&effects) => {
+                if wants_probe && now.monotonic >= self.probe_at {
+                    self.probe_at = now.monotonic + PROBE_INTERVAL;
+                    self.core.commit_uncertain = self.commit(&batch).is_err();
                 }
                 self.core.documents.trim();
                 self.actions.extend(actions);
@@ -224,7 +224,7 @@ impl<S: Store> Replica<S> {
             Ok(()) => self.commit(&batch).err(),
             Err(refusal) => {
                 // An empty commit reopens the store for the next step, if the disk allows it.
-                self.core.doubted |= self.store.commit(&WriteBatch::default()).is_err();
+                self.core.commit_uncertain |= self.store.commit(&WriteBatch::default()).is_err();
                 match refusal {
                     Refusal::Store(error) => Some(error),
                     refusal => Some(StoreError::Corrupt(refusal.to_string())),
@@ -233,7 +233,7 @@ impl<S: Store> Replica<S> {
         };
         match failure {
             None => {
-                self.core.doubted = false;
+                self.core.commit_uncertain = false;
                 self.actions.extend(actions);
                 if batch.is_empty() {
                     self.core.documents.trim();
@@ -247,7 +247,9 @@ impl<S: Store> Replica<S> {
                 Ok(effects)
             }
             Some(error) => {
-                self.core.repair.reload(brought_by.into_iter().chain(self.core.documents.orphans().peers()));
+                self.core
+                    .anti_entropy
+                    .reload(source_peers.into_iter().chain(self.core.documents.orphans().peers()));
                 Ok(self.fail(now, effects, &error))
             }
         }
@@ -257,19 +259,19 @@ impl<S: Store> Replica<S> {
     ///
     /// This is needed after a failed read, or reads would fail until a restart. It is also needed before acknowledging
     /// a write that changed nothing, while the store may show data that is not durable.
-    fn needs_a_sound_store(&self, effects: &[Effect]) -> bool {
+    fn needs_empty_commit(&self, effects: &[Effect]) -> bool {
         effects.iter().any(|effect| match effect {
             Effect::Note(Note::StoreFault { .. }) | Effect::Reply { reply: Err(Refusal::Store(_)), .. } => {
                 true
             }
-            Effect::Reply { reply: Ok(Reply::Written(_)), .. } => self.core.doubted,
+            Effect::Reply { reply: Ok(Reply::Written(_)), .. } => self.core.commit_uncertain,
             _ => false,
         })
     }
 
     /// Handles a failed step: reloads the state and turns the step's replies into refusals.
     fn fail(&mut self, now: Now, mut effects: Vec<Effect>, error: &StoreError) -> Vec<Effect> {
-        self.core.doubted = true;
+        self.core.commit_uncertain = true;
         let waiting = self.core.compaction.abort();
         if !is_planted("write-on-after-failed-commit") {
             self.stale = self.core.load_store(&self.store, now).is_err();
@@ -280,7 +282,7 @@ impl<S: Store> Replica<S> {
         self.core.commit_failed(now.monotonic);
         for effect in &mut effects {
             match effect {
-                Effect::Ask { peer, id, .. } => self.core.question_lost(now.monotonic, *peer, *id),
+                Effect::Ask { peer, id, .. } => self.core.on_request_unsent(now.monotonic, *peer, *id),
                 // Recompute the status without this step's writes.
                 Effect::Reply { reply: Ok(Reply::Status(status)), .. } => {
                     **status = self.core.status(now.monotonic);
@@ -288,12 +290,12 @@ impl<S: Store> Replica<S> {
                 _ => {}
             }
         }
-        self.core.sessions().ask_after_rest(now.monotonic);
+        self.core.sessions().sync_after_backoff(now.monotonic);
         let mut left: Vec<Effect> =
-            effects.into_iter().filter_map(|effect| unless_durable(effect, error)).collect();
+            effects.into_iter().filter_map(|effect| after_failed_commit(effect, error)).collect();
         if !self.stale {
             // A space created in this step may be durable after all.
-            left.extend(self.core.topics_followed());
+            left.extend(self.core.subscriptions());
         }
         let refused = |ticket| Effect::Reply { ticket, reply: Err(Refusal::Store(error.clone())) };
         left.extend(waiting.into_iter().map(refused));
@@ -364,17 +366,17 @@ impl<S: Store> Replica<S> {
 }
 
 /// Builds the "retry later" response to a peer request that arrives while the store is unreadable.
-fn put_off(asked: &Event) -> Option<Effect> {
+fn retry_later_response(asked: &Event) -> Option<Effect> {
     match asked {
         Event::Input(Input::Asked { peer, id, .. }) => {
-            Some(Effect::Answer { peer: *peer, id: *id, body: sync::server::not_now() })
+            Some(Effect::Answer { peer: *peer, id: *id, body: sync::server::store_failing_response() })
         }
         _ => None,
     }
 }
 
 /// Replaces, drops or keeps an effect of a step whose commit failed.
-fn unless_durable(effect: Effect, error: &StoreError) -> Option<Effect> {
+fn after_failed_commit(effect: Effect, error: &StoreError) -> Option<Effect> {
     match effect {
         // Status replies do not depend on the commit.
         Effect::Reply { reply: Ok(Reply::Status(_) | Reply::Members(_) | Reply::Peers(_)), .. } => {
@@ -385,7 +387,9 @@ fn unless_durable(effect: Effect, error: &StoreError) -> Option<Effect> {
         }
         Effect::Verdict { token, .. } => Some(Effect::Verdict { token, verdict: Verdict::Ignore }),
         // A response may contain data from this step. The peer can retry.
-        Effect::Answer { peer, id, .. } => Some(Effect::Answer { peer, id, body: sync::server::not_now() }),
+        Effect::Answer { peer, id, .. } => {
+            Some(Effect::Answer { peer, id, body: sync::server::store_failing_response() })
+        }
         // A request may contain such data too.
         Effect::Publish { .. }
         | Effect::Ask { .. }

@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_changed_or_sealed_otherwise_does_not_open() {
+    fn an_altered_or_foreign_ciphertext_does_not_decrypt() {
         let sealed = seal(&key(7), b"starling");
         for byte in 1..sealed.len() {
             let mut bent = sealed.clone();

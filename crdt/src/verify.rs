@@ -226,16 +226,16 @@ struct Verifier<'s, 'm> {
 
 impl Verifier<'_, '_> {
     /// Records an unrepairable finding.
-    fn lament(&mut self, code: &'static str, what: impl Into<String>) {
+    fn report_unrepairable(&mut self, code: &'static str, what: impl Into<String>) {
         self.report.find(Finding { code, space: None, document: None, what: what.into(), mendable: false });
     }
 
     /// Passes the damage to the repair callback, if there is one, and adds it to the report.
-    fn tell(&mut self, mut wrong: Wrong) -> Result<(), StoreError> {
-        if let Some(hand) = &mut self.mend
+    fn repair_and_report(&mut self, mut wrong: Wrong) -> Result<(), StoreError> {
+        if let Some(callback) = &mut self.mend
             && !wrong.mend.batch.is_empty()
         {
-            hand(&mut wrong)?;
+            callback(&mut wrong)?;
             self.report.aside += wrong.mend.aside.len() as u64;
         }
         wrong.findings.into_iter().for_each(|finding| self.report.find(finding));
@@ -262,7 +262,7 @@ impl Verifier<'_, '_> {
         let mut wrong = Wrong::default();
         wrong.find("meta", format!("the store's counters: {what}"));
         wrong.mend.put(Table::Meta, META_KEY.to_vec(), &self.meta);
-        self.tell(wrong)
+        self.repair_and_report(wrong)
     }
 
     fn spaces(&mut self) -> Result<Vec<(SpaceId, SpaceRecord)>, StoreError> {
@@ -278,7 +278,7 @@ impl Verifier<'_, '_> {
         })?;
         for what in damaged {
             // Only this row holds the space's genesis and key. A ticket or a backup can restore them.
-            self.lament("space", what);
+            self.report_unrepairable("space", what);
         }
         Ok(spaces)
     }
@@ -287,7 +287,7 @@ impl Verifier<'_, '_> {
         self.report.spaces += 1;
         let mut check = SpaceCheck::open(self.store, id, stored)?;
         // Checking a document needs its authors, so repair statements and incarnations first.
-        self.tell(check.take_wrong())?;
+        self.repair_and_report(check.take_wrong())?;
         let mut names = NextDocument::new(stored.index);
         while let Some(name) = names.next(self.store, &mut check)? {
             self.report.documents += 1;
@@ -296,13 +296,13 @@ impl Verifier<'_, '_> {
                     self.meta.arrival = self.meta.arrival.max(done.arrival);
                     self.report.deltas += done.deltas;
                     self.report.changes += done.changes;
-                    self.tell(done.wrong)?;
+                    self.repair_and_report(done.wrong)?;
                 }
                 Err(error) => self.report.find(Finding::unreadable(id, name, &error)),
             }
         }
         check.order_of_changes(self.store)?;
-        self.tell(check.take_wrong())
+        self.repair_and_report(check.take_wrong())
     }
 
     /// Reports rows that belong to no space, except those of a space that is being left.
@@ -315,7 +315,7 @@ impl Verifier<'_, '_> {
         })?;
         for (table, number) in rows::strays(self.store, &known)? {
             let what = format!("rows in the table {} belong to no space (number {number})", table.name());
-            self.lament("stray", what);
+            self.report_unrepairable("stray", what);
         }
         Ok(())
     }

@@ -19,7 +19,7 @@ static ALLOCATOR: MiMalloc = MiMalloc;
 static HOOK: Once = Once::new();
 
 thread_local! {
-    static SAID: RefCell<String> = const { RefCell::new(String::new()) };
+    static LAST_PANIC: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
 /// Runs the named target on one input, and aborts the process if it fails.
@@ -30,11 +30,11 @@ thread_local! {
 /// # Panics
 /// If there is no such target.
 pub fn run(name: &str, bytes: &[u8]) {
-    HOOK.call_once(|| set_hook(Box::new(|panic| SAID.with(|said| *said.borrow_mut() = panic.to_string()))));
+    HOOK.call_once(|| set_hook(Box::new(|panic| LAST_PANIC.with(|panic_message| *panic_message.borrow_mut() = panic.to_string()))));
     let mut targets = fuzzed::TARGETS.into_iter().chain(scenarios::TARGETS);
     let (_, body) = targets.find(|(target, _)| *target == name).expect("a target");
     if catch_unwind(AssertUnwindSafe(|| body(bytes))).is_err() {
-        SAID.with(|said| eprintln!("{name}: {}", said.borrow()));
+        LAST_PANIC.with(|panic_message| eprintln!("{name}: {}", panic_message.borrow()));
         std::process::abort();
     }
 }

@@ -301,8 +301,8 @@ fn file_and_directory(
     let (file, data_dir) = match &overrides.config {
         Some(path) => {
             let file = ConfigFile::read(path)?;
-            let said = overrides.data_dir.clone().or_else(|| file.data_dir.clone());
-            (file, said.or_else(default_dir))
+            let configured = overrides.data_dir.clone().or_else(|| file.data_dir.clone());
+            (file, configured.or_else(default_dir))
         }
         None => {
             let data_dir = overrides.data_dir.clone().or_else(default_dir);

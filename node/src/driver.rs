@@ -8,8 +8,8 @@ mod effects;
 mod inbox;
 mod lanes;
 mod precedence;
+mod report;
 mod screening;
-mod tell;
 mod timed;
 
 use std::sync::Arc;
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn who_watches_looks_into_the_store_before_hearing_of_what_came_after_a_doubt() {
+    fn watchers_reread_the_store_before_changes_that_follow_an_uncertain_commit() {
         let (runtime, config) =
             (Runtime::new().expect("threads"), NetworkConfig::new(Zeroizing::new([1; 32])));
         let network = network::start(runtime.handle(), &config, &mut Registry::default(), |_| Ok(()));
@@ -218,10 +218,10 @@ mod tests {
             deleted: false,
         };
         let (fault, topic) = (Note::StoreFault { error: StoreError::Full }, Topic([1; 32]));
-        for doubt in [Effect::Note(fault), Effect::Subscribe(topic), Effect::Unsubscribe(topic)] {
-            outlet.release(vec![Effect::Changed(change.clone()), doubt]);
-            let heard = [changes.try_recv(), changes.try_recv()].map(|step| step.expect("told").len());
-            assert_eq!(heard, [0, 1]);
+        for trigger in [Effect::Note(fault), Effect::Subscribe(topic), Effect::Unsubscribe(topic)] {
+            outlet.release(vec![Effect::Changed(change.clone()), trigger]);
+            let batch_sizes = [changes.try_recv(), changes.try_recv()].map(|step| step.expect("told").len());
+            assert_eq!(batch_sizes, [0, 1]);
         }
     }
 

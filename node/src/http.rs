@@ -99,7 +99,7 @@ impl Http {
         let config = &self.config;
         let group = config.api_socket_group.as_deref();
         if let Some(group) = group.filter(|_| config.api_socket.parent() == Some(&config.data_dir)) {
-            listen::let_through(&config.data_dir, group)?;
+            listen::allow_group_traversal(&config.data_dir, group)?;
         }
         self.unix = Some(listen::unix(&config.api_socket, group).await?);
         Ok(())
@@ -157,7 +157,7 @@ impl Http {
         }
         match &self.exposure {
             Exposure::Loopback => {
-                let routes = routes.layer(middleware::from_fn(guard::keep_web_pages_out));
+                let routes = routes.layer(middleware::from_fn(guard::reject_cross_origin));
                 serve::serve(listener, routes, shutdown).await;
             }
             Exposure::BehindProxy => serve::serve(listener, routes, shutdown).await,
@@ -187,7 +187,7 @@ fn guarded(routes: Router, guard: guard::Guard) -> Router {
         .method_not_allowed_fallback(|| async {
             refused(Code::MethodNotAllowed, "the route exists, but not for this method")
         })
-        .layer(middleware::from_fn_with_state(guard, guard::watch_over))
+        .layer(middleware::from_fn_with_state(guard, guard::limit_and_log))
 }
 
 fn no_route(path: &str) -> ServiceError {

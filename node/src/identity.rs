@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_open_to_others_is_refused_with_the_command_that_mends_it() {
+    fn a_file_open_to_others_is_refused_with_a_chmod_hint() {
         let (_directory, data_dir, _) = make();
         let path = data_dir.join(IDENTITY_FILE);
         for mode in [0o640, 0o604, 0o660] {
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn all_who_start_at_once_use_the_one_key_that_is_on_disk() {
+    fn concurrent_first_starts_use_the_same_key() {
         for _ in 0..ROUNDS {
             let directory = tempfile::tempdir().expect("a directory");
             let together = Barrier::new(STARTS_AT_ONCE);

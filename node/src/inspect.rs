@@ -69,7 +69,7 @@ impl<'a> Inspector<'a> {
         if let Some((_, heads)) = self.version(name, text)? {
             return Ok(heads);
         }
-        self.look(name, |document, _| moment::heads(document, text))?
+        self.with_document(name, |document, _| moment::heads(document, text))?
     }
 
     /// Reads the value at `pointer` as JSON, with the heads it was read at. `at` selects a version, which can also name
@@ -104,7 +104,7 @@ impl<'a> Inspector<'a> {
         {
             return Ok((version.read(pointer, None).map_err(|error| unreadable(&error))?, heads));
         }
-        self.look(name, |document, known| {
+        self.with_document(name, |document, known| {
             let Some(text) = at else {
                 if known.deleted {
                     return Err(deleted(name));
@@ -120,13 +120,18 @@ impl<'a> Inspector<'a> {
         })?
     }
 
-    /// Calls `look` on the built document, and records changes that could not be built.
-    fn look<T>(
+    /// Calls `with_document` on the built document, and records changes that could not be built.
+    fn with_document<T>(
         &mut self,
         name: &DocumentName,
-        look: impl Fn(&Document, &DocumentRecord) -> Inspected<T>,
+        with_document: impl Fn(&Document, &DocumentRecord) -> Inspected<T>,
     ) -> Inspected<Inspected<T>> {
-        let seen = self.reader.recent(self.space, name, |view, known| look(view.document(), known), suffices);
+        let seen = self.reader.recent(
+            self.space,
+            name,
+            |view, known| with_document(view.document(), known),
+            suffices,
+        );
         let (seen, poison) = seen.map_err(|fault| unread(&fault))?;
         if !poison.is_empty() {
             self.unbuilt.push((name.clone(), poison));

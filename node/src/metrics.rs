@@ -5,7 +5,7 @@
 
 mod collected;
 mod fleet;
-mod lately;
+mod last_event;
 mod shortage;
 pub mod table;
 
@@ -25,7 +25,7 @@ use prometheus_client::{
 };
 
 pub(crate) use collected::register_network_events;
-use lately::Lately;
+use last_event::LastEvent;
 pub use prometheus_client::registry::Registry;
 use shortage::Shortage;
 use starling_crdt::{id::AuthorKey, view::Built};
@@ -76,9 +76,9 @@ impl Traffic {
 
 /// All of the node's metrics. Clones share the same values.
 #[derive(Clone)]
-pub struct Metrics(Arc<Figures>);
+pub struct Metrics(Arc<Instruments>);
 
-struct Figures {
+struct Instruments {
     registry: Mutex<Registry>,
     steps: Counter,
     step_seconds: Histogram,
@@ -105,13 +105,13 @@ struct Figures {
     watches_behind: Counter,
     inbox_depth: Gauge,
     store_bytes: Gauge,
-    store_room_bytes: Gauge,
+    store_free_bytes: Gauge,
     http_requests: Family<Served, Counter>,
     warnings: Family<Code, Gauge>,
     store_faults: Counter,
     log_lines_dropped: Counter,
-    store_faulted: Lately<()>,
-    store_fault_told: Lately<()>,
+    store_faulted: LastEvent<()>,
+    store_fault_logged: LastEvent<()>,
     conflicted: Gauge,
     built_bytes: Gauge,
     dropped: Counter,
@@ -121,15 +121,15 @@ struct Figures {
     replication_lag: Gauge,
     member_lag: Gauge,
     responsive: Gauge,
-    busy: Lately<String>,
-    doubled: Lately<(AuthorKey, String)>,
-    turned_away: Lately<AuthorKey>,
-    slow_watch: Lately<()>,
-    slow_peer: Lately<AuthorKey>,
+    busy: LastEvent<String>,
+    doubled: LastEvent<(AuthorKey, String)>,
+    turned_away: LastEvent<AuthorKey>,
+    slow_watch: LastEvent<()>,
+    slow_peer: LastEvent<AuthorKey>,
 }
 
 /// Minimum interval between log lines about store faults. `starling_store_faults` counts every fault.
-const STORE_FAULT_TOLD_EVERY: Duration = Duration::from_secs(1);
+const STORE_FAULT_LOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A latency histogram with doubling buckets from 100 µs (an fsync on an idle disk) to about 3 s (a serious stall).
 fn durations() -> Histogram {
@@ -155,7 +155,7 @@ impl Metrics {
                 metric
             }};
         }
-        Self(Arc::new(Figures {
+        Self(Arc::new(Instruments {
             steps: registered!("steps", Counter::default()),
             step_seconds: registered!("step_seconds", durations()),
             inputs: registered!("inputs", Family::default()),
@@ -181,13 +181,13 @@ impl Metrics {
             watches_behind: registered!("watches_behind", Counter::default()),
             inbox_depth: registered!("inbox_depth", Gauge::default()),
             store_bytes: registered!("store_bytes", Gauge::default()),
-            store_room_bytes: registered!("store_room_bytes", Gauge::default()),
+            store_free_bytes: registered!("store_room_bytes", Gauge::default()),
             http_requests: registered!("http_requests", Family::default()),
             warnings: registered!("warnings", Family::default()),
             store_faults: registered!("store_faults", Counter::default()),
             log_lines_dropped: registered!("log_lines_dropped", Counter::default()),
-            store_faulted: Lately::default(),
-            store_fault_told: Lately::default(),
+            store_faulted: LastEvent::default(),
+            store_fault_logged: LastEvent::default(),
             conflicted: registered!("conflicted_documents", Gauge::default()),
             built_bytes: registered!("documents_built_bytes", Gauge::default()),
             dropped: registered!("documents_dropped", Counter::default()),
@@ -197,11 +197,11 @@ impl Metrics {
             replication_lag: registered!("replication_lag_changes", Gauge::default()),
             member_lag: registered!("member_lag_changes", Gauge::default()),
             responsive: registered!("responsive", Gauge::default()),
-            busy: Lately::default(),
-            doubled: Lately::default(),
-            turned_away: Lately::default(),
-            slow_watch: Lately::default(),
-            slow_peer: Lately::default(),
+            busy: LastEvent::default(),
+            doubled: LastEvent::default(),
+            turned_away: LastEvent::default(),
+            slow_watch: LastEvent::default(),
+            slow_peer: LastEvent::default(),
             // Must be last, because the other fields register themselves in it.
             registry: Mutex::new(all),
         }))
@@ -317,10 +317,10 @@ impl Metrics {
 
     /// Sets the size of the store file and, if known, the free space on its file system.
     #[doc(alias = "free_space")]
-    pub fn store_room(&self, bytes: u64, room: Option<u64>) {
+    pub fn store_room(&self, bytes: u64, free_bytes: Option<u64>) {
         self.0.store_bytes.set(gauge(bytes));
-        if let Some(room) = room {
-            self.0.store_room_bytes.set(gauge(room));
+        if let Some(free_bytes) = free_bytes {
+            self.0.store_free_bytes.set(gauge(free_bytes));
         }
     }
 
@@ -336,11 +336,12 @@ impl Metrics {
     pub fn store_fault(&self) -> bool {
         self.0.store_faults.inc();
         self.0.store_faulted.note(());
-        let told = self.0.store_fault_told.last().is_some_and(|(ago, ())| ago < STORE_FAULT_TOLD_EVERY);
-        if !told {
-            self.0.store_fault_told.note(());
+        let recently_logged =
+            self.0.store_fault_logged.last().is_some_and(|(ago, ())| ago < STORE_FAULT_LOG_INTERVAL);
+        if !recently_logged {
+            self.0.store_fault_logged.note(());
         }
-        !told
+        !recently_logged
     }
 
     /// Time since the last store fault, if any.
@@ -359,7 +360,7 @@ impl Metrics {
         // These totals are monotonic, and several threads may report them concurrently.
         self.0.dropped.inner().fetch_max(built.dropped, Ordering::Relaxed);
         self.0.built_again.inner().fetch_max(built.again, Ordering::Relaxed);
-        self.0.shortage.look(built.again);
+        self.0.shortage.sample(built.again);
     }
 
     /// Time since the document cache was last too small for the working set, if ever.

@@ -36,6 +36,7 @@ mod names;
 mod nat;
 mod outbox;
 mod peer;
+mod pending_gossip;
 mod places;
 mod quic;
 mod relays;
@@ -46,7 +47,6 @@ mod task;
 mod tests;
 mod traffic;
 mod transport;
-mod unjudged;
 
 use starling_crdt::id::AuthorKey;
 use starling_crdt::limits::{CONNECTIONS_INBOUND_MAX, CONNECTIONS_MAX, CONNECTIONS_PER_PEER_MAX};

@@ -24,7 +24,7 @@ use crate::http::{Http, ListenError};
 use crate::identity::{self, IdentityError};
 use crate::metrics::Metrics;
 use crate::network::{self, NetworkConfig, NetworkError, NetworkHandle};
-use crate::runtime::open_files_as_allowed;
+use crate::runtime::raise_open_file_limit;
 use crate::service::{Host, Service};
 use crate::shutdown::{self, Shutdown, ShutdownTrigger};
 use crate::telemetry::LogLevel;
@@ -37,7 +37,7 @@ const DRIVER_STOP: Duration = Duration::from_secs(3);
 /// Maximum wait for listeners at startup. The node runs without those that do not come up.
 const ADDRESSES_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Poll interval while waiting for listeners.
-const ADDRESSES_LOOK_PAUSE: Duration = Duration::from_millis(2);
+const ADDRESSES_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Error from starting a node. Nothing is left running.
 #[derive(Debug, thiserror::Error)]
@@ -189,7 +189,7 @@ impl NodeBuilder {
         let config = &self.config;
         let (tickets, addresses) = seeds(&config.join)?;
         if self.raise_file_limit {
-            open_files_as_allowed();
+            raise_open_file_limit();
         }
         // Detect configuration errors before writing anything.
         let mut http = Http::bind_tcp(config, &self.extras).await?;
@@ -309,7 +309,7 @@ impl Node {
     async fn await_addresses(&self, wanted: usize) {
         let give_up = tokio::time::Instant::now() + ADDRESSES_WAIT_MAX;
         while self.listening().len() < wanted && tokio::time::Instant::now() < give_up {
-            tokio::time::sleep(ADDRESSES_LOOK_PAUSE).await;
+            tokio::time::sleep(ADDRESSES_POLL_INTERVAL).await;
         }
     }
 
@@ -490,7 +490,7 @@ mod tests {
     use crate::config::ConfigOverrides;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_node_whose_network_ended_does_what_waits_before_it_ends() {
+    async fn queued_requests_finish_after_the_network_fails() {
         let directory = tempfile::tempdir().expect("a directory");
         let overrides = ConfigOverrides {
             data_dir: Some(directory.path().to_owned()),

@@ -15,7 +15,7 @@ pub(crate) const BUILDING_STACK_BYTES: usize = 64 * 1024 * 1024;
 
 /// Number of task polls after which a worker checks for I/O events and wake-ups from the replica thread. One poll of a
 /// large batch takes up to 0.5 ms, so tokio's default of 61 delays a concurrent small request by 10 to 20 ms.
-const TURNS_BETWEEN_LOOKS: u32 = 2;
+const EVENT_INTERVAL: u32 = 2;
 
 /// Builds the node's async runtime, with one worker per core except for the replica's core.
 ///
@@ -28,13 +28,13 @@ pub fn runtime() -> io::Result<Runtime> {
     let cores = available_parallelism().map_or(1, usize::from);
     let mut builder = Builder::new_multi_thread();
     builder.worker_threads(cores.saturating_sub(1).max(1)).thread_stack_size(BUILDING_STACK_BYTES);
-    builder.event_interval(TURNS_BETWEEN_LOOKS).global_queue_interval(TURNS_BETWEEN_LOOKS);
+    builder.event_interval(EVENT_INTERVAL).global_queue_interval(EVENT_INTERVAL);
     builder.enable_all().build()
 }
 
 /// Raises the open file limit to the hard limit. Clients and peers would exhaust the usual soft limit of 1,024 long
 /// before reaching the node's own limits.
-pub(crate) fn open_files_as_allowed() {
+pub(crate) fn raise_open_file_limit() {
     let limit = getrlimit(Resource::Nofile);
     // Some systems allow less than the reported hard limit. The limit then stays unchanged.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });

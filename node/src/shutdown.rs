@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn everybody_hears_a_request_also_those_who_ask_late() {
+    async fn early_and_late_receivers_see_a_request() {
         let (trigger, mut early) = channel();
         assert!(!early.is_requested());
         let waiting = tokio::spawn(async move { early.requested().await });
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_dropped_trigger_stops_everybody() {
+    async fn dropping_the_trigger_requests_shutdown() {
         let (trigger, mut shutdown) = channel();
         drop(trigger);
         shutdown.requested().await;

@@ -28,13 +28,13 @@ use starling_crdt::{
 };
 
 /// Free bytes on the store's file system below which `status` warns. A busy node writes a few hundred megabytes a day.
-pub(crate) const ROOM_LOW_BYTES: u64 = 256 * 1024 * 1024;
+pub(crate) const FREE_LOW_BYTES: u64 = 256 * 1024 * 1024;
 
 /// Free bytes below which a commit may fail: redb writes to new pages before it frees old ones.
-pub(crate) const ROOM_OUT_BYTES: u64 = 4 * 1024 * 1024;
+pub(crate) const FREE_CRITICAL_BYTES: u64 = 4 * 1024 * 1024;
 
 /// Time for which a one-off event, such as a store fault or a reached limit, keeps its warning active.
-pub(crate) const TOLD_FOR: Duration = Duration::from_secs(10 * 60);
+pub(crate) const EVENT_WARNING_TIME: Duration = Duration::from_secs(10 * 60);
 
 /// Minimum age of a member's heartbeat before this node counts as behind it. By then gossip or the first sync has
 /// delivered the changes in transit. If too short, every burst of writes raises a warning.
@@ -60,7 +60,7 @@ const DOCUMENT_FILLING_PERCENT: u64 = 50;
 const NAMES_MAX: usize = 3;
 
 /// The state of one space, its members and its quarantine.
-pub(crate) struct SpacePicture {
+pub(crate) struct SpaceSnapshot {
     pub(crate) report: SpaceReport,
     pub(crate) members: Vec<MemberReport>,
     pub(crate) kept_out: KeptOutCounts,
@@ -74,10 +74,10 @@ pub(crate) struct SpacePicture {
 }
 
 /// The node state from which warnings are evaluated.
-pub(crate) struct Picture {
+pub(crate) struct NodeSnapshot {
     /// The replica's status.
     pub(crate) status: Status,
-    pub(crate) spaces: Vec<SpacePicture>,
+    pub(crate) spaces: Vec<SpaceSnapshot>,
     /// Free bytes on the store's file system, if known.
     pub(crate) room: Option<u64>,
     /// Time since the last store failure in this run.
@@ -102,21 +102,22 @@ pub(crate) struct Picture {
     pub(crate) time: WallTime,
 }
 
-impl Picture {
+impl NodeSnapshot {
     /// Returns the active warnings, most urgent first.
     pub(crate) fn warnings(&self) -> Vec<Warning> {
         let mut warnings = Vec::new();
-        warnings.extend(self.room.and_then(low_room));
-        warnings.extend(self.store_fault.filter(|ago| *ago <= TOLD_FOR).map(store_fault));
-        warnings.extend(self.busy.as_ref().filter(|(ago, _)| *ago <= TOLD_FOR).map(busy));
-        warnings.extend(self.documents_short.filter(|ago| *ago <= TOLD_FOR).map(|ago| self.short(ago)));
+        warnings.extend(self.room.and_then(low_disk_space));
+        warnings.extend(self.store_fault.filter(|ago| *ago <= EVENT_WARNING_TIME).map(store_fault));
+        warnings.extend(self.busy.as_ref().filter(|(ago, _)| *ago <= EVENT_WARNING_TIME).map(busy));
+        warnings
+            .extend(self.documents_short.filter(|ago| *ago <= EVENT_WARNING_TIME).map(|ago| self.short(ago)));
         warnings.extend(self.same_identity());
         warnings.extend(self.doubled());
         warnings.extend(self.turned_away());
         warnings.extend(self.clock_unset());
         warnings.extend(self.no_peers());
         warnings.extend(self.slow_peer());
-        warnings.extend(self.slow_watch.filter(|ago| *ago <= TOLD_FOR).map(slow_watch));
+        warnings.extend(self.slow_watch.filter(|ago| *ago <= EVENT_WARNING_TIME).map(slow_watch));
         for space in &self.spaces {
             if let Some(warning) = revoked(&space.report) {
                 // A revoked node's view of the other members is frozen, so skip the other checks.
@@ -152,7 +153,7 @@ impl Picture {
     }
 
     fn doubled(&self) -> Option<Warning> {
-        let (_, (peer, address)) = self.doubled.as_ref().filter(|(ago, _)| *ago <= TOLD_FOR)?;
+        let (_, (peer, address)) = self.doubled.as_ref().filter(|(ago, _)| *ago <= EVENT_WARNING_TIME)?;
         Some(SAME_IDENTITY.warn(format!(
             "{} is running twice: one process is connected and another is dialling from {address}; \
              restart one of them with a new data directory",
@@ -161,7 +162,7 @@ impl Picture {
     }
 
     fn turned_away(&self) -> Option<Warning> {
-        let (ago, peer) = self.turned_away.filter(|(ago, _)| *ago <= TOLD_FOR)?;
+        let (ago, peer) = self.turned_away.filter(|(ago, _)| *ago <= EVENT_WARNING_TIME)?;
         Some(TURNED_AWAY.warn(format!(
             "{} closes every connection immediately, most recently {} ago",
             self.called(peer),
@@ -170,7 +171,7 @@ impl Picture {
     }
 
     fn slow_peer(&self) -> Option<Warning> {
-        let (ago, peer) = self.slow_peer.filter(|(ago, _)| *ago <= TOLD_FOR)?;
+        let (ago, peer) = self.slow_peer.filter(|(ago, _)| *ago <= EVENT_WARNING_TIME)?;
         let (name, ago) = (self.called(peer), duration::told(ago));
         Some(SLOW_PEER.warn(format!("gossip to {name} was dropped {ago} ago because the peer is too slow")))
     }
@@ -195,7 +196,7 @@ impl Picture {
             .then(|| CLOCK_UNSET.warn("this host's clock is set to a date before 2020"))
     }
 
-    fn unsafe_names(&self, space: &SpacePicture) -> Option<Warning> {
+    fn unsafe_names(&self, space: &SpaceSnapshot) -> Option<Warning> {
         let names =
             space.unsafe_names.iter().map(|(name, author)| format!("{name:?} by {}", self.called(*author)));
         Some(UNSAFE_NAME.warn(format!(
@@ -210,8 +211,8 @@ impl Picture {
         (self.status.peers == 0 && shared).then(|| NO_PEERS.warn("no other node is connected"))
     }
 
-    fn versions(&self, space: &SpacePicture) -> Option<Warning> {
-        let others = space.members.iter().filter(|member| !member.this_node && is_here(member));
+    fn versions(&self, space: &SpaceSnapshot) -> Option<Warning> {
+        let others = space.members.iter().filter(|member| !member.this_node && is_alive(member));
         let other = |member: &&MemberReport| {
             member.last_word.as_ref().is_some_and(|word| word.version != self.version)
         };
@@ -230,7 +231,7 @@ impl Picture {
 }
 
 /// Members that are away or were never heard from count too: they hold features back just the same.
-fn old_versions(space: &SpacePicture) -> Option<Warning> {
+fn old_versions(space: &SpaceSnapshot) -> Option<Warning> {
     let old = space.members.iter().filter(|member| !member.this_node).filter_map(|member| {
         let Some(LastWord { version, .. }) = &member.last_word else {
             // A new member's first heartbeat may still be on its way.
@@ -242,10 +243,10 @@ fn old_versions(space: &SpacePicture) -> Option<Warning> {
     Some(OLD_VERSION.warn(format!("members of {:?} need an upgrade to {needed}: {names}", space.report.name)))
 }
 
-fn low_room(room: u64) -> Option<Warning> {
+fn low_disk_space(room: u64) -> Option<Warning> {
     let kind = match room {
-        ROOM_LOW_BYTES.. => return None,
-        ROOM_OUT_BYTES.. => LOW_ROOM,
+        FREE_LOW_BYTES.. => return None,
+        FREE_CRITICAL_BYTES.. => LOW_ROOM,
         _ => NO_ROOM,
     };
     Some(kind.warn(format!("{} MiB free on the store's file system", room / (1024 * 1024))))
@@ -307,7 +308,7 @@ fn filling(space: &SpaceReport) -> Option<Warning> {
     Some(kind.warn(format!("{:?} uses {:.1} MiB of its {:.1} MiB quota", space.name, mib(bytes), mib(most))))
 }
 
-fn kept_out(space: &SpacePicture) -> Vec<Warning> {
+fn kept_out(space: &SpaceSnapshot) -> Vec<Warning> {
     let KeptOutCounts { quarantined, diverged, forks } = space.kept_out;
     let name = &space.report.name;
     let or_more = |counted: u64, most: u64| if counted >= most { " or more" } else { "" };
@@ -333,10 +334,10 @@ fn kept_out(space: &SpacePicture) -> Vec<Warning> {
     warnings
 }
 
-fn behind(space: &SpacePicture) -> Option<Warning> {
+fn behind(space: &SpaceSnapshot) -> Option<Warning> {
     // Compare the heartbeat with the current local count, so that the warning clears once this node catches up.
     let lacking = |word: &LastWord| word.changes.saturating_sub(word.own_changes);
-    let words = space.members.iter().filter(|member| is_here(member)).filter_map(|member| {
+    let words = space.members.iter().filter(|member| is_alive(member)).filter_map(|member| {
         let word = member.last_word.as_ref().filter(|word| word.age >= BEHIND_AFTER)?;
         (lacking(word) > 0).then_some((member, word))
     });
@@ -352,7 +353,7 @@ fn behind(space: &SpacePicture) -> Option<Warning> {
     Some(told)
 }
 
-fn away(space: &SpacePicture) -> Option<Warning> {
+fn away(space: &SpaceSnapshot) -> Option<Warning> {
     let long = |member: &&MemberReport| {
         member.state == Some(State::Away) && member.since.is_some_and(|since| since >= AWAY_AFTER)
     };
@@ -362,9 +363,9 @@ fn away(space: &SpacePicture) -> Option<Warning> {
     Some(MEMBERS_AWAY.warn(format!("{count} of {all} members of {:?} are away: {names}", space.report.name)))
 }
 
-fn clocks(space: &SpacePicture) -> Option<Warning> {
+fn clocks(space: &SpaceSnapshot) -> Option<Warning> {
     let offset = |member: &MemberReport| member.clock_offset_ms.unwrap_or(0);
-    let far = space.members.iter().filter(|member| is_here(member));
+    let far = space.members.iter().filter(|member| is_alive(member));
     let far = far.filter(|member| offset(member).unsigned_abs() >= CLOCK_OFFSET_MAX_MS);
     let member = far.max_by_key(|member| offset(member).unsigned_abs())?;
     let by = duration::told(Duration::from_millis(offset(member).unsigned_abs()));
@@ -376,7 +377,7 @@ fn clocks(space: &SpacePicture) -> Option<Warning> {
     Some(CLOCK.warn(format!("the clock of {} was {by} {way} this node's{heard}", name(member))))
 }
 
-fn filling_documents(space: &SpacePicture) -> Option<Warning> {
+fn filling_documents(space: &SpaceSnapshot) -> Option<Warning> {
     let mut filling =
         Vec::from_iter(space.long.iter().filter(|long| long.percent_used >= DOCUMENT_FILLING_PERCENT));
     filling.sort_by_key(|long| std::cmp::Reverse(long.percent_used));
@@ -385,13 +386,13 @@ fn filling_documents(space: &SpacePicture) -> Option<Warning> {
     Some(DOCUMENT_FILLING.warn(format!("nearing a size limit in {:?}: {names}", space.report.name)))
 }
 
-fn conflicts(space: &SpacePicture) -> Option<Warning> {
+fn conflicts(space: &SpaceSnapshot) -> Option<Warning> {
     let (count, name) = (space.conflicted, &space.report.name);
     let (noun, verb) = if count == 1 { ("document", "has") } else { ("documents", "have") };
     (count > 0).then(|| CONFLICTS.warn(format!("{count} {noun} in {name:?} {verb} open conflicts")))
 }
 
-fn large(space: &SpacePicture) -> Option<Warning> {
+fn large(space: &SpaceSnapshot) -> Option<Warning> {
     let mut found: Vec<(&DocumentName, usize)> =
         space.large.iter().map(|(name, objects)| (name, *objects)).collect();
     found.sort_by_key(|(_, objects)| std::cmp::Reverse(*objects));
@@ -415,7 +416,7 @@ fn argument(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }
 
-fn is_here(member: &MemberReport) -> bool {
+fn is_alive(member: &MemberReport) -> bool {
     member.state == Some(State::Alive)
 }
 

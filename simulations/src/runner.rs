@@ -28,7 +28,7 @@ mod settle;
 mod sides;
 mod signed;
 mod strike;
-pub(crate) mod tell;
+pub(crate) mod summarise;
 mod watch;
 pub mod workload;
 mod writes;

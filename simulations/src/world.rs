@@ -109,7 +109,7 @@ pub struct World {
     observations: Vec<Seen>,
     events: u64,
     /// Number of frames in flight.
-    under_way: u64,
+    in_flight: u64,
     /// Hashes of the changes that hostile nodes crafted outside their replicas.
     made_by_hand: BTreeSet<[u8; 32]>,
     /// The sender of each forged delta, by the delta's last change hash and signature.
@@ -145,7 +145,7 @@ impl World {
             tickets: 0,
             observations: Vec::new(),
             events: 0,
-            under_way: 0,
+            in_flight: 0,
             made_by_hand: BTreeSet::new(),
             forged: BTreeMap::new(),
             unseen: 0,
@@ -196,11 +196,11 @@ impl World {
     /// Number of frames in flight, including those whose receiver is gone.
     #[doc(alias = "in flight")]
     pub fn frames_under_way(&self) -> u64 {
-        self.under_way
+        self.in_flight
     }
 
-    fn send_off(&mut self, at: Time, event: Event) {
-        self.under_way += 1;
+    fn send_in_flight(&mut self, at: Time, event: Event) {
+        self.in_flight += 1;
         self.queue.schedule(at, event);
     }
 
@@ -281,7 +281,7 @@ impl World {
             Event::Step { node, process } => self.step_due(node, process),
             Event::Release { node, process, effects } => self.release(node, process, effects),
             Event::Arrive { connection, way, parcel } => {
-                self.under_way -= 1;
+                self.in_flight -= 1;
                 self.arrive(connection, way, parcel);
             }
             Event::DialRetransmit { node, process, dial } => self.send_dial(node, process, dial),
@@ -294,7 +294,7 @@ impl World {
             Event::Silence { connection, cut } => self.silence(connection, cut),
             Event::Lost { node, process, peer, connection } => self.lost(node, process, peer, connection),
             Event::Offered { node, connection, message } => {
-                self.under_way -= 1;
+                self.in_flight -= 1;
                 self.send_gossip(node, connection, message);
             }
         }

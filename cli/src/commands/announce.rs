@@ -12,10 +12,10 @@ use starling_api::status::Status;
 use crate::output::{Output, note};
 
 /// Interval between checks for a node that has peers but no space.
-const LOOK_PAUSE: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Banner details that the node's status does not include.
-pub(crate) struct Whereabouts {
+pub(crate) struct BannerDetails {
     /// The data directory.
     pub(crate) data_dir: String,
     /// The API's TCP address, if any.
@@ -27,27 +27,27 @@ pub(crate) struct Whereabouts {
 /// Prints the banner and returns the node's status.
 pub(crate) async fn announce(
     client: &Client,
-    whereabouts: &Whereabouts,
+    details: &BannerDetails,
     out: &mut Output,
 ) -> Result<Status, ClientError> {
     let status = client.status().await?;
     // A closed standard output is no reason to stop the node.
-    let _ = print(&status, client, whereabouts, out).and_then(|()| out.flush());
+    let _ = print(&status, client, details, out).and_then(|()| out.flush());
     Ok(status)
 }
 
-fn print(status: &Status, client: &Client, whereabouts: &Whereabouts, out: &mut Output) -> io::Result<()> {
+fn print(status: &Status, client: &Client, details: &BannerDetails, out: &mut Output) -> io::Result<()> {
     if out.is_json() {
         return out.json_line(status);
     }
-    let finds = if whereabouts.mdns { "nodes on this network find it by mDNS" } else { "mDNS is off" };
+    let finds = if details.mdns { "nodes on this network find it by mDNS" } else { "mDNS is off" };
     out.line(&format!("starling {} runs as {}", status.version, status.name))?;
     out.fields([
         ("  key", Some(status.key.clone())),
         ("  peer id", Some(status.peer_id.clone())),
-        ("  data", Some(whereabouts.data_dir.clone())),
+        ("  data", Some(details.data_dir.clone())),
         ("  api", Some(client.address().to_string())),
-        ("  api on tcp", whereabouts.http.clone()),
+        ("  api on tcp", details.http.clone()),
         (out.wording("  listening", "  listens at"), Some(status.listen.join(" "))),
         (out.wording("  advertised", "  tells others"), Some(status.advertise.join(" "))),
         (out.wording("  discovery", "  found by"), Some(finds.to_owned())),
@@ -63,7 +63,7 @@ fn print(status: &Status, client: &Client, whereabouts: &Whereabouts, out: &mut 
 /// Prints one hint if the node gains peers while it has no space. Returns silently once it has a space.
 pub(crate) async fn advise_when_alone(client: &Client) {
     loop {
-        tokio::time::sleep(LOOK_PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         // An error means that the node is stopping.
         let Ok(status) = client.status().await else { return };
         if !status.spaces.is_empty() {

@@ -12,7 +12,7 @@ use starling_api::document::{BatchLine, BatchResult};
 use tokio::sync::mpsc;
 
 use crate::args::{ConfirmArgs, Global};
-use crate::commands::import::{LargePut, said};
+use crate::commands::import::{LargePut, describe_problem};
 use crate::commands::{counted, write};
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
@@ -290,7 +290,9 @@ impl Tally {
                     });
                 }
             }
-            Err(problem) => self.refuse(problem.exit_code(), &format!("{origin}: {name}: {}", said(problem))),
+            Err(problem) => {
+                self.refuse(problem.exit_code(), &format!("{origin}: {name}: {}", describe_problem(problem)))
+            }
         }
         if out.is_json() {
             self.printed.print(|| out.json_line(result));
@@ -332,7 +334,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_must_say_what_it_does() {
+    fn a_line_needs_a_valid_operation() {
         assert_eq!(
             parse(r#"{"op":"delete","doc":"a"}"#).map(|read| read.line),
             Ok(BatchLine::Delete { doc: "a".into() })

@@ -57,7 +57,7 @@ fn exit(items: &[Compared]) -> Exit {
     let any = |holds: fn(&Found) -> bool| items.iter().any(|item| holds(&item.outcome));
     let differs = |found: &Found| match found {
         Found::Differs(_) => true,
-        Found::Equal(told) => !told.charters_equal,
+        Found::Equal(comparison) => !comparison.charters_equal,
         Found::Unasked { .. } => false,
     };
     if any(differs) {
@@ -107,22 +107,25 @@ async fn is_document(session: &Session, space: &str, name: &str) -> Result<bool,
 fn print(item: &Compared, out: &mut Output) -> io::Result<()> {
     match &item.outcome {
         Found::Unasked { code: _, why } => line(out, &item.name, "not compared", Some(Colour::Red), why),
-        Found::Equal(told) => {
-            line(out, &item.name, "equal", Some(Colour::Green), &taken(told))?;
-            charter(told, item, out)
+        Found::Equal(comparison) => {
+            line(out, &item.name, "equal", Some(Colour::Green), &taken(comparison))?;
+            charter(comparison, item, out)
         }
-        Found::Differs(told) => {
-            let what = if told.complete { "" } else { "more than " };
-            let count = counted(told.differing, out.wording("range", "run"));
-            let differs =
-                format!("{what}{count} of changes {}; {}", out.wording("out of sync", "differ"), taken(told));
+        Found::Differs(comparison) => {
+            let what = if comparison.complete { "" } else { "more than " };
+            let count = counted(comparison.differing, out.wording("range", "run"));
+            let differs = format!(
+                "{what}{count} of changes {}; {}",
+                out.wording("out of sync", "differ"),
+                taken(comparison)
+            );
             line(out, &item.name, "differs", Some(Colour::Yellow), &differs)?;
-            charter(told, item, out)?;
-            for difference in &told.differences {
+            charter(comparison, item, out)?;
+            for difference in &comparison.differences {
                 print_difference(difference, item, out)?;
             }
             if out.is_terminal() {
-                prospects(told).into_iter().try_for_each(|line| out.line(&format!("  {line}")))?;
+                sync_notes(comparison).into_iter().try_for_each(|line| out.line(&format!("  {line}")))?;
             }
             Ok(())
         }
@@ -130,11 +133,11 @@ fn print(item: &Compared, out: &mut Output) -> io::Result<()> {
 }
 
 /// Returns notes on how sync will handle the differences.
-fn prospects(told: &Told) -> Vec<&'static str> {
+fn sync_notes(comparison: &Told) -> Vec<&'static str> {
     let forked = |found: &&DifferingRun| found.kind == DifferenceKind::Forked;
-    let forks = told.differences.iter().filter(forked).count();
+    let forks = comparison.differences.iter().filter(forked).count();
     let mut lines = Vec::new();
-    if told.differing > forks as u64 {
+    if comparison.differing > forks as u64 {
         lines.push("replication continues during a comparison, so these changes may already be in transit");
     }
     if forks > 0 {
@@ -150,8 +153,8 @@ fn line(out: &mut Output, name: &str, word: &str, colour: Option<Colour>, more: 
     out.pieces(&[(None, name), (None, ": "), (colour, word), (Some(Colour::Dim), &format!("  {more}"))])
 }
 
-fn charter(told: &Told, item: &Compared, out: &mut Output) -> io::Result<()> {
-    if told.charters_equal {
+fn charter(comparison: &Told, item: &Compared, out: &mut Output) -> io::Result<()> {
+    if comparison.charters_equal {
         return Ok(());
     }
     line(
@@ -164,7 +167,7 @@ fn charter(told: &Told, item: &Compared, out: &mut Output) -> io::Result<()> {
 }
 
 /// Describes the commits that were compared, and the bytes and time used.
-fn taken(told: &Told) -> String {
+fn taken(comparison: &Told) -> String {
     let span = |span: &starling_api::compare::Span| {
         if span.from == span.to {
             short(&span.to.0)
@@ -172,13 +175,13 @@ fn taken(told: &Told) -> String {
             format!("{} to {}", short(&span.from.0), short(&span.to.0))
         }
     };
-    let exact = if told.settled { "" } else { ", while changes came in" };
+    let exact = if comparison.settled { "" } else { ", while changes came in" };
     format!(
         "here at commit {}, there at {}{exact}; {} bytes, {}",
-        span(&told.ours),
-        span(&told.theirs),
-        told.bytes,
-        age(told.took_ms)
+        span(&comparison.ours),
+        span(&comparison.theirs),
+        comparison.bytes,
+        age(comparison.took_ms)
     )
 }
 
@@ -248,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_is_told_by_its_first_and_last_change() {
+    fn a_range_is_described_by_its_first_and_last_change() {
         assert_eq!(changes(3, 4), "change 4");
         assert_eq!(changes(0, 4), "changes 1 to 4");
     }

@@ -20,7 +20,7 @@ use starling_api::{Client, ClientError, ExitCode as Exit, NodeAddress};
 
 use crate::args::{Global, duration};
 use crate::commands::counted;
-use crate::connect::{SOCKET_OPENED_BY, Session, data_directory};
+use crate::connect::{SOCKET_ACCESS_HINT, Session, data_directory};
 use crate::failure::{Failure, Outcome};
 use crate::output::{Colour, Output};
 use crate::wrap::wrapped;
@@ -64,7 +64,7 @@ struct Report {
 
 pub(crate) async fn run(global: &Global, args: DoctorArgs, out: &mut Output) -> Outcome {
     let prober = Prober::new(args.timeout);
-    let asked = join_targets(&args.address)?;
+    let asked = targets(&args.address)?;
     let report = match Session::open(global) {
         Ok(session) => running(session, asked, &prober, args.timeout.max(NODE_TIME_MAX)).await?,
         Err(failure) if global.node.is_some() => return Err(failure),
@@ -101,21 +101,21 @@ async fn running(
     time_max: Duration,
 ) -> Result<Report, Failure> {
     let (address, client) = (session.address, session.client.with_request_time_max(time_max));
-    let (status, took, peers) = match told(&client).await {
-        Ok(told) => told,
+    let (status, took, peers) = match summary(&client).await {
+        Ok(summary) => summary,
         Err(ClientError::TimedOut { .. }) => {
             let message = format!("{address} accepts connections but did not respond within {time_max:?}");
             let node = check::ANSWERS
                 .failed(format!("{message}: the node is hung or its host is overloaded"))
-                .mended_by("restart the node; acknowledged writes are safe on disk");
-            return Ok(without_word(node, own_directory(&address), asked, prober).await);
+                .with_fix("restart the node; acknowledged writes are safe on disk");
+            return Ok(without_status(node, own_directory(&address), asked, prober).await);
         }
         // This happens when the disk fails, which is a likely reason to run `doctor`.
         Err(ClientError::Refused(problem)) => {
             let node = check::ANSWERS
                 .failed(format!("{address} responds but cannot report its status: {}", problem.detail))
-                .mended_by(problem.hint.unwrap_or_else(|| "check the node's log".to_owned()));
-            return Ok(without_word(node, own_directory(&address), asked, prober).await);
+                .with_fix(problem.hint.unwrap_or_else(|| "check the node's log".to_owned()));
+            return Ok(without_status(node, own_directory(&address), asked, prober).await);
         }
         Err(error) => return Err(error.into()),
     };
@@ -143,9 +143,9 @@ async fn running(
             check::DIRECTORY.warning("cannot access the node's data directory; run this on the node's host"),
         ),
     }
-    checks.extend(online::of_itself(&status));
+    checks.extend(online::local_checks(&status));
     checks.push(prober.listening(&status.listen).await);
-    checks.extend(online::of_others(&status, &spaces, &peers));
+    checks.extend(online::peer_checks(&status, &spaces, &peers));
     seeds.extend(online::unconnected(&spaces, &peers));
     seeds.truncate(TARGETS_MAX);
     let silent = if status.peers == 0 { State::Failed } else { State::Warning };
@@ -155,7 +155,7 @@ async fn running(
 }
 
 /// Fetches the node's status and peers, and times the status request.
-async fn told(client: &Client) -> Result<(Status, Duration, PeerList), ClientError> {
+async fn summary(client: &Client) -> Result<(Status, Duration, PeerList), ClientError> {
     let began = Instant::now();
     let status = client.status().await?;
     let took = began.elapsed();
@@ -171,7 +171,7 @@ async fn mdns_enabled(client: &Client) -> Option<bool> {
 /// Returns the socket's parent directory if that is a data directory.
 fn own_directory(address: &NodeAddress) -> Option<&Path> {
     match address {
-        NodeAddress::Unix(path) => path.parent().filter(|directory| files::is_of_a_node(directory)),
+        NodeAddress::Unix(path) => path.parent().filter(|directory| files::is_data_directory(directory)),
         NodeAddress::Http { .. } => None,
     }
 }
@@ -184,19 +184,19 @@ async fn stopped(
     prober: &Prober,
 ) -> Result<Report, Failure> {
     let path = data_directory(global)?;
-    let path = Some(path.as_path()).filter(|path| files::is_of_a_node(path));
+    let path = Some(path.as_path()).filter(|path| files::is_data_directory(path));
     let node = match path {
         _ if failure.exit() == Exit::NotAllowed => {
-            check::ANSWERS.failed(failure.told()).mended_by(SOCKET_OPENED_BY)
+            check::ANSWERS.failed(failure.summary()).with_fix(SOCKET_ACCESS_HINT)
         }
         Some(path) => socket(&path.join(SOCKET_FILE)),
         None => return Err(failure),
     };
-    Ok(without_word(node, path, asked, prober).await)
+    Ok(without_status(node, path, asked, prober).await)
 }
 
 /// Runs the file and network checks when the node's status is unavailable. `node` reports the reason.
-async fn without_word(node: Check, path: Option<&Path>, asked: Vec<Target>, prober: &Prober) -> Report {
+async fn without_status(node: Check, path: Option<&Path>, asked: Vec<Target>, prober: &Prober) -> Report {
     // Skip the store and ports if the node may be running: being in use would look like a fault.
     let is_stopped = node.state == State::Warning;
     let (mut checks, mut seeds) = (vec![node], asked);
@@ -283,10 +283,12 @@ fn print_check(check: &Check, out: &mut Output) -> io::Result<()> {
     // On a narrow terminal the message goes below the check name.
     let indent = if out.columns() < beside + TEXT_COLUMNS_MIN { 2 } else { beside };
     let next = check.command.as_ref().map(|command| format!("next: {command}"));
-    let room = out.columns().saturating_sub(indent);
+    let available_columns = out.columns().saturating_sub(indent);
     let mut lines: Vec<(Option<Colour>, String)> =
-        wrapped(&check.message, room).into_iter().map(|line| (None, line)).collect();
-    lines.extend(next.iter().flat_map(|next| wrapped(next, room)).map(|line| (Some(Colour::Dim), line)));
+        wrapped(&check.message, available_columns).into_iter().map(|line| (None, line)).collect();
+    lines.extend(
+        next.iter().flat_map(|next| wrapped(next, available_columns)).map(|line| (Some(Colour::Dim), line)),
+    );
     let first = if indent == beside { lines.remove(0).1 } else { String::new() };
     out.pieces(&[(Some(colour), &state), (None, &head), (None, &first)])?;
     let space = " ".repeat(indent);
@@ -301,7 +303,7 @@ mod tests {
     use crate::output::Format;
 
     #[test]
-    fn whoever_may_not_ask_the_node_is_told_so_by_a_check() {
+    fn denied_socket_access_is_a_failed_check() {
         let nowhere = Some(PathBuf::from("/nonexistent"));
         let global = Global {
             node: None,
@@ -319,7 +321,7 @@ mod tests {
         };
         let denied = report(Exit::NotAllowed).unwrap();
         assert_eq!((denied.failed, denied.checks[0].message.as_str()), (1, "you may not"));
-        assert_eq!(denied.checks[0].command.as_deref(), Some(SOCKET_OPENED_BY));
+        assert_eq!(denied.checks[0].command.as_deref(), Some(SOCKET_ACCESS_HINT));
         assert_eq!(report(Exit::Unreachable).err().map(|failure| failure.exit()), Some(Exit::Unreachable));
     }
 }

@@ -113,8 +113,8 @@ fn pretty(found: Option<&Document>) -> Result<String, Failure> {
 
 /// Runs the editor through the shell, since the variable may hold arguments.
 async fn open_editor(file: &Path) -> Result<(), Failure> {
-    let said = |name: &str| std::env::var(name).ok().filter(|text| !text.trim().is_empty());
-    let editor = said("VISUAL").or_else(|| said("EDITOR")).unwrap_or_else(|| "vi".to_owned());
+    let variable = |name: &str| std::env::var(name).ok().filter(|text| !text.trim().is_empty());
+    let editor = variable("VISUAL").or_else(|| variable("EDITOR")).unwrap_or_else(|| "vi".to_owned());
     let not_run =
         |error: io::Error| Failure::failed(format!("cannot run the editor `{editor}`")).caused_by(&error);
     // The terminal sends these signals to the whole foreground group, but they are meant for the editor. Registering a

@@ -46,7 +46,7 @@ impl ForksArgs {
 pub(crate) async fn run(global: &Global, args: ForksArgs, out: &mut Output) -> Outcome {
     let reader = Reader::open(global).await?;
     let (mut printer, mut query) = (Printer::new(&args), args.query());
-    while printer.asks() {
+    while printer.wants_page() {
         let page = reader.forks(&query).await?;
         printer.page(page, &mut query, out)?;
     }
@@ -68,7 +68,7 @@ impl<'a> Printer<'a> {
     }
 
     /// Returns true if another page is needed.
-    fn asks(&self) -> bool {
+    fn wants_page(&self) -> bool {
         !self.ended
     }
 
@@ -166,8 +166,8 @@ fn print(item: &ForkItem, out: &mut Output) -> io::Result<()> {
     for side in sides {
         let place = if side.held { "held here" } else { "the other" };
         let claims = side.claimed_time.as_deref().map_or(String::new(), |time| format!("  dated {time}"));
-        let told = format!("{place}  {}{claims}", out.id(&side.change));
-        out.prose((None, "    "), (None, &told))?;
+        let description = format!("{place}  {}{claims}", out.id(&side.change));
+        out.prose((None, "    "), (None, &description))?;
     }
     if !since.is_empty() {
         out.prose((None, "    "), (None, &format!("since {since} on this node")))?;

@@ -58,7 +58,7 @@ pub(crate) async fn run(global: &Global, args: HistoryArgs, out: &mut Output) ->
     let reader = Reader::open(global).await?;
     let mut printer = Printer::new(&args, LateChanges::default());
     let mut query = args.query();
-    while printer.asks(&mut query) {
+    while printer.wants_page(&mut query) {
         let page = reader.history(args.doc.as_deref(), &query).await?;
         if printer.seen == 0 && !page.items.is_empty() {
             printer.late = reader.late_changes(&args.late_query()).await;
@@ -91,7 +91,7 @@ impl Printer {
     }
 
     /// Sets the page size in `query`. Returns true if another page is needed.
-    pub(crate) fn asks(&self, query: &mut HistoryQuery) -> bool {
+    pub(crate) fn wants_page(&self, query: &mut HistoryQuery) -> bool {
         query.limit = u32::try_from(self.left.min(PAGE_ITEMS)).ok();
         !self.ended && self.left > 0
     }
@@ -188,11 +188,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn deeds_are_told_in_words() {
-        let told = |what, gone| word(&Deed { what, pointer: "/a".into(), gone });
-        assert_eq!(told(DeedKind::Set { value: json!({"b": 1}) }, false), r#"set /a to {"b":1}"#);
-        assert_eq!(told(DeedKind::Increment { by: -2 }, false), "subtract 2 from /a");
-        assert_eq!(told(DeedKind::RemoveText { characters: 1 }, false), "erase 1 character of /a");
-        assert_eq!(told(DeedKind::Remove, true), "remove /a (the place is gone since)");
+    fn edits_are_described_in_words() {
+        let describe = |what, gone| word(&Deed { what, pointer: "/a".into(), gone });
+        assert_eq!(describe(DeedKind::Set { value: json!({"b": 1}) }, false), r#"set /a to {"b":1}"#);
+        assert_eq!(describe(DeedKind::Increment { by: -2 }, false), "subtract 2 from /a");
+        assert_eq!(describe(DeedKind::RemoveText { characters: 1 }, false), "erase 1 character of /a");
+        assert_eq!(describe(DeedKind::Remove, true), "remove /a (the place is gone since)");
     }
 }

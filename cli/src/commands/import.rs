@@ -182,7 +182,7 @@ impl Sender<'_> {
         let result = put.write(&record.body).await.map_err(interrupted)?;
         self.bar.inc(1);
         tally.result(record, &result, out);
-        result.outcome.err().filter(is_no_room).map_or(Ok(()), |problem| Err(tally.stopped(&problem)))
+        result.outcome.err().filter(is_storage_full).map_or(Ok(()), |problem| Err(tally.stopped(&problem)))
     }
 
     /// Sends one batch, and retries the records that the node was too busy for.
@@ -212,7 +212,7 @@ impl Sender<'_> {
                 ))
                 .next(AGAIN));
             }
-            let (mut again, mut no_room) = (Vec::<Record>::new(), None);
+            let (mut again, mut storage_full) = (Vec::<Record>::new(), None);
             for (record, result) in batch.into_iter().zip(results) {
                 match &result.outcome {
                     Err(problem) if problem.status == Code::Busy.status() && tries < BUSY_TRIES_MAX => {
@@ -223,11 +223,11 @@ impl Sender<'_> {
                     _ => {
                         self.bar.inc(1);
                         tally.result(&record, &result, out);
-                        no_room = no_room.or(result.outcome.err().filter(is_no_room));
+                        storage_full = storage_full.or(result.outcome.err().filter(is_storage_full));
                     }
                 }
             }
-            if let Some(problem) = no_room {
+            if let Some(problem) = storage_full {
                 return Err(tally.stopped(&problem));
             }
             batch = again;
@@ -294,17 +294,19 @@ impl Tally {
 
     fn fault(&mut self, fault: &Fault, out: &mut Output) {
         self.refuse(Exit::Usage, &fault.to_string());
-        self.tell(out, || json!({ "ok": false, "from": fault.origin.to_string(), "why": fault.why }));
+        self.print_json(out, || json!({ "ok": false, "from": fault.origin.to_string(), "why": fault.why }));
     }
 
     fn result(&mut self, record: &Record, result: &BatchResult, out: &mut Output) {
         let Record { name, origin, .. } = record;
         match &result.outcome {
             Ok(_) => self.written += 1,
-            Err(problem) => self.refuse(problem.exit_code(), &format!("{origin}: {name}: {}", said(problem))),
+            Err(problem) => {
+                self.refuse(problem.exit_code(), &format!("{origin}: {name}: {}", describe_problem(problem)))
+            }
         }
         for from in self.superseded.remove(name).iter().flatten().chain([origin]) {
-            self.tell(out, || match &result.outcome {
+            self.print_json(out, || match &result.outcome {
                 Ok(heads) => json!({ "ok": true, "doc": name, "from": from.to_string(), "heads": heads }),
                 Err(problem) => {
                     json!({ "ok": false, "doc": name, "from": from.to_string(), "error": problem })
@@ -314,9 +316,9 @@ impl Tally {
     }
 
     /// Prints one record's result if the output is JSON.
-    fn tell(&mut self, out: &mut Output, told: impl FnOnce() -> Value) {
+    fn print_json(&mut self, out: &mut Output, make_json: impl FnOnce() -> Value) {
         if out.is_json() {
-            self.printed.print(|| out.json_line(&told()));
+            self.printed.print(|| out.json_line(&make_json()));
         }
     }
 
@@ -362,11 +364,11 @@ impl Tally {
     }
 }
 
-fn is_no_room(problem: &Problem) -> bool {
+fn is_storage_full(problem: &Problem) -> bool {
     problem.status == Code::StorageFull.status()
 }
 
-pub(super) fn said(problem: &Problem) -> String {
+pub(super) fn describe_problem(problem: &Problem) -> String {
     match &problem.hint {
         Some(hint) => format!("{problem} ({hint})"),
         None => problem.to_string(),

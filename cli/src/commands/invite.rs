@@ -131,11 +131,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_ticket_says_whom_it_lets_in_and_until_when() {
+    fn the_ticket_hint_shows_role_uses_and_expiry() {
         let invite =
             |uses, expires_in_s| CreateInvite { role: Role::Writer, prefix: None, uses, expires_in_s };
-        let said = "anyone with this ticket can join as writer: any number of hosts, within 1 d 0 h";
-        assert_eq!(reach(&invite(None, Some(86_400))), said);
+        let expected = "anyone with this ticket can join as writer: any number of hosts, within 1 d 0 h";
+        assert_eq!(reach(&invite(None, Some(86_400))), expected);
         assert!(reach(&invite(Some(1), None)).ends_with("one host, no expiry"));
         assert_eq!(lifetime("never"), Ok(Lifetime::Endless));
         assert_eq!(lifetime("90m"), Ok(Lifetime::For(Duration::from_secs(5_400))));

@@ -18,7 +18,7 @@ const TICKET_BYTES_MAX: u64 = 64 * 1024;
 /// Timeout for a member to witness the join. A reachable member responds much sooner.
 const WITNESS_TIME_MAX: Duration = Duration::from_secs(5);
 /// Polling interval.
-const LOOK_PAUSE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Join a space with a ticket.
 ///
@@ -77,7 +77,7 @@ async fn witnessed(session: &Session, joined: &mut Joined) -> Result<Option<Stri
         if space.join_refused.is_some() || Instant::now() >= give_up {
             return Ok(space.join_refused);
         }
-        tokio::time::sleep(LOOK_PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(None)
 }

@@ -37,7 +37,7 @@ impl QuarantineArgs {
 pub(crate) async fn run(global: &Global, args: QuarantineArgs, out: &mut Output) -> Outcome {
     let reader = Reader::open(global).await?;
     let (mut printer, mut query) = (Printer::default(), args.query());
-    while printer.asks() {
+    while printer.wants_page() {
         let page = reader.quarantine(&query).await?;
         printer.page(page, &mut query, out)?;
     }
@@ -53,7 +53,7 @@ struct Printer {
 
 impl Printer {
     /// Returns true if another page is needed.
-    fn asks(&self) -> bool {
+    fn wants_page(&self) -> bool {
         !self.ended
     }
 

@@ -12,7 +12,7 @@ use tokio::runtime::Runtime;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::args::{Global, duration};
-use crate::backoff::comes_back;
+use crate::backoff::is_transient;
 use crate::commands::input;
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
@@ -58,11 +58,11 @@ pub(crate) fn run(global: &Global, args: RegisterArgs, runtime: &Runtime) -> Out
         let mut signals = Signals::listen()?;
         tokio::select! {
             refused = registration.keep_alive() => return Err(refused.into()),
-            () = signals.heard() => {}
+            () = signals.received() => {}
         }
         match timeout(REMOVAL_TIMEOUT, registration.put(Duration::ZERO)).await {
-            Ok(Ok(())) => registration.say("removed"),
-            _ => registration.say("cannot be removed now, and will expire"),
+            Ok(Ok(())) => registration.log_state("removed"),
+            _ => registration.log_state("cannot be removed now, and will expire"),
         }
         Ok(Exit::Done)
     })
@@ -79,7 +79,7 @@ impl Registration {
     /// Refreshes the entry until the node returns a permanent error.
     async fn keep_alive(&self) -> ClientError {
         let interval = (self.args.ttl / REFRESHES).min(INTERVAL_MAX);
-        let mut said = String::new();
+        let mut logged_state = String::new();
         loop {
             let began = Instant::now();
             let checked = match &self.args.check {
@@ -90,14 +90,14 @@ impl Registration {
             let (state, pause) = match (self.put(ttl).await, checked) {
                 (Ok(()), Ok(())) => ("registered".to_owned(), interval),
                 (Ok(()), Err(why)) => (format!("not registered: the check {why}"), interval),
-                (Err(error), _) if comes_back(&error) || is_joining(&error) => {
+                (Err(error), _) if is_transient(&error) || is_joining(&error) => {
                     (format!("{error}; retrying"), interval.min(RETRY))
                 }
                 (Err(error), _) => return error,
             };
-            if state != said {
-                self.say(&state);
-                said = state;
+            if state != logged_state {
+                self.log_state(&state);
+                logged_state = state;
             }
             sleep_until(began + pause).await;
         }
@@ -107,7 +107,7 @@ impl Registration {
         self.session.client.put_entry(&self.space, &self.args.doc, self.json.clone(), ttl).await.map(drop)
     }
 
-    fn say(&self, state: &str) {
+    fn log_state(&self, state: &str) {
         note(&format!("register: {}: {state}", self.args.doc));
     }
 }

@@ -58,7 +58,7 @@ pub(crate) struct RemovalArgs {
 
 /// Selects whether to preview the effect and prompt for confirmation.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Question {
+pub(crate) enum Prompt {
     Ask,
     Skip,
 }
@@ -68,21 +68,21 @@ pub(crate) async fn run(global: &Global, args: RevokeArgs, out: &mut Output) -> 
     (request.members, request.away_for_s) = (args.members, args.away_for.map(|time| time.as_secs()));
     (request.prefix, request.keep_invites, request.reject_from) =
         (args.prefix, args.keep_invite, args.reject_from);
-    remove(global, request, &args.removal, if args.yes { Question::Skip } else { Question::Ask }, out).await
+    remove(global, request, &args.removal, if args.yes { Prompt::Skip } else { Prompt::Ask }, out).await
 }
 
 pub(crate) async fn remove(
     global: &Global,
     mut request: Revoke,
     args: &RemovalArgs,
-    question: Question,
+    prompt: Prompt,
     out: &mut Output,
 ) -> Outcome {
     let key = args.key.load()?;
     let session = Session::open(global)?;
     let space = session.space().await?;
     (request.force, request.issuer) = (args.force, key.as_ref().map(|key| key.public()));
-    request.dry_run = args.dry_run || question == Question::Ask;
+    request.dry_run = args.dry_run || prompt == Prompt::Ask;
     let mut change = session.client.revoke(&space, &request).await?;
     if request.dry_run && !args.dry_run && !change.statements.is_empty() {
         lines(&change, out).iter().for_each(|line| note(line));

@@ -166,13 +166,13 @@ async fn leave(session: &Session, args: &LeaveArgs, out: &mut Output) -> Result<
     Ok(())
 }
 
-fn ask(question: &str) -> Result<(), Failure> {
+fn ask(prompt: &str) -> Result<(), Failure> {
     let refused = |what: &str| Err(Failure::usage(what).next("pass --yes, or preview with --dry-run"));
     if !io::stdin().is_terminal() {
         return refused("leaving a space without a terminal requires --yes");
     }
     let mut err = io::stderr();
-    write!(err, "{} [y/N] ", crate::escape::one_line(question))?;
+    write!(err, "{} [y/N] ", crate::escape::one_line(prompt))?;
     err.flush()?;
     let mut answer = String::new();
     io::stdin().lock().read_line(&mut answer)?;

@@ -98,12 +98,12 @@ pub(crate) fn print(full: &FullStatus, out: &mut Output) -> io::Result<()> {
         )])?;
     }
     for warning in &status.warnings {
-        let told = format!("{}: {}", warning.code, warning.message);
+        let description = format!("{}: {}", warning.code, warning.message);
         if !out.is_terminal() {
-            out.fields([("warning", Some(format!("{told} (run: {})", warning.command)))])?;
+            out.fields([("warning", Some(format!("{description} (run: {})", warning.command)))])?;
             continue;
         }
-        out.prose((Some(Colour::Yellow), "warning  "), (None, &told))?;
+        out.prose((Some(Colour::Yellow), "warning  "), (None, &description))?;
         out.prose((None, "         "), (Some(Colour::Dim), &warning.why))?;
         out.line(&format!("         next: {}", warning.command))?;
     }
@@ -147,7 +147,7 @@ fn print_spaces(spaces: &[Space], out: &mut Output) -> io::Result<()> {
 fn print_lag(status: &Status, out: &mut Output) -> io::Result<()> {
     for lag in &status.lag {
         let space = status.spaces.iter().find(|space| space.id == lag.space);
-        let mut told = format!(
+        let mut description = format!(
             "{}: {} of {} {}",
             space.map_or(lag.space.as_str(), |space| space.name.as_str()),
             lag.in_sync,
@@ -157,10 +157,10 @@ fn print_lag(status: &Status, out: &mut Output) -> io::Result<()> {
         for (distance, way) in [(&lag.behind, "behind"), (&lag.ahead, "ahead")] {
             if let Some(Distance { name, changes, age_ms }) = distance {
                 let changes = counted(*changes, "change");
-                told += &format!("; {name} {changes} {way}, heard {} ago", age(*age_ms));
+                description += &format!("; {name} {changes} {way}, heard {} ago", age(*age_ms));
             }
         }
-        out.fields([("lag", Some(told))])?;
+        out.fields([("lag", Some(description))])?;
     }
     Ok(())
 }

@@ -31,7 +31,7 @@ use event::{Event, Key};
 use state::State;
 
 /// Interval between redraws. A key press redraws immediately.
-const PICTURE_PERIOD: Duration = Duration::from_millis(500);
+const REDRAW_PERIOD: Duration = Duration::from_millis(500);
 
 /// Capacity of the event queue. The feed waits when it is full.
 const EVENTS_MAX: usize = 256;
@@ -62,8 +62,8 @@ pub(crate) async fn run(global: &Global, _args: TopArgs, out: &mut Output) -> Ou
     let mut feed = pin!(feed::run(&session.client, &space, events, wanted));
     let mut state = State::new(space.clone());
     let began = Instant::now();
-    let mut pictures = tokio::time::interval(PICTURE_PERIOD);
-    pictures.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut redraws = tokio::time::interval(REDRAW_PERIOD);
+    redraws.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             Some(event) = happened.recv() => {
@@ -77,9 +77,9 @@ pub(crate) async fn run(global: &Global, _args: TopArgs, out: &mut Output) -> Ou
                 Some(Pressed::Panic) => panic!("F12 was pressed, as a test does"),
                 None => return Err(Failure::failed("cannot read from the terminal")),
             },
-            _ = pictures.tick() => {}
+            _ = redraws.tick() => {}
             () = &mut feed => {}
-            () = signals.heard() => return Ok(Exit::Interrupted),
+            () = signals.received() => return Ok(Exit::Interrupted),
         }
         if state.ended {
             return Ok(Exit::Done);
@@ -174,7 +174,7 @@ impl Signals {
         Ok(Self([one?, two?, three?]))
     }
 
-    async fn heard(&mut self) {
+    async fn received(&mut self) {
         let [interrupt, terminate, hangup] = &mut self.0;
         tokio::select! {
             _ = interrupt.recv() => {}

@@ -18,7 +18,7 @@ use starling_node::telemetry::{self, LogLevel};
 use starling_store::OpenError;
 
 use crate::args::Global;
-use crate::commands::announce::{Whereabouts, advise_when_alone, announce};
+use crate::commands::announce::{BannerDetails, advise_when_alone, announce};
 use crate::commands::offline::settings::Settings;
 use crate::commands::offline::{config, starting};
 use crate::failure::{Failure, Outcome};
@@ -26,7 +26,7 @@ use crate::output::Output;
 
 /// Timeout and retry interval for opening a store that is in use.
 const STORE_WAIT_MAX: Duration = Duration::from_secs(2);
-const STORE_LOOK_PAUSE: Duration = Duration::from_millis(50);
+const STORE_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Run a node on this host.
 ///
@@ -69,7 +69,7 @@ async fn serve(explained: &Explained, level: LogLevel, exit_with_parent: bool, o
     starling_node::notify_started();
     let client = Client::new(NodeAddress::Unix(config.api_socket.clone()));
     let scheme = if explained.extras().tls_cert.is_some() { "https" } else { "http" };
-    let whereabouts = Whereabouts {
+    let details = BannerDetails {
         data_dir: config.data_dir.display().to_string(),
         http: node.http_address().map(|address| format!("{scheme}://{address}")),
         mdns: config.mdns,
@@ -80,15 +80,15 @@ async fn serve(explained: &Explained, level: LogLevel, exit_with_parent: bool, o
         shutdown::exit_soon(ended.map_or(Exit::Failed, |()| Exit::Done).number().into());
         ended
     });
-    let tell = async {
-        if announce(&client, &whereabouts, out).await.is_ok() {
+    let banner = async {
+        if announce(&client, &details, out).await.is_ok() {
             advise_when_alone(&client).await;
         }
         std::future::pending::<()>().await;
     };
     let ended = tokio::select! {
         ended = running => ended.unwrap_or(Err(NodeDied)),
-        () = tell => Ok(()),
+        () = banner => Ok(()),
     };
     drop(trigger);
     ended.map(|()| Exit::Done).map_err(|died| Failure::failed("the node stopped").caused_by(&died))
@@ -103,7 +103,7 @@ async fn start(explained: &Explained) -> Result<Node, StartError> {
         let builder = Node::builder(explained.config.clone()).extras(explained.extras());
         match builder.raise_file_limit().start().await {
             Err(StartError::Store(OpenError::AlreadyOpen { .. })) if Instant::now() < give_up => {
-                tokio::time::sleep(STORE_LOOK_PAUSE).await;
+                tokio::time::sleep(STORE_RETRY_INTERVAL).await;
             }
             outcome => return outcome,
         }

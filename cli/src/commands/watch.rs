@@ -23,9 +23,9 @@ use crate::args::{Global, duration};
 use crate::connect::Session;
 use crate::failure::Outcome;
 use crate::output::{Output, note};
-use follow::{Follower, OtherStore, Told};
+use follow::{Delivery, Follower, OtherStore};
 use hook::Hook;
-use place::Place;
+use place::SavedPosition;
 use queue::Bounds;
 use starling_api::ExitCode as Exit;
 
@@ -33,7 +33,7 @@ use starling_api::ExitCode as Exit;
 const JOBS_MAX: u16 = 64;
 
 /// Updates buffered ahead of the consumer. When the buffer is full, reading pauses and the node holds further changes.
-const TOLD_MAX: usize = 64;
+const DELIVERIES_MAX: usize = 64;
 
 /// Print changes as they happen, or run a command for each.
 ///
@@ -100,14 +100,14 @@ pub(crate) async fn run(global: &Global, args: WatchArgs, out: &mut Output) -> O
     if let Some(name) = &args.resume {
         space = session.client.space(&space).await?.id;
         let directory = place::directory(args.state_dir)?;
-        let opened = Place::open(&directory, name, &space, query.prefix.as_deref())?;
+        let opened = SavedPosition::open(&directory, name, &space, query.prefix.as_deref())?;
         let start = if args.initial { "the current state" } else { "now" };
         let from = opened.position().map_or_else(|| start.to_owned(), |position| format!("after {position}"));
         note(&format!("watch: from {from}; the position is saved in {}", opened.path().display()));
         query.since = opened.position().map(ToString::to_string);
         place = Some(opened);
     }
-    let other_store = if place.is_some() { OtherStore::TellAll } else { OtherStore::End };
+    let other_store = if place.is_some() { OtherStore::ResendAll } else { OtherStore::End };
     let follower = Follower::open(&session, space.clone(), query, other_store).await?;
     let Some(command) = args.exec else {
         let names = if out.is_terminal() { names(&session, &space).await } else { BTreeMap::new() };
@@ -135,26 +135,26 @@ async fn names(session: &Session, space: &str) -> BTreeMap<String, String> {
 /// Prints each change. A position is saved only after all earlier changes have been flushed.
 async fn print_all(
     follower: Follower<'_>,
-    mut place: Option<Place>,
+    mut place: Option<SavedPosition>,
     names: &BTreeMap<String, String>,
     out: &mut Output,
 ) -> Outcome {
-    let (to, mut told) = mpsc::channel(TOLD_MAX);
+    let (to, mut deliveries) = mpsc::channel(DELIVERIES_MAX);
     let mut follow = pin!(follower.run(to));
     loop {
-        let save_due = place.as_ref().and_then(Place::save_due);
+        let save_due = place.as_ref().and_then(SavedPosition::save_due);
         tokio::select! {
-            told = told.recv() => match told {
-                Some(Told::Change(event)) => {
+            deliveries = deliveries.recv() => match deliveries {
+                Some(Delivery::Change(event)) => {
                     print(&event, names, out)?;
                     out.flush()?;
                 }
-                Some(Told::Synced(position)) => print_marker(&position, out)?,
-                Some(Told::Reached(position)) => if let Some(place) = &mut place { place.keep(position) },
+                Some(Delivery::Synced(position)) => print_marker(&position, out)?,
+                Some(Delivery::Reached(position)) => if let Some(place) = &mut place { place.keep(position) },
                 None => {}
             },
             refused = &mut follow => return refused.map(|()| Exit::Done),
-            () = until(save_due), if save_due.is_some() => place.as_mut().map_or(Ok(()), Place::save)?,
+            () = until(save_due), if save_due.is_some() => place.as_mut().map_or(Ok(()), SavedPosition::save)?,
         }
     }
 }

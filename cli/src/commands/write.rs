@@ -99,7 +99,7 @@ fn too_few(confirmed: &Confirmed) -> Failure {
     let what = format!("written locally, but confirmed by {} of {asked} other nodes", confirmed.count);
     if let Some(problem) = &confirmed.problem {
         let failure = Failure::new(Exit::Unconfirmed, "unconfirmed", what);
-        return failure.because(format!("cannot request confirmation: {problem}")).next(SPREADS);
+        return failure.because(format!("cannot request confirmation: {problem}")).next(UNCONFIRMED_HINT);
     }
     let failure = unconfirmed(what, &confirmed.missing, &confirmed.not_waited_for);
     if confirmed.holders.is_empty() {
@@ -109,7 +109,7 @@ fn too_few(confirmed: &Confirmed) -> Failure {
 }
 
 /// The hint after an unconfirmed write.
-const SPREADS: &str = "check `starling members`; the data is durable on this node and will replicate when the others are \
+const UNCONFIRMED_HINT: &str = "check `starling members`; the data is durable on this node and will replicate when the others are \
      reachable";
 
 /// Returns the failure for too few confirmations, naming the missing and away members.
@@ -123,7 +123,7 @@ pub(crate) fn unconfirmed(what: String, missing: &[Holder], not_waited_for: &[Ho
     if missing.is_empty() && not_waited_for.is_empty() {
         failure = failure.because("there are no more members to wait for");
     }
-    failure.next(SPREADS)
+    failure.next(UNCONFIRMED_HINT)
 }
 
 /// Waits until other nodes have all of this node's changes in the space. Used by commands that write many documents.
@@ -138,7 +138,7 @@ pub(crate) async fn confirm_all(session: &Session, space: &str, args: ConfirmArg
     let waited = session.client.wait(space, &Wait { doc: None, nodes: counted, timeout_ms }).await;
     let waited = waited.map_err(|error| {
         let what = "written locally, but confirmation failed";
-        Failure::new(Exit::Unconfirmed, "unconfirmed", what).caused_by(&error).next(SPREADS)
+        Failure::new(Exit::Unconfirmed, "unconfirmed", what).caused_by(&error).next(UNCONFIRMED_HINT)
     })?;
     // The first holder is this node.
     let holders: Vec<Holder> = waited.holders.into_iter().skip(1).collect();
@@ -184,7 +184,7 @@ mod tests {
         let session = Session::open(&global).unwrap();
         let args = ConfirmArgs { confirm: Some(Nodes::All), timeout: None };
         let failure = confirm_all(&session, "s", args).await.unwrap_err();
-        assert_eq!(failure.exit(), Exit::Unconfirmed, "{}", failure.told());
-        assert!(failure.told().starts_with("written locally"), "{}", failure.told());
+        assert_eq!(failure.exit(), Exit::Unconfirmed, "{}", failure.summary());
+        assert!(failure.summary().starts_with("written locally"), "{}", failure.summary());
     }
 }

@@ -164,13 +164,13 @@ pub(super) fn count() -> usize {
 
 const fn claim(
     name: &'static str,
-    says: &'static str,
+    description: &'static str,
     within_s: u64,
     check: for<'a> fn(&'a mut super::world::World) -> super::claim::Checking<'a>,
 ) -> Claim {
     // The timeouts are for an optimised build.
     let slowdown = if cfg!(debug_assertions) { 4 } else { 1 };
-    Claim { name, says, within: Duration::from_secs(within_s * slowdown), check }
+    Claim { name, description, within: Duration::from_secs(within_s * slowdown), check }
 }
 
 #[cfg(test)]

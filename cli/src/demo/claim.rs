@@ -31,7 +31,7 @@ pub(super) struct Claim {
     /// The stable name used in JSON output.
     pub(super) name: &'static str,
     /// The sentence shown to the user.
-    pub(super) says: &'static str,
+    pub(super) description: &'static str,
     /// The check's timeout.
     pub(super) within: Duration,
     /// Performs the step and checks its result.
@@ -55,7 +55,7 @@ pub(super) struct Checked {
     pub(super) detail: String,
     /// The claim's sentence, for text output.
     #[serde(skip)]
-    pub(super) says: &'static str,
+    pub(super) description: &'static str,
 }
 
 impl Claim {
@@ -73,7 +73,7 @@ impl Claim {
                 (false, format!("missed its deadline of {seconds} s; last seen: {}", world.observed()))
             }
         };
-        Checked { claim: self.name, ok, took_ms, detail, says: self.says }
+        Checked { claim: self.name, ok, took_ms, detail, description: self.description }
     }
 }
 
@@ -115,11 +115,11 @@ mod tests {
     }
 
     fn claim(within: Duration, check: for<'a> fn(&'a mut World) -> super::Checking<'a>) -> Claim {
-        Claim { name: "n", says: "s", within, check }
+        Claim { name: "n", description: "s", within, check }
     }
 
     #[tokio::test]
-    async fn a_claim_that_passes_its_deadline_fails_and_says_what_was_seen() {
+    async fn a_timed_out_claim_fails_with_the_last_observation() {
         let late = claim(Duration::from_millis(5), |world| {
             Box::pin(async move {
                 world.observe("three of five");
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn refuted_and_shown_claims_say_so() {
+    async fn failed_and_passed_claims_are_reported() {
         let second = Duration::from_secs(1);
         let refuted =
             claim(second, |_| Box::pin(async { Err(Refuted::because("no")) })).check(&mut world()).await;

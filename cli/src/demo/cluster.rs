@@ -24,7 +24,7 @@ pub(super) const NAMES: [&str; 5] = ["oslo", "lima", "cairo", "delhi", "perth"];
 const STOP_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Polling interval while a node starts.
-const LOOK_PAUSE: Duration = Duration::from_millis(25);
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Bytes of each log's tail that are shown when a claim fails.
 const LOG_END_BYTES: u64 = 1_500;
@@ -136,7 +136,7 @@ impl DemoNode {
                 self.key = self.client.status().await?.key;
                 return Ok(());
             }
-            tokio::time::sleep(LOOK_PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 

@@ -48,7 +48,7 @@ impl<'a> Report<'a> {
         }
         let mark = if checked.ok { "ok  " } else { "FAIL" };
         let seconds = f64::from(u32::try_from(checked.took_ms).unwrap_or(u32::MAX)) / 1000.0;
-        self.out.line(&format!("   {mark} {} ({seconds:.2} s)", checked.says))?;
+        self.out.line(&format!("   {mark} {} ({seconds:.2} s)", checked.description))?;
         for line in checked.detail.lines() {
             self.out.line(&format!("        {line}"))?;
         }

@@ -14,7 +14,7 @@ use super::cluster::{Cluster, DemoNode};
 use crate::commands::pages::Pages;
 
 /// Polling interval.
-const LOOK_PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// One side of the partition.
 pub(super) struct Side {
@@ -154,7 +154,7 @@ impl World {
 
     /// Sleeps for the polling interval.
     pub(super) async fn pause(&self) {
-        tokio::time::sleep(LOOK_PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

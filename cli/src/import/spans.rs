@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn members_keep_duplicates_for_the_node_to_judge() {
+    fn members_keep_nested_duplicates_for_validation() {
         let found = shown(members(whole("{\"a\\n\": {\"x\": 1, \"x\": 2},\n \"b\" : true}")));
         assert_eq!(found, ["f:1 a\n={\"x\": 1, \"x\": 2}", "f:2 b=true"]);
     }

@@ -14,6 +14,7 @@ fn events(source: &Source) -> Vec<Result<(String, String), String>> {
         let opening = format!("tracing::{level}!(");
         for (at, _) in code.match_indices(&opening) {
             let rest = code[at + opening.len()..].trim_start();
+            let rest = rest.strip_prefix("target: TARGET,").unwrap_or(rest).trim_start();
             let name = rest.strip_prefix("event = \"").and_then(|rest| rest.split('"').next());
             let line = 1 + code[..at].matches('\n').count();
             found.push(match name {
@@ -55,7 +56,9 @@ fn every_event_of_the_node_is_listed_and_the_other_way_round() {
 fn a_planted_line_is_found() {
     let planted = |text: &str| events(&Source::planted("node/src/x.rs", text));
     assert_eq!(planted("tracing::warn!(event = \"x\", \"y\");"), [Ok(("x".into(), "warn".into()))]);
-    assert!(planted("f();\ntracing::info!(\"y\");")[0].as_ref().is_err_and(|said| said.contains("x.rs:2")));
+    assert!(
+        planted("f();\ntracing::info!(\"y\");")[0].as_ref().is_err_and(|message| message.contains("x.rs:2"))
+    );
     assert!(planted("#[cfg(test)]\nmod tests { tracing::info!(\"y\"); }").is_empty());
     assert_eq!(listed("| `a` | warn | b | c |\n| event | level |").len(), 1);
 }

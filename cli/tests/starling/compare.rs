@@ -8,15 +8,15 @@ use serde_json::{Value, json};
 use crate::schema::fits;
 use crate::support::{Node, run_with_input, until};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Documents written during the partition.
 const DOCUMENTS: usize = 2_000;
 
 fn compare(node: &Node, args: &[&str]) -> (Option<i32>, Value) {
     let ran = node.run(&[&["--output", "json", "compare"][..], args].concat());
-    let told = ran.json();
-    fits("compare", &told);
-    (ran.code, told)
+    let reported = ran.json();
+    fits("compare", &reported);
+    (ran.code, reported)
 }
 
 #[test]
@@ -29,12 +29,12 @@ fn two_nodes_are_compared_while_they_repair_each_other_and_apart() {
     let ticket = one.run(&["invite", "--role", "writer"]).expect(0);
     let two = Node::start(there.path(), &["--name", "two"]);
     run_with_input(two.command(&["join", "-"]), &ticket.stdout).expect(0);
-    until("they are equal", PATIENCE, || one.run(&["compare", "two"]).code == Some(0));
+    until("they are equal", TIMEOUT, || one.run(&["compare", "two"]).code == Some(0));
     // A node is known only by its key until its first heartbeat announces its name.
-    until("each knows the other's name", PATIENCE, || two.run(&["compare", "one"]).code == Some(0));
-    let (code, told) = compare(&two, &["one"]);
-    assert_eq!((code, &told["items"][0]["outcome"]), (Some(0), &json!("equal")), "{told}");
-    assert_eq!(told["items"][0]["round_trips"], 1, "{told}");
+    until("each knows the other's name", TIMEOUT, || two.run(&["compare", "one"]).code == Some(0));
+    let (code, reported) = compare(&two, &["one"]);
+    assert_eq!((code, &reported["items"][0]["outcome"]), (Some(0), &json!("equal")), "{reported}");
+    assert_eq!(reported["items"][0]["round_trips"], 1, "{reported}");
     compare(&one, &["--doc", "two", "two"]);
 
     // Invalid arguments: an unknown name, this node, and an ambiguous name.
@@ -47,9 +47,9 @@ fn two_nodes_are_compared_while_they_repair_each_other_and_apart() {
     let peers = one.run(&["--output", "json", "peers"]).expect(0).json();
     let peer = peers["items"][0]["key"].as_str().expect("a peer").to_owned();
     one.run(&["peers", "block", &peer, "--for", "1h"]).expect(0);
-    until("the link is cut", PATIENCE, || one.run(&["compare", "two"]).code == Some(7));
-    let (_, told) = compare(&one, &[&peer[..12]]);
-    assert_eq!(told["items"][0]["code"], "not-connected", "{told}");
+    until("the link is cut", TIMEOUT, || one.run(&["compare", "two"]).code == Some(7));
+    let (_, reported) = compare(&one, &[&peer[..12]]);
+    assert_eq!(reported["items"][0]["code"], "not-connected", "{reported}");
 
     let records: String = (0..DOCUMENTS).map(|n| format!("{{\"id\":\"r{n:04}\"}}\n")).collect();
     let file = here.path().join("records.ndjson");
@@ -57,9 +57,9 @@ fn two_nodes_are_compared_while_they_repair_each_other_and_apart() {
     one.run(&["import", "--key-field", "id", &file.display().to_string()]).expect(0);
     one.run(&["peers", "unblock", &peer]).expect(0);
     // Anti-entropy may finish before the first comparison, so a difference is not required.
-    until("the nodes are equal again", PATIENCE, || {
-        let (code, told) = compare(&one, &["two"]);
-        assert!(matches!(code, Some(0 | 7 | 8)), "{code:?}: {told}");
+    until("the nodes are equal again", TIMEOUT, || {
+        let (code, reported) = compare(&one, &["two"]);
+        assert!(matches!(code, Some(0 | 7 | 8)), "{code:?}: {reported}");
         code == Some(0)
     });
     assert_eq!(two.run(&["ls", "--count"]).expect(0).line(), (DOCUMENTS + 1).to_string());

@@ -10,7 +10,7 @@ use starling_api::address::SOCKET_FILE;
 use starling_api::client::WriteOptions;
 use starling_api::{Client, NodeAddress};
 
-use crate::support::{LOOK_PAUSE, Node, run, until};
+use crate::support::{Node, POLL_INTERVAL, run, until};
 
 /// Default number of kills. `STARLING_TEST_CRASH_ROUNDS` overrides it.
 const ROUNDS: usize = 10;
@@ -112,7 +112,7 @@ async fn write_until_killed(directory: &Path, space: &str, round: usize, node: N
             && ended.load(Ordering::Relaxed) == 0
         {
             assert!(tokio::time::Instant::now() < give_up, "too few writes: {}", node.log());
-            tokio::time::sleep(LOOK_PAUSE / 10).await;
+            tokio::time::sleep(POLL_INTERVAL / 10).await;
         }
         node.kill();
     };

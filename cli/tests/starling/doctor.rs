@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::schema::fits;
 use crate::support::{Node, Ran, run, run_with_input, until};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Parses the report and validates it against its schema.
 #[track_caller]
@@ -34,9 +34,9 @@ fn check(report: &Value, code: &str) -> (String, String, Option<String>) {
 }
 
 #[track_caller]
-fn fails(report: &Value, code: &str, said: &str) {
+fn fails(report: &Value, code: &str, expected: &str) {
     let (state, message, command) = check(report, code);
-    assert!(state == "failed" && message.contains(said), "{code}: {state}: {message}");
+    assert!(state == "failed" && message.contains(expected), "{code}: {state}: {message}");
     assert!(command.is_some(), "{code} names no command");
 }
 
@@ -60,12 +60,12 @@ fn a_healthy_node_passes_and_a_lonely_one_does_not() {
     let ticket = one.run(&["invite", "--role", "writer"]).expect(0);
     let two = Node::start(&directory.path().join("two"), &["--name", "two"]);
     run_with_input(two.command(&["join", "-"]), &ticket.stdout).expect(0);
-    until("both are well", PATIENCE, || {
+    until("both are well", TIMEOUT, || {
         two.run(&["doctor"]).code == Some(0) && one.run(&["doctor"]).code == Some(0)
     });
-    until("both were heard", PATIENCE, || {
-        let told = report(&two.run(&["--output", "json", "doctor"]));
-        told["checks"].as_array().expect("checks").iter().any(|check| check["check"] == "versions")
+    until("both were heard", TIMEOUT, || {
+        let reported = report(&two.run(&["--output", "json", "doctor"]));
+        reported["checks"].as_array().expect("checks").iter().any(|check| check["check"] == "versions")
     });
     let both = report(&two.run(&["--output", "json", "doctor", ticket.line()]).expect(0));
     assert_eq!(check(&both, "peers").1, "1 of 1 other member connected");
@@ -73,7 +73,7 @@ fn a_healthy_node_passes_and_a_lonely_one_does_not() {
     assert!(check(&both, "seed").1.ends_with(": connected"), "{both:#}");
 
     one.kill();
-    until("the node is alone", PATIENCE, || two.run(&["doctor"]).code == Some(8));
+    until("the node is alone", TIMEOUT, || two.run(&["doctor"]).code == Some(8));
     let alone = report(&two.run(&["--output", "json", "doctor"]).expect(8));
     fails(&alone, "peers", "0 of 1 other member connected");
     fails(&alone, "seed", "one at /ip4/127.0.0.1/tcp/");
@@ -131,9 +131,9 @@ fn a_stopped_nodes_directory_is_checked() {
     assert_eq!(stopped["running"], false);
     assert_eq!(check(&stopped, "node").0, "warning");
     assert!(check(&stopped, "node").1.contains("did not shut down cleanly"), "{stopped:#}");
-    for (code, said) in [("store", "with 1 space"), ("charter", "admin of shop"), ("ports", "is free")] {
+    for (code, expected) in [("store", "with 1 space"), ("charter", "admin of shop"), ("ports", "is free")] {
         let (state, message, _) = check(&stopped, code);
-        assert!(state == "ok" && message.contains(said), "{code}: {message}");
+        assert!(state == "ok" && message.contains(expected), "{code}: {message}");
     }
 
     let (identity, kept) = (at.join("identity.pem"), directory.path().join("kept.pem"));
@@ -158,7 +158,7 @@ fn a_stopped_nodes_directory_is_checked() {
 }
 
 #[test]
-fn a_node_that_hangs_is_told_from_one_that_does_not_run() {
+fn a_hung_node_is_distinguished_from_a_stopped_one() {
     let directory = tempfile::tempdir().expect("a directory");
     let at = directory.path().display().to_string();
     run(["--data-dir", &at, "id"]).expect(0);
@@ -170,7 +170,7 @@ fn a_node_that_hangs_is_told_from_one_that_does_not_run() {
 }
 
 #[test]
-fn the_files_of_a_node_that_cannot_say_how_it_is_are_looked_at() {
+fn files_are_checked_when_the_status_request_fails() {
     let directory = tempfile::tempdir().expect("a directory");
     let at = directory.path().display().to_string();
     run(["--data-dir", &at, "id"]).expect(0);

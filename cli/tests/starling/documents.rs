@@ -164,10 +164,10 @@ fn a_watch_gives_every_change_once_and_survives_a_restart_of_the_node() {
             }
         }
     });
-    let patience = Duration::from_secs(30);
+    let timeout = Duration::from_secs(30);
     // The watch's start time is unknown, so write until it reports a change.
     let mut number = 0;
-    until("the watcher sees a write", patience, || {
+    until("the watcher sees a write", timeout, || {
         number += 1;
         node.run(&["put", "w/begin", &format!("{{\"n\":{number}}}")]).expect(0);
         events.recv_timeout(Duration::from_millis(200)).is_ok()
@@ -176,7 +176,7 @@ fn a_watch_gives_every_change_once_and_survives_a_restart_of_the_node() {
     node.run(&["put", "elsewhere", "{}"]).expect(0);
     node.run(&["put", "w/1", "{}"]).expect(0);
     node.run(&["rm", "w/1"]).expect(0);
-    let next = || events.recv_timeout(patience).expect("an event in time");
+    let next = || events.recv_timeout(timeout).expect("an event in time");
     let (put, removed) = (next(), next());
     assert_eq!((&put["name"], put.get("deleted")), (&json!("w/1"), None));
     assert_eq!((&removed["name"], &removed["deleted"]), (&json!("w/1"), &json!(true)));
@@ -186,7 +186,7 @@ fn a_watch_gives_every_change_once_and_survives_a_restart_of_the_node() {
     node.run(&["put", "w/2", "{}"]).expect(0);
     assert_eq!(next()["name"], "w/2");
     watcher.kill().expect("it still watches");
-    wait_for(&mut watcher, patience).expect("it ends");
+    wait_for(&mut watcher, timeout).expect("it ends");
     reader.join().expect("the reader does not panic");
 
     let since = put["position"].as_str().expect("a position").to_owned();
@@ -222,9 +222,9 @@ fn a_second_node_joins_by_ticket_and_both_hold_everything() {
     let directory = tempfile::tempdir().expect("a directory");
     let two = Node::start(directory.path(), &["--name", "two"]);
     run_with_input(two.command(&["join", "-"]), &ticket.stdout).expect(0);
-    let patience = Duration::from_secs(60);
-    until("the document arrives", patience, || two.run(&["get", "a"]).code == Some(0));
-    until("the second node may write", patience, || two.run(&["put", "b", "{}"]).code == Some(0));
+    let timeout = Duration::from_secs(60);
+    until("the document arrives", timeout, || two.run(&["get", "a"]).code == Some(0));
+    until("the second node may write", timeout, || two.run(&["put", "b", "{}"]).code == Some(0));
     one.run(&["wait", "--nodes", "2", "--timeout", "20s"]).expect(0);
     two.run(&["wait", "b", "--nodes", "all", "--timeout", "20s"]).expect(0);
     assert_eq!(one.run(&["get", "b"]).expect(0).json(), json!({}));
@@ -236,7 +236,7 @@ fn a_second_node_joins_by_ticket_and_both_hold_everything() {
     let peers = one.run(&["--output", "json", "peers"]).expect(0).json();
     let peer = peers["items"][0]["peer_id"].as_str().expect("a peer").to_owned();
     one.run(&["peers", "block", &peer]).expect(0);
-    until("the link is cut", patience, || {
+    until("the link is cut", timeout, || {
         let peers = one.run(&["--output", "json", "peers"]).expect(0).json();
         peers["items"][0]["connected"] == false && peers["items"][0].get("blocked").is_some()
     });
@@ -244,7 +244,7 @@ fn a_second_node_joins_by_ticket_and_both_hold_everything() {
     two.run(&["set", "a", "/colour", "\"blue\""]).expect(0);
     assert_eq!(one.run(&["conflicts"]).expect(0).stdout, "");
     one.run(&["peers", "unblock", &peer]).expect(0);
-    until("the conflict shows", patience, || one.run(&["conflicts", "--fail-if-any"]).code == Some(8));
+    until("the conflict shows", timeout, || one.run(&["conflicts", "--fail-if-any"]).code == Some(8));
     let conflict = one.run(&["--output", "json", "conflicts", "a"]).expect(0).json();
     assert_eq!(
         (&conflict["pointer"], conflict["values"].as_array().map(Vec::len)),

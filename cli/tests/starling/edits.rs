@@ -12,7 +12,7 @@ use crate::node_with_shop;
 use crate::support::{run_with_input, until, wait_for};
 
 #[test]
-fn patches_are_told_apart_and_hold_as_a_whole() {
+fn patch_types_are_inferred_and_patches_are_atomic() {
     let (directory, node) = node_with_shop("one");
     node.run(&["put", "a", r#"{"port":80,"hosts":["x","z"],"old":1}"#]).expect(0);
     let heads = node.run(&["patch", "a", r#"{"port":81,"old":null}"#]).expect(0);
@@ -113,9 +113,9 @@ fn a_batch_sent_again_under_its_request_id_writes_only_what_is_missing() {
     // The invalid line in the middle keeps its number, so it can be fixed for the retry.
     send("nightly", &[&add(1), "\n", "{\n", &add(10)].concat()).expect(2);
     assert_eq!(count(), 11);
-    let mended = [&add(1), "\n", &add(100), &add(10), &add(1_000)].concat();
+    let fixed = [&add(1), "\n", &add(100), &add(10), &add(1_000)].concat();
     for _ in 0..2 {
-        assert_eq!(send("nightly", &mended).expect(0).stdout.lines().count(), 4);
+        assert_eq!(send("nightly", &fixed).expect(0).stdout.lines().count(), 4);
         assert_eq!(count(), 1_111);
     }
     // A different line under a used number is rejected, not treated as a retry.
@@ -172,13 +172,13 @@ fn each_of_many_wrong_lines_says_why() {
     let (_directory, node) = node_with_shop("one");
     let lines = format!("{{\"op\":\"put\",\"doc\":\"a\",\"value\":{{}}}}\n{}", "nonsense\n".repeat(60));
     let ran = run_with_input(node.command(&["--output", "json", "batch"]), &lines).expect(2);
-    let told = ran.stdout.lines().map(|line| serde_json::from_str::<Value>(line).expect("a JSON line"));
-    let why = told.filter(|line| line["why"].as_str().is_some_and(|why| !why.is_empty()));
+    let reported = ran.stdout.lines().map(|line| serde_json::from_str::<Value>(line).expect("a JSON line"));
+    let why = reported.filter(|line| line["why"].as_str().is_some_and(|why| !why.is_empty()));
     assert_eq!(why.count(), 60, "{}", ran.stdout);
 }
 
 #[test]
-fn bulk_work_goes_on_although_nobody_reads_what_it_says() {
+fn bulk_commands_continue_after_their_output_is_closed() {
     let (directory, node) = node_with_shop("one");
     // More records than fit in one page or batch.
     let records: String = (0..1_100).map(|number| format!("{{\"id\":\"r/{number}\"}}\n")).collect();
@@ -227,16 +227,16 @@ fn a_write_that_too_few_confirm_is_durable_and_ends_with_6() {
 }
 
 #[test]
-fn a_bench_says_how_long_and_leaves_no_document() {
+fn a_bench_reports_latency_and_leaves_no_document() {
     let (_directory, node) = node_with_shop("one");
     for workload in ["write", "read", "mixed", "watch", "batch"] {
         let args = ["--output", "json", "bench", "--clients", "2", "--seconds", "1", "--workload", workload];
         let report = node.run(&args).expect(0).json();
         assert_eq!((&report["workload"], &report["errors"]), (&json!(workload), &json!(0)), "{report}");
-        let figure = |name: &str| report[name].as_f64().unwrap_or_else(|| panic!("no {name}: {report}"));
-        assert!(figure("done") > 0.0 && figure("per_second") > 0.0, "{report}");
-        assert!(figure("p50_us") > 0.0 && figure("p50_us") <= figure("p99_us"), "{report}");
-        assert!(figure("p99_us") <= figure("max_us"), "{report}");
+        let metric = |name: &str| report[name].as_f64().unwrap_or_else(|| panic!("no {name}: {report}"));
+        assert!(metric("done") > 0.0 && metric("per_second") > 0.0, "{report}");
+        assert!(metric("p50_us") > 0.0 && metric("p50_us") <= metric("p99_us"), "{report}");
+        assert!(metric("p99_us") <= metric("max_us"), "{report}");
         assert_eq!(node.run(&["ls"]).expect(0).stdout, "", "{workload}");
     }
     node.run(&["put", "mine", "{}"]).expect(0);

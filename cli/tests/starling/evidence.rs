@@ -125,7 +125,7 @@ fn lines(ran: &Ran) -> Vec<Value> {
 }
 
 #[test]
-fn evidence_is_told_of_a_stopped_node_and_a_running_one_and_proven_without_either() {
+fn evidence_is_listed_on_stopped_and_running_nodes_and_verified_offline() {
     let home = tempfile::tempdir().expect("a directory");
     let data = home.path().join("data");
     fs::create_dir(&data).expect("a directory");
@@ -144,9 +144,10 @@ fn evidence_is_told_of_a_stopped_node_and_a_running_one_and_proven_without_eithe
 
     let kept = lines(&stopped(&["--output", "json", "quarantine"]).expect(0));
     kept.iter().for_each(|kept| fits("quarantine", kept));
-    let told: Vec<_> = kept.iter().map(|kept| (&kept["code"], &kept["seq"], &kept["holds_back"])).collect();
+    let reported: Vec<_> =
+        kept.iter().map(|kept| (&kept["code"], &kept["seq"], &kept["holds_back"])).collect();
     assert_eq!(
-        told,
+        reported,
         [
             (&json!("poison-object"), &json!(2), &json!(1)),
             (&json!("rests-on-quarantined"), &json!(3), &Value::Null),
@@ -161,12 +162,12 @@ fn evidence_is_told_of_a_stopped_node_and_a_running_one_and_proven_without_eithe
     stopped(&["forks", "--fail-if-any"]).expect(8);
 
     // An empty result names the selected document, and an unknown document is an error.
-    for (command, doc, said) in
+    for (command, doc, message) in
         [("quarantine", "config/ok", "in config/ok"), ("forks", "config/db", "of config/db found")]
     {
         stopped(&[command, "config/absent", "--fail-if-any"]).expect(3);
         let shown = on_terminal(&[command, doc], 100, home.path(), &data).expect(0).stdout;
-        assert!(shown.contains(said), "{shown}");
+        assert!(shown.contains(message), "{shown}");
     }
 
     let file = home.path().join("proof").display().to_string();
@@ -188,8 +189,9 @@ fn evidence_is_told_of_a_stopped_node_and_a_running_one_and_proven_without_eithe
     run(["verify", "--proof", &format!("{file}.none")]).expect(3);
 
     let node = Node::start(&data, &["--name", "one"]);
-    let named = |told: Vec<Value>| -> Vec<Value> {
-        told.into_iter()
+    let named = |reported: Vec<Value>| -> Vec<Value> {
+        reported
+            .into_iter()
             .map(|mut one| {
                 one.as_object_mut().expect("an object").insert("author_name".into(), json!("one"));
                 one

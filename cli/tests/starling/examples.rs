@@ -23,7 +23,7 @@ mod offline_notes;
 #[path = "../../../node/api/examples/service_registry.rs"]
 mod service_registry;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub fn runtime() -> Runtime {
     Builder::new_current_thread().enable_all().build().expect("a runtime")
@@ -40,7 +40,7 @@ pub fn two_members() -> (tempfile::TempDir, Node, Node) {
     let ticket = shore.run(&["invite", "--role", "writer"]).expect(0);
     let ship = Node::start(&directory.path().join("ship"), &["--name", "ship"]);
     run_with_input(ship.command(&["join", "-"]), &ticket.stdout).expect(0);
-    until("both may write", PATIENCE, || ship.run(&["put", "hello", "{}"]).code == Some(0));
+    until("both may write", TIMEOUT, || ship.run(&["put", "hello", "{}"]).code == Some(0));
     (directory, shore, ship)
 }
 
@@ -67,7 +67,7 @@ fn flags_are_read_at_the_start_and_on_every_change() {
 }
 
 #[test]
-fn a_registry_tells_who_is_there() {
+fn the_registry_lists_live_instances() {
     let (_directory, shore, ship) = two_members();
     let runtime = runtime();
     for (node, address) in [(&shore, "10.0.0.1:80"), (&ship, "10.0.0.2:80")] {
@@ -78,11 +78,11 @@ fn a_registry_tells_who_is_there() {
             .block_on(service_registry::instances(&client(&shore), "shop", "web"))
             .expect("the node serves")
     };
-    until("both are there", PATIENCE, || {
+    until("both are there", TIMEOUT, || {
         instances().iter().filter(|instance| instance.is_there()).count() == 2
     });
     ship.kill();
-    until("one is away", PATIENCE, || instances().iter().any(|instance| !instance.is_there()));
+    until("one is away", TIMEOUT, || instances().iter().any(|instance| !instance.is_there()));
     let found = instances();
     let there: Vec<_> = found
         .iter()
@@ -100,9 +100,9 @@ fn notes_written_apart_meet() {
     };
     shore.kill();
     let name = write(&ship, "at sea");
-    let patience = Duration::from_millis(300);
+    let timeout = Duration::from_millis(300);
     let held =
-        runtime.block_on(offline_notes::held_by(&client(&ship), "shop", &name, patience)).expect("an answer");
+        runtime.block_on(offline_notes::held_by(&client(&ship), "shop", &name, timeout)).expect("an answer");
     assert!(!held.satisfied && held.missing.len() == 1, "{held:?}");
     let shore = Node::start(&directory.path().join("shore"), &["--name", "shore"]);
     // Unlike a real host, a test node gets a new port on each start.
@@ -110,7 +110,7 @@ fn notes_written_apart_meet() {
     ship.run(&["peers", "add", status["listen"][0].as_str().expect("an address")]).expect(0);
     write(&shore, "ashore");
     for node in [&shore, &ship] {
-        until("both notes are there", PATIENCE, || {
+        until("both notes are there", TIMEOUT, || {
             let notes =
                 runtime.block_on(offline_notes::read(&client(node), "shop")).expect("the node serves");
             notes == ["at sea", "ashore"]
@@ -138,7 +138,7 @@ fn the_curl_lines_of_the_api_guide_do_what_they_say() {
     command.env("STARLING_DATA_DIR", &node.directory).current_dir(directory.path());
     let ran = run_with_input(command, "");
     assert_eq!(ran.code, Some(0), "{}\n{}", ran.stdout, ran.stderr);
-    for said in [
+    for message in [
         "{\"port\":8080,\"visits\":{\"$counter\":3}}",
         "\"code\":\"precondition-failed\"",
         "\"claimed_time\":",
@@ -146,6 +146,6 @@ fn the_curl_lines_of_the_api_guide_do_what_they_say() {
         "data: {",
         "starling_writes_total",
     ] {
-        assert!(ran.stdout.contains(said), "{said} is not in {}", ran.stdout);
+        assert!(ran.stdout.contains(message), "{message} is not in {}", ran.stdout);
     }
 }

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::schema::fits;
 use crate::support::{Node, run_with_input, starling, until, wait_for};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A node with a space, and a working directory for commands.
 struct Place {
@@ -49,7 +49,7 @@ impl Place {
 /// Waits until every process of a group is gone. A killed process remains until its parent reaps it.
 #[track_caller]
 fn nothing_runs_of(group: &str) {
-    until("nothing of the command runs", PATIENCE, || {
+    until("nothing of the command runs", TIMEOUT, || {
         let processes = fs::read_dir("/proc").expect("Linux has it").flatten();
         let mut stats = processes.filter_map(|process| fs::read_to_string(process.path().join("stat")).ok());
         // The fields after the name are state, parent and group.
@@ -81,7 +81,7 @@ impl Watch {
     }
 
     fn ends_with(&mut self, code: i32) {
-        let status = wait_for(&mut self.0, PATIENCE).expect("the watch ends");
+        let status = wait_for(&mut self.0, TIMEOUT).expect("the watch ends");
         assert_eq!(status.code(), Some(code));
     }
 }
@@ -97,14 +97,14 @@ impl Drop for Watch {
 #[test]
 fn a_command_learns_of_each_change_from_its_environment_and_its_input() {
     let place = Place::new();
-    let told = "env | grep ^STARLING_ | sort > env.$$ && cat > in.$$ && mv env.$$ env && mv in.$$ in";
+    let script = "env | grep ^STARLING_ | sort > env.$$ && cat > in.$$ && mv env.$$ env && mv in.$$ in";
     let name = "w/it's; $(touch harm) `touch harm`";
     let state = place.path("state").display().to_string();
-    let mut watch = place.watch(&["watch", "w/", "--resume", "t", "--state-dir", &state, "--exec", told]);
-    until("the watch begins", PATIENCE, || place.path("state/watch-t.json").exists());
+    let mut watch = place.watch(&["watch", "w/", "--resume", "t", "--state-dir", &state, "--exec", script]);
+    until("the watch begins", TIMEOUT, || place.path("state/watch-t.json").exists());
     place.put("elsewhere", 1);
     place.put(name, 1);
-    until("the command ran", PATIENCE, || place.path("in").exists());
+    until("the command ran", TIMEOUT, || place.path("in").exists());
     let event: Value = serde_json::from_str(&place.text("in")).expect("JSON");
     fits("watch", &event);
     assert_eq!(event["name"], name);
@@ -122,7 +122,7 @@ fn a_command_learns_of_each_change_from_its_environment_and_its_input() {
 
     fs::remove_file(place.path("in")).expect("the command left it");
     place.node.run(&["rm", name]).expect(0);
-    until("the command ran again", PATIENCE, || place.path("in").exists());
+    until("the command ran again", TIMEOUT, || place.path("in").exists());
     assert!(place.text("env").contains("STARLING_DELETED=1\n"));
     watch.signal("-INT");
     watch.ends_with(130);
@@ -141,14 +141,14 @@ fn the_command_of_the_guide_bears_a_deletion_and_leaves_the_file_whole() {
     let state = place.path("state").display().to_string();
     let args = ["watch", "config/web/", "--resume", "t", "--state-dir", &state, "--exec", &command];
     let mut watch = place.watch(&args);
-    until("the watch begins", PATIENCE, || place.path("state/watch-t.json").exists());
+    until("the watch begins", TIMEOUT, || place.path("state/watch-t.json").exists());
     let written = || serde_json::from_str::<Value>(&place.text("web.json")).expect("a whole file");
     place.put("config/web/a", 1);
-    until("the first is handled", PATIENCE, || place.text("reloads").lines().count() == 1);
+    until("the first is handled", TIMEOUT, || place.text("reloads").lines().count() == 1);
     assert_eq!(written(), json!({ "n": 1 }));
     place.node.run(&["rm", "config/web/a"]).expect(0);
     place.put("config/web/b", 2);
-    until("the second is handled", PATIENCE, || place.text("reloads").lines().count() == 2);
+    until("the second is handled", TIMEOUT, || place.text("reloads").lines().count() == 2);
     assert_eq!(written(), json!({ "n": 2 }));
     let log = place.text("watch.log");
     assert!(!log.contains("retrying in"), "no command failed: {log}");
@@ -157,7 +157,7 @@ fn the_command_of_the_guide_bears_a_deletion_and_leaves_the_file_whole() {
 }
 
 #[test]
-fn a_command_that_fails_is_told_of_and_tried_again() {
+fn a_failed_command_is_reported_and_retried() {
     let place = Place::new();
     // Fails with 3 until the third try.
     let command = "echo $STARLING_DOCUMENT $STARLING_TRY >> tries; test $STARLING_TRY -ge 3 || exit 3";
@@ -176,9 +176,9 @@ fn a_command_that_fails_is_told_of_and_tried_again() {
         "2",
     ];
     let mut watch = place.watch(&args);
-    until("the watch begins", PATIENCE, || place.path("state/watch-t.json").exists());
+    until("the watch begins", TIMEOUT, || place.path("state/watch-t.json").exists());
     place.put("a", 1);
-    until("the third try succeeded", PATIENCE, || place.text("watch.out").lines().count() == 1);
+    until("the third try succeeded", TIMEOUT, || place.text("watch.out").lines().count() == 1);
     assert_eq!(place.text("tries"), "a 1\na 2\na 3\n");
     let handled: Value = serde_json::from_str(place.text("watch.out").trim()).expect("JSON");
     fits("handled", &handled);
@@ -200,9 +200,9 @@ fn a_change_that_cannot_be_handled_ends_the_watch_before_it_and_the_next_start_t
         place.watch(&["watch", "--resume", "t", "--state-dir", &state, "--tries", "2", "--exec", command])
     };
     let mut watch = watching("test $STARLING_DOCUMENT != bad && echo $STARLING_DOCUMENT >> handled");
-    until("the watch begins", PATIENCE, || place.path("state/watch-t.json").exists());
+    until("the watch begins", TIMEOUT, || place.path("state/watch-t.json").exists());
     place.put("good", 1);
-    until("the first is handled", PATIENCE, || place.text("handled") == "good\n");
+    until("the first is handled", TIMEOUT, || place.text("handled") == "good\n");
     place.put("bad", 1);
     watch.ends_with(1);
     let log = place.text("watch.log");
@@ -211,8 +211,8 @@ fn a_change_that_cannot_be_handled_ends_the_watch_before_it_and_the_next_start_t
 
     place.put("later", 1);
     let mut watch = watching("echo $STARLING_DOCUMENT >> handled");
-    until("all is handled", PATIENCE, || place.text("handled") == "good\nbad\nlater\n");
-    until("the position is kept", PATIENCE, || {
+    until("all is handled", TIMEOUT, || place.text("handled") == "good\nbad\nlater\n");
+    until("the position is kept", TIMEOUT, || {
         let kept: Value = serde_json::from_str(&place.text("state/watch-t.json")).expect("JSON");
         let status = place.node.run(&["--output", "json", "status"]).expect(0).json();
         kept["position"] == status["store"]["position"]
@@ -221,7 +221,7 @@ fn a_change_that_cannot_be_handled_ends_the_watch_before_it_and_the_next_start_t
     watch.ends_with(130);
     let mut watch = watching("echo $STARLING_DOCUMENT again >> handled");
     place.put("last", 1);
-    until("it goes on", PATIENCE, || place.text("handled").ends_with("last again\n"));
+    until("it goes on", TIMEOUT, || place.text("handled").ends_with("last again\n"));
     assert_eq!(place.text("handled"), "good\nbad\nlater\nlast again\n");
     watch.signal("-INT");
     watch.ends_with(130);
@@ -246,7 +246,7 @@ fn a_command_that_hangs_is_ended_with_what_it_started() {
         "--tries",
         "1",
     ]);
-    until("the watch begins", PATIENCE, || place.path("state/watch-t.json").exists());
+    until("the watch begins", TIMEOUT, || place.path("state/watch-t.json").exists());
     place.put("a", 1);
     watch.ends_with(1);
     assert!(place.text("watch.log").contains("took longer than 2s"), "{}", place.text("watch.log"));
@@ -261,13 +261,13 @@ fn no_more_commands_run_at_once_than_may_however_slow_they_are() {
     let state = place.path("state").display().to_string();
     let args = ["watch", "--resume", "t", "--state-dir", &state, "--jobs", "2", "--exec", command];
     let mut watch = place.watch(&args);
-    until("the watch begins", PATIENCE, || place.path("state/watch-t.json").exists());
+    until("the watch begins", TIMEOUT, || place.path("state/watch-t.json").exists());
     for document in ["a", "b", "c", "d"] {
         place.put(document, 1);
     }
-    until("two run", PATIENCE, || place.text("runs").lines().count() == 2);
+    until("two run", TIMEOUT, || place.text("runs").lines().count() == 2);
     fs::write(place.path("go"), "").expect("a file");
-    until("all have run", PATIENCE, || place.text("runs").lines().count() == 8);
+    until("all have run", TIMEOUT, || place.text("runs").lines().count() == 8);
     let runs = place.text("runs");
     let mut at_once = 0;
     for line in runs.lines() {
@@ -285,16 +285,16 @@ fn a_command_that_a_killed_watch_had_begun_runs_again_with_the_next() {
     let watching =
         |command: &str| place.watch(&["watch", "--resume", "t", "--state-dir", &state, "--exec", command]);
     let mut watch = watching("echo $$ >> begun; exec sleep 1000");
-    until("the watch begins", PATIENCE, || place.path("state/watch-t.json").exists());
+    until("the watch begins", TIMEOUT, || place.path("state/watch-t.json").exists());
     place.put("a", 1);
-    until("the command runs", PATIENCE, || place.text("begun").ends_with('\n'));
+    until("the command runs", TIMEOUT, || place.text("begun").ends_with('\n'));
     watch.0.kill().expect("it runs");
     watch.0.wait().expect("it ends");
     // Clean up the killed watch's command.
     let left = place.text("begun");
     assert!(Command::new("kill").arg(left.trim()).status().expect("kill runs").success());
     let mut watch = watching("echo $STARLING_DOCUMENT >> handled");
-    until("it runs again", PATIENCE, || place.text("handled") == "a\n");
+    until("it runs again", TIMEOUT, || place.text("handled") == "a\n");
     watch.signal("-INT");
     watch.ends_with(130);
 }
@@ -304,7 +304,7 @@ fn an_interrupted_watch_ends_its_commands() {
     let place = Place::new();
     let mut watch = place.watch(&["watch", "--exec", "echo $$ > started; sleep 1000; echo > survived"]);
     let mut number = 0;
-    until("the command runs", PATIENCE, || {
+    until("the command runs", TIMEOUT, || {
         number += 1;
         place.put("a", number);
         !place.text("started").is_empty()
@@ -316,7 +316,7 @@ fn an_interrupted_watch_ends_its_commands() {
 }
 
 #[test]
-fn a_watch_survives_a_restart_and_tells_everything_anew_after_a_restore() {
+fn a_watch_survives_a_restart_and_resends_everything_after_a_restore() {
     let place = Place::new();
     let state = place.path("state").display().to_string();
     let mut watch = place.watch(&[
@@ -328,12 +328,12 @@ fn a_watch_survives_a_restart_and_tells_everything_anew_after_a_restore() {
         "--exec",
         "echo $STARLING_DOCUMENT $STARLING_DELETED >> handled",
     ]);
-    until("the watch begins", PATIENCE, || place.path("state/watch-t.json").exists());
+    until("the watch begins", TIMEOUT, || place.path("state/watch-t.json").exists());
     for document in ["a", "b", "gone"] {
         place.put(document, 1);
     }
     place.node.run(&["rm", "gone"]).expect(0);
-    until("all is handled", PATIENCE, || place.text("handled").ends_with("gone 1\n"));
+    until("all is handled", TIMEOUT, || place.text("handled").ends_with("gone 1\n"));
     let backup = place.path("all.backup").display().to_string();
     place.node.run(&["backup", "--with-identity", &backup]).expect(0);
 
@@ -342,7 +342,7 @@ fn a_watch_survives_a_restart_and_tells_everything_anew_after_a_restore() {
     node.kill();
     let place = Place { node: Node::start(&at, &["--name", "one"]), directory };
     place.put("c", 1);
-    until("it came back", PATIENCE, || place.text("handled").ends_with("c\n"));
+    until("it came back", TIMEOUT, || place.text("handled").ends_with("c\n"));
     let log = place.text("watch.log");
     assert_eq!(log.matches("reconnected to").count(), 1, "{log}");
     assert!(log.contains("reconnecting to resume after "), "{log}");
@@ -354,12 +354,12 @@ fn a_watch_survives_a_restart_and_tells_everything_anew_after_a_restore() {
     run_with_input(restore, "").expect(0);
     fs::remove_file(directory.path().join("handled")).expect("the command left it");
     let place = Place { node: Node::start(&at, &["--name", "one"]), directory };
-    until("everything is told anew", PATIENCE, || place.text("handled").lines().count() == 3);
+    until("everything is told anew", TIMEOUT, || place.text("handled").lines().count() == 3);
     assert_eq!(place.text("handled"), "a\nb\ngone 1\n");
     let log = place.text("watch.log");
     assert!(log.contains("reporting every document again"), "{log}");
     place.put("d", 1);
-    until("it goes on", PATIENCE, || place.text("handled").ends_with("d\n"));
+    until("it goes on", TIMEOUT, || place.text("handled").ends_with("d\n"));
     watch.signal("-INT");
     watch.ends_with(130);
 }
@@ -378,9 +378,9 @@ fn a_printed_watch_goes_on_where_it_ended_and_one_name_is_for_one_watch() {
             .collect()
     };
     let mut watch = place.watch(&args);
-    until("the watch begins", PATIENCE, || kept()["position"].is_string());
+    until("the watch begins", TIMEOUT, || kept()["position"].is_string());
     place.put("w/1", 1);
-    until("it is kept", PATIENCE, || {
+    until("it is kept", TIMEOUT, || {
         let first = place.text("watch.out");
         let event: Value = serde_json::from_str(first.lines().next().unwrap_or_default()).unwrap_or_default();
         event["position"].is_string() && kept()["position"] == event["position"]
@@ -388,10 +388,10 @@ fn a_printed_watch_goes_on_where_it_ended_and_one_name_is_for_one_watch() {
     let second = place.node.run(&args).expect(9);
     assert_eq!(second.failure()["code"], "already-watching");
     watch.signal("-TERM");
-    wait_for(&mut watch.0, PATIENCE).expect("it ends");
+    wait_for(&mut watch.0, TIMEOUT).expect("it ends");
     place.put("w/2", 1);
     let _watch = place.watch(&args);
-    until("it goes on", PATIENCE, || printed().len() == 2);
+    until("it goes on", TIMEOUT, || printed().len() == 2);
     assert_eq!(printed(), ["w/1", "w/2"]);
     let other = place.node.run(&["watch", "v/", "--resume", "t", "--state-dir", &state]);
     assert_eq!(other.code, Some(9), "it runs: {}", other.stderr);
@@ -403,9 +403,9 @@ fn a_killed_watch_leaves_no_command_behind() {
     let state = place.path("state").display().to_string();
     let command = "cat > /dev/null; trap '' TERM; sleep 120 & echo $$ > new; mv new group; wait";
     let watch = place.watch(&["watch", "--resume", "t", "--state-dir", &state, "--exec", command]);
-    until("the watch begins", PATIENCE, || place.path("state/watch-t.json").exists());
+    until("the watch begins", TIMEOUT, || place.path("state/watch-t.json").exists());
     place.put("a", 1);
-    until("the command runs", PATIENCE, || place.path("group").exists());
+    until("the command runs", TIMEOUT, || place.path("group").exists());
     watch.signal("-KILL");
     nothing_runs_of(&place.text("group"));
 }

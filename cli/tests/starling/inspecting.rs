@@ -1,8 +1,8 @@
 //! Runs every command of `docs/inspecting.md` in order, on a terminal against a real fleet, and compares the output
 //! with the guide.
 
+mod expected_output;
 pub mod fleet;
-mod told;
 
 use std::fs;
 use std::time::Duration;
@@ -10,8 +10,8 @@ use std::time::Duration;
 use crate::support::until;
 use crate::terminal::on_terminal;
 use crate::top::Terminal;
+use expected_output::Hashes;
 use fleet::Fleet;
-use told::Hashes;
 
 const GUIDE: &str = include_str!("../../../docs/inspecting.md");
 
@@ -24,7 +24,7 @@ const COLUMNS: u16 = 100;
 /// Commands that exit with a non-zero code because of this fleet's faults.
 const EXITS: [(&str, i32); 1] = [("doctor", 8)];
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A command in the guide and its expected output.
 struct Shown {
@@ -85,7 +85,7 @@ fn top_shows(fleet: &Fleet, picture: &str) {
     let mut terminal = Terminal::start(&fleet.shore, (COLUMNS, 30));
     let mut number = 0;
     for word in words {
-        until(&format!("top shows {word}"), PATIENCE, || {
+        until(&format!("top shows {word}"), TIMEOUT, || {
             number += 1;
             fleet.shore.run(&["set", "config/web", "/replicas", &number.to_string()]).expect(0);
             terminal.sent().contains(word)

@@ -39,7 +39,7 @@ fn a_configuration_that_cannot_work_ends_with_2_and_names_its_line() {
     let at = directory.path().display().to_string();
     let file = directory.path().join("starling.toml");
     run(["config", "check", "--data-dir", &at]).expect(0);
-    for (text, said) in [
+    for (text, message) in [
         ("name = \"a\"\nlog_levle = \"info\"\n", ":2: unknown key `log_levle`; did you mean `log_level`?"),
         ("\nlisten = [\"nowhere\"]\n", ":2: listen: "),
         ("log_level = \"x=y=z\"\n", ":1: log_level: "),
@@ -52,7 +52,7 @@ fn a_configuration_that_cannot_work_ends_with_2_and_names_its_line() {
         // A service manager does not restart a process that exits with 2.
         for command in [&["config", "check"][..], &["up"]] {
             let ran = run([command, &["--data-dir", &at]].concat()).expect(2);
-            assert!(ran.stderr.contains(&format!("{}{said}", file.display())), "{}", ran.stderr);
+            assert!(ran.stderr.contains(&format!("{}{message}", file.display())), "{}", ran.stderr);
             assert!(!ran.stderr.contains("ticket-bad"), "{}", ran.stderr);
         }
         run(["--output", "json", "config", "check", "--data-dir", &at]).expect(2);

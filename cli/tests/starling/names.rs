@@ -28,7 +28,7 @@ impl Drop for Running {
 }
 
 /// Rewrites the hosts file in place, so that the bind mount on `/etc/hosts` sees the change.
-fn say(hosts: &Path, address: &str) {
+fn write_hosts(hosts: &Path, address: &str) {
     fs::write(hosts, format!("127.0.0.1 localhost\n{address} {NAME}\n")).expect("a hosts file");
 }
 
@@ -49,7 +49,7 @@ fn a_host_that_moved_is_found_again_by_its_name() {
 
     let (hosts, at) = (directory.path().join("hosts"), directory.path().join("ship"));
     // Nothing listens on this loopback address.
-    say(&hosts, "127.0.0.9");
+    write_hosts(&hosts, "127.0.0.9");
     let log = directory.path().join("log");
     let out = fs::File::create(&log).expect("a log");
     let program = env!("CARGO_BIN_EXE_starling");
@@ -63,11 +63,11 @@ fn a_host_that_moved_is_found_again_by_its_name() {
         .spawn()
         .expect("unshare runs");
     let _ship = Running(ship);
-    let told = || fs::read_to_string(&log).unwrap_or_default();
+    let read_log = || fs::read_to_string(&log).unwrap_or_default();
     until("the old address fails", Duration::from_secs(30), || {
-        told().lines().any(|line| line.contains("dial_failed") && line.contains(NAME))
+        read_log().lines().any(|line| line.contains("dial_failed") && line.contains(NAME))
     });
-    say(&hosts, "127.0.0.1");
+    write_hosts(&hosts, "127.0.0.1");
     until("the new address is found", Duration::from_secs(60), || {
         let node = format!("unix:{}", at.join("api.sock").display());
         let ran = run(["--output", "json", "--node", &node, "status"]);

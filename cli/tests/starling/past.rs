@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::schema::{complaint, fits};
 use crate::support::{Node, run, run_with_input, until};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn node_with_space() -> (tempfile::TempDir, Node) {
     let directory = tempfile::tempdir().expect("a directory");
@@ -28,7 +28,7 @@ fn heads(node: &Node, args: &[&str]) -> String {
 }
 
 #[test]
-fn a_history_tells_who_did_what_newest_first() {
+fn history_lists_authors_and_edits_newest_first() {
     let (_directory, node) = node_with_space();
     let first = heads(&node, &["put", "a", r#"{"n":1,"l":[1]}"#]);
     let second = heads(&node, &["set", "a", "/n", "2"]);
@@ -75,7 +75,7 @@ fn a_history_is_chosen_by_author_and_claimed_time() {
 }
 
 #[test]
-fn the_whole_space_is_told_page_by_page_without_gap_or_repeat() {
+fn space_history_is_paged_without_gaps_or_repeats() {
     let (directory, node) = node_with_space();
     let records: String = (0..1_200).map(|n| format!("{{\"id\":\"r{n:04}\"}}\n")).collect();
     let file = directory.path().join("r.ndjson");
@@ -280,10 +280,10 @@ fn two_in_conflict() -> (tempfile::TempDir, Node, tempfile::TempDir, Node) {
     let there = tempfile::tempdir().expect("a directory");
     let two = Node::start(there.path(), &["--name", "two"]);
     run_with_input(two.command(&["join", "-"]), &ticket.stdout).expect(0);
-    until("the documents arrive", PATIENCE, || two.run(&["ls", "--count"]).stdout == "4\n");
-    until("the second node may write", PATIENCE, || two.run(&["put", "mine", "{}"]).code == Some(0));
+    until("the documents arrive", TIMEOUT, || two.run(&["ls", "--count"]).stdout == "4\n");
+    until("the second node may write", TIMEOUT, || two.run(&["put", "mine", "{}"]).code == Some(0));
     // Until it knows every member's version, a node deletes as 0.1.0 does, which gives other conflicts.
-    until("the first node knows the other's version", PATIENCE, || {
+    until("the first node knows the other's version", TIMEOUT, || {
         let members = one.run(&["--output", "json", "members"]).expect(0).json();
         members["items"]
             .as_array()
@@ -294,7 +294,7 @@ fn two_in_conflict() -> (tempfile::TempDir, Node, tempfile::TempDir, Node) {
     let peers = one.run(&["--output", "json", "peers"]).expect(0).json();
     let peer = peers["items"][0]["peer_id"].as_str().expect("a peer").to_owned();
     one.run(&["peers", "block", &peer]).expect(0);
-    until("the link is cut", PATIENCE, || {
+    until("the link is cut", TIMEOUT, || {
         let peers = one.run(&["--output", "json", "peers"]).expect(0).json();
         peers["items"][0]["connected"] == false && peers["items"][0].get("blocked").is_some()
     });
@@ -305,13 +305,13 @@ fn two_in_conflict() -> (tempfile::TempDir, Node, tempfile::TempDir, Node) {
     one.run(&["rm", "c"]).expect(0);
     two.run(&["set", "c", "/colour", "\"green\""]).expect(0);
     one.run(&["peers", "unblock", &peer]).expect(0);
-    until("the conflicts show", PATIENCE, || one.run(&["conflicts"]).stdout.lines().count() == 6);
-    until("the other sees them, too", PATIENCE, || two.run(&["conflicts"]).stdout.lines().count() == 6);
+    until("the conflicts show", TIMEOUT, || one.run(&["conflicts"]).stdout.lines().count() == 6);
+    until("the other sees them, too", TIMEOUT, || two.run(&["conflicts"]).stdout.lines().count() == 6);
     (here, one, there, two)
 }
 
 #[test]
-fn conflicts_are_found_blamed_and_settled_and_a_stopped_node_tells_the_same() {
+fn conflicts_are_found_blamed_and_resolved_and_a_stopped_node_agrees() {
     let (_here, one, _there, two) = two_in_conflict();
     let found = one.run(&["--output", "json", "conflicts"]).expect(0).stdout;
     let found: Vec<Value> = found.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
@@ -341,14 +341,14 @@ fn conflicts_are_found_blamed_and_settled_and_a_stopped_node_tells_the_same() {
     assert!(!one.run(&["history", "a"]).expect(0).stdout.contains('\u{1b}'));
 
     let status = || output(&one, &["status"])["warnings"].to_string();
-    until("status counts the conflicts", PATIENCE, || status().contains("3 documents in"));
+    until("status counts the conflicts", TIMEOUT, || status().contains("3 documents in"));
     let shown = output(&one, &["get", "a", "/colour"]);
     fits("written", &output(&one, &["resolve", "a", "/colour"]));
     one.run(&["resolve", "b", "/deep/list/1", "{\"n\":2}"]).expect(0);
     one.run(&["resolve", "c", ""]).expect(0);
     assert_eq!(one.run(&["conflicts"]).expect(0).stdout, "");
-    until("status counts no conflict", PATIENCE, || !status().contains("open conflicts"));
-    until("it is settled at the other node", PATIENCE, || two.run(&["conflicts"]).stdout.is_empty());
+    until("status counts no conflict", TIMEOUT, || !status().contains("open conflicts"));
+    until("it is settled at the other node", TIMEOUT, || two.run(&["conflicts"]).stdout.is_empty());
     assert_eq!(output(&two, &["get", "a", "/colour"]), shown);
     assert_eq!(output(&two, &["get", "b", "/deep/list/1"]), json!({ "n": 2 }));
     assert_eq!(output(&two, &["get", "c", "/colour"]), "green");

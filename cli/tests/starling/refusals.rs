@@ -114,14 +114,14 @@ fn a_ticket_that_is_used_up_is_refused_with_the_reason() {
     let ticket = one.run(&["invite", "--uses", "1"]).expect(0).line().to_owned();
     two.run(&["join", &ticket]).expect(0);
     until("the first has joined", Duration::from_secs(60), || two.run(&["put", "a", "{}"]).code == Some(0));
-    let mut said = String::new();
+    let mut message = String::new();
     // On a busy machine the response may take longer than the command waits.
     until("the second is refused", Duration::from_secs(60), || {
         let ran = three.run(&["join", &ticket]);
-        said.clone_from(&ran.stderr);
+        message.clone_from(&ran.stderr);
         ran.code == Some(4)
     });
-    assert!(said.contains("no uses left") && said.contains("new one"), "{said}");
+    assert!(message.contains("no uses left") && message.contains("new one"), "{message}");
     let status = three.run(&["status"]).expect(0).stdout;
     assert!(status.contains("run: starling join TICKET"), "{status}");
 }
@@ -225,8 +225,8 @@ fn a_store_in_which_a_byte_is_wrong_is_refused_and_left_alone() {
     }
     fs::write(&store, &bytes).expect("own file");
     let failure = not_started(directory.path(), &[], 1, "not-started");
-    for said in ["is damaged", "its table starling, at byte", "verify --repair", "restore a backup"] {
-        assert!(failure.to_string().contains(said), "{failure}");
+    for message in ["is damaged", "its table starling, at byte", "verify --repair", "restore a backup"] {
+        assert!(failure.to_string().contains(message), "{failure}");
     }
     assert!(fs::read(&store).expect("still there") == bytes, "what it holds is kept");
 }

@@ -49,9 +49,9 @@ fn a_damaged_store_is_repaired_under_a_running_node_and_nobody_waits() {
 
     let (backup, restored) = (directory.path().join("b.backup"), directory.path().join("restored"));
     on(&at, &["backup", &backup.display().to_string()]).expect(0);
-    let told = on(&restored, &["restore", &backup.display().to_string()]).expect(8);
-    assert!(told.stdout.contains("mended delta: ") && told.stdout.contains("lost "), "{told:?}");
-    assert!(told.stdout.contains("\nsound: 1 space, "), "{told:?}");
+    let reported = on(&restored, &["restore", &backup.display().to_string()]).expect(8);
+    assert!(reported.stdout.contains("mended delta: ") && reported.stdout.contains("lost "), "{reported:?}");
+    assert!(reported.stdout.contains("\nsound: 1 space, "), "{reported:?}");
 
     let b = Node::start(&at, &["--name", "b"]);
     let found = b.run(&["verify"]).expect(8);

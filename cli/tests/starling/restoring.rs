@@ -121,7 +121,7 @@ fn bad_backups_change_nothing_and_say_what_is_wrong() {
     let version = 16 + 5 + 2;
     assert_eq!(good[version], 2);
     (newer[version], older[version]) = (9, 1);
-    for (bytes, said) in [
+    for (bytes, message) in [
         (good[..good.len() - 1].to_vec(), "truncated"),
         (altered, "altered"),
         (newer, "version 9"),
@@ -133,7 +133,7 @@ fn bad_backups_change_nothing_and_say_what_is_wrong() {
         fs::write(&bad, bytes).expect("a file");
         let target = directory.path().join("target");
         let ran = on(&target, &["restore", &bad.display().to_string()]).expect(8);
-        assert!(ran.stderr.contains(said), "{said}: {}", ran.stderr);
+        assert!(ran.stderr.contains(message), "{message}: {}", ran.stderr);
         assert!(!target.exists());
     }
     on(&directory.path().join("target"), &["restore", "/nonexistent"]).expect(2);

@@ -21,10 +21,10 @@ pub fn fits(name: &str, value: &Value) {
 /// Returns the first violation of the schema, if any.
 pub fn complaint(schema: &Value, value: &Value) -> Option<String> {
     let keywords = schema.as_object().expect("a schema is an object");
-    keywords.iter().find_map(|(keyword, rule)| judge(schema, keyword, rule, value))
+    keywords.iter().find_map(|(keyword, rule)| check_keyword(schema, keyword, rule, value))
 }
 
-fn judge(schema: &Value, keyword: &str, rule: &Value, value: &Value) -> Option<String> {
+fn check_keyword(schema: &Value, keyword: &str, rule: &Value, value: &Value) -> Option<String> {
     let number = || rule.as_u64().expect("a number");
     let items = || value.as_array().into_iter().flatten();
     let members = || value.as_object().into_iter().flatten();

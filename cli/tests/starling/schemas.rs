@@ -14,7 +14,7 @@ use crate::support::{Node, Ran, run, run_with_input, starling, until};
 
 const TABLE: &str = include_str!("../../../docs/schemas/README.md");
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The simulator's schemas, which its own tests check.
 const OF_THE_SIMULATOR: [&str; 2] = ["runs", "scenario"];
@@ -59,8 +59,8 @@ fn every_command_has_its_shapes_in_the_table() {
     // These two also run without a subcommand.
     let known: BTreeSet<String> =
         commands(&[]).into_iter().chain(["id", "invite"].map(str::to_owned)).collect();
-    let told: BTreeSet<String> = table().into_keys().collect();
-    assert_eq!(told, known);
+    let expected: BTreeSet<String> = table().into_keys().collect();
+    assert_eq!(expected, known);
 }
 
 #[test]
@@ -68,8 +68,8 @@ fn every_shape_is_in_the_table_and_compared_with_what_is_printed() {
     let files = fs::read_dir(path("../docs/schemas")).expect("a directory").flatten();
     let files = files.filter_map(|file| file.file_name().to_str()?.strip_suffix(".json").map(str::to_owned));
     let files: BTreeSet<String> = files.collect();
-    let told: BTreeSet<String> = shapes(TABLE).collect();
-    assert_eq!(files, told);
+    let expected: BTreeSet<String> = shapes(TABLE).collect();
+    assert_eq!(files, expected);
 
     let sources = fs::read_dir(path("tests/starling")).expect("a directory").flatten();
     let sources: String = sources.filter_map(|file| fs::read_to_string(file.path()).ok()).collect();
@@ -154,7 +154,7 @@ fn in_json<'a>(words: &[&'a str]) -> Vec<&'a str> {
 }
 
 #[test]
-fn what_commands_print_has_the_shape_that_is_told() {
+fn json_output_matches_the_documented_schemas() {
     let home = tempfile::tempdir().expect("a directory");
     let one = Node::start(&home.path().join("one"), &["--name", "one", "--output", "json"]);
     let printed = one.log();
@@ -165,7 +165,7 @@ fn what_commands_print_has_the_shape_that_is_told() {
     let ticket = one.run(&["invite", "--role", "writer"]).expect(0).stdout;
     let joined = run_with_input(two.command(&in_json(&["join", "-"])), &ticket).expect(0);
     fits("joined", &joined.json());
-    until("both may write", PATIENCE, || two.run(&["put", "hello", "{}"]).code == Some(0));
+    until("both may write", TIMEOUT, || two.run(&["put", "hello", "{}"]).code == Some(0));
     one.run(&["wait", "--nodes", "all", "--timeout", "60s"]).expect(0);
 
     fs::write(home.path().join("records.ndjson"), "{\"id\":\"r1\"}\n{\"id\":\"r2\"}\n").expect("a file");
@@ -182,12 +182,12 @@ fn what_commands_print_has_the_shape_that_is_told() {
     assert_eq!(refused.code, Some(2), "{}", refused.stderr);
     prints("batch", &refused);
 
-    let told = |repaired: &Ran| {
+    let expected = |repaired: &Ran| {
         let (before, after) = repaired.stdout.split_once('\n').expect("two lines");
         fits("repaired", &serde_json::from_str(before).expect("JSON"));
         fits("verify", &serde_json::from_str(after).expect("JSON"));
     };
-    told(&one.run(&in_json(&["verify", "--repair"])).expect(0));
+    expected(&one.run(&in_json(&["verify", "--repair"])).expect(0));
     let (directory, backup) = (one.directory.clone(), home.path().join("all.backup"));
     one.kill();
     let offline = |words: &[&str]| {
@@ -196,7 +196,7 @@ fn what_commands_print_has_the_shape_that_is_told() {
         run_with_input(command, "").expect(0)
     };
     prints("status-stopped", &offline(&["status"]));
-    told(&offline(&["verify", "--repair"]));
+    expected(&offline(&["verify", "--repair"]));
     prints("compacted", &offline(&["compact"]));
     let mut restore = starling(["--data-dir"]);
     restore.arg(home.path().join("again")).args(in_json(&["restore"])).arg(&backup);

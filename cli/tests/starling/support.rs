@@ -20,7 +20,7 @@ const COMMAND_TIME_MAX: Duration = Duration::from_secs(60);
 const START_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// Polling interval.
-pub const LOOK_PAUSE: Duration = Duration::from_millis(20);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The result of a command.
 #[derive(Debug)]
@@ -33,7 +33,7 @@ pub struct Ran {
 }
 
 /// Lines of a node's log shown with a failure.
-const LOG_LINES_TOLD: usize = 40;
+const LOG_TAIL_LINES: usize = 40;
 
 impl Ran {
     /// Asserts the exit code and returns the result.
@@ -49,8 +49,8 @@ impl Ran {
             return String::new();
         };
         let lines: Vec<&str> = log.lines().collect();
-        let told = &lines[lines.len().saturating_sub(LOG_LINES_TOLD)..];
-        format!("\nthe node's log ends:\n{}", told.join("\n"))
+        let tail = &lines[lines.len().saturating_sub(LOG_TAIL_LINES)..];
+        format!("\nthe node's log ends:\n{}", tail.join("\n"))
     }
 
     /// Standard output as one JSON value.
@@ -141,7 +141,7 @@ pub fn wait_for(child: &mut Child, most: Duration) -> Option<ExitStatus> {
         if Instant::now() > give_up {
             return None;
         }
-        thread::sleep(LOOK_PAUSE);
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -151,7 +151,7 @@ pub fn until(what: &str, most: Duration, mut holds: impl FnMut() -> bool) {
     let give_up = Instant::now() + most;
     while !holds() {
         assert!(Instant::now() < give_up, "{what}: not within {most:?}");
-        thread::sleep(LOOK_PAUSE);
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -187,7 +187,7 @@ impl Node {
                 return self;
             }
             assert!(Instant::now() < give_up, "the node does not answer: {}", self.log());
-            thread::sleep(LOOK_PAUSE);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 

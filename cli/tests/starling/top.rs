@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::node_with_shop;
 use crate::support::{Node, until, wait_for};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 const SIZES: [(u16, u16); 3] = [(80, 24), (40, 12), (200, 60)];
 
@@ -73,7 +73,7 @@ impl Terminal {
 
     #[track_caller]
     pub fn shows(&self, word: &str) {
-        until(&format!("{word} is shown"), PATIENCE, || self.sent().contains(word));
+        until(&format!("{word} is shown"), TIMEOUT, || self.sent().contains(word));
     }
 
     pub fn press(&mut self, keys: &str) {
@@ -84,7 +84,7 @@ impl Terminal {
     /// Waits for the exit, and asserts the exit code and that the terminal was restored.
     #[track_caller]
     pub fn ended(&mut self, code: &str) {
-        until("top ends", PATIENCE, || self.path("after").exists());
+        until("top ends", TIMEOUT, || self.path("after").exists());
         self.over = true;
         assert_eq!(self.text("code").trim(), code, "{}", self.sent());
         assert_eq!(self.text("after"), self.text("before"), "the terminal's settings");
@@ -94,7 +94,7 @@ impl Terminal {
             assert!(taken.is_some() && taken < back, "{given_back:?} must come last: {sent:?}");
         }
         self.script.stdin = None;
-        wait_for(&mut self.script, PATIENCE).expect("script ends with it");
+        wait_for(&mut self.script, TIMEOUT).expect("script ends with it");
     }
 }
 
@@ -136,7 +136,7 @@ fn top_shows_changes_a_history_and_that_the_node_went_away_and_came_back() {
     terminals.iter().for_each(|terminal| terminal.shows("harbour"));
     let mut number = 0;
     for terminal in &terminals {
-        until("the change is shown", PATIENCE, || {
+        until("the change is shown", TIMEOUT, || {
             number += 1;
             node.run(&["put", "config/web", &format!("{{\"n\":{number}}}")]).expect(0);
             terminal.sent().contains("config/web")
@@ -152,7 +152,7 @@ fn top_shows_changes_a_history_and_that_the_node_went_away_and_came_back() {
     let _node = Node::start(directory.path(), &["--name", "harbour"]);
     for terminal in &mut terminals {
         let before = terminal.sent().len();
-        until("it draws again", PATIENCE, || terminal.sent().len() > before);
+        until("it draws again", TIMEOUT, || terminal.sent().len() > before);
         terminal.press("q");
         terminal.ended("0");
     }

@@ -40,9 +40,9 @@ fn wrong_usage_ends_with_2_and_says_what_is_wrong() {
         (&["watch", "--resume", "a", "--since", "b"], "cannot be used"),
         (&["watch", "--state-dir", "x"], "--resume"),
     ];
-    for (args, said) in rows {
+    for (args, message) in rows {
         let ran = run(*args).expect(2);
-        assert!(ran.stderr.contains(said), "{args:?}: {}", ran.stderr);
+        assert!(ran.stderr.contains(message), "{args:?}: {}", ran.stderr);
         assert_eq!(ran.stdout, "", "{args:?}");
     }
 }
@@ -65,8 +65,11 @@ fn every_command_explains_itself() {
     for command in commands {
         // `help` has no `--help` of its own.
         let asked: &[&str] = if command == "help" { &["help"] } else { &[&command, "--help"] };
-        let told = run(asked).expect(0).stdout;
-        assert!(told.contains("Usage: starling") && told.lines().count() > 5, "{command}: {told}");
+        let reported = run(asked).expect(0).stdout;
+        assert!(
+            reported.contains("Usage: starling") && reported.lines().count() > 5,
+            "{command}: {reported}"
+        );
     }
 }
 
@@ -110,18 +113,21 @@ fn flags_have_environment_twins_and_win_over_them() {
     let meant = nowhere();
     let mut command = starling(["space", "list", "--data-dir"]);
     command.arg(meant.path()).env("STARLING_NODE", "unix:/nonexistent/twin.sock");
-    let told = run_with_input(command, "").expect(7).stderr;
+    let reported = run_with_input(command, "").expect(7).stderr;
     let at = meant.path().display().to_string();
-    assert!(told.contains(&at) && !told.contains("twin.sock"), "{told}");
+    assert!(reported.contains(&at) && !reported.contains("twin.sock"), "{reported}");
 
     let mut command = starling(["up"]);
     command.env("STARLING_PROFILE", "moon");
-    let told = run_with_input(command, "").expect(2).stderr;
-    assert!(told.contains("moon") && told.contains("the value comes from STARLING_PROFILE\n"), "{told}");
+    let reported = run_with_input(command, "").expect(2).stderr;
+    assert!(
+        reported.contains("moon") && reported.contains("the value comes from STARLING_PROFILE\n"),
+        "{reported}"
+    );
     let mut command = starling(["up", "--profile=sun"]);
     command.env("STARLING_PROFILE", "moon");
-    let told = run_with_input(command, "").expect(2).stderr;
-    assert!(told.contains("sun") && !told.contains("comes from"), "{told}");
+    let reported = run_with_input(command, "").expect(2).stderr;
+    assert!(reported.contains("sun") && !reported.contains("comes from"), "{reported}");
 
     let mut command = starling(["version"]);
     command.env("STARLING_OUTPUT", "");

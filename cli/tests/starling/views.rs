@@ -29,7 +29,7 @@ fn steers(c: char) -> bool {
 }
 
 #[test]
-fn odd_names_are_written_read_and_told_of_as_they_are() {
+fn odd_names_are_written_read_and_listed_unchanged() {
     let (_directory, node) = node_with_shop("harbour");
     for name in NAMES {
         let first = node.run(&["put", "--", name, "{\"n\":1}"]).expect(0).line().to_owned();
@@ -87,7 +87,7 @@ fn no_view_lets_what_others_wrote_steer_the_terminal() {
 }
 
 #[test]
-fn what_means_ill_is_told_of_without_steering_the_terminal() {
+fn hostile_evidence_is_escaped_on_a_terminal() {
     let home = tempfile::tempdir().expect("a directory");
     let data = home.path().join("data");
     fs::create_dir(&data).expect("a directory");
@@ -132,11 +132,11 @@ fn a_person_sees_each_result_and_who_made_a_change() {
     let (directory, node) = node_with_shop("harbour");
     fs::write(directory.path().join("lines"), "{\"op\":\"put\",\"doc\":\"a\",\"value\":{}}\n")
         .expect("a file");
-    for (words, told) in
+    for (words, reported) in
         [(&["batch", "lines"][..], "a\t"), (&["export", "--dir", "out"][..], "a\tout/a.json")]
     {
         let shown = on_terminal(words, 100, directory.path(), &node.directory).expect(0).stdout;
-        assert!(shown.contains(told), "{words:?}: {shown:?}");
+        assert!(shown.contains(reported), "{words:?}: {shown:?}");
     }
     let position = node.run(&["--output", "json", "status"]).expect(0).json();
     let position = position["store"]["position"].as_str().expect("a position").to_owned();
@@ -171,12 +171,12 @@ fn in_forty_columns_every_line_fits_and_without_colour_there_is_none() {
 }
 
 #[test]
-fn a_document_of_any_size_is_told_of_whole() {
+fn a_large_document_is_reported_in_full() {
     let (_directory, node) = node_with_shop("harbour");
     let members: BTreeMap<String, usize> = (0..2_500).map(|n| (format!("k{n:04}"), n)).collect();
     run_with_input(node.command(&["put", "huge", "-"]), &json!(members).to_string()).expect(0);
     let blame = node.run(&["--output", "json", "blame", "huge"]).expect(0).json();
-    let told: BTreeMap<String, usize> = blame["items"]
+    let reported: BTreeMap<String, usize> = blame["items"]
         .as_array()
         .expect("a list")
         .iter()
@@ -185,7 +185,7 @@ fn a_document_of_any_size_is_told_of_whole() {
             (pointer, item["value"].as_u64().expect("a number") as usize)
         })
         .collect();
-    assert_eq!(told, members);
+    assert_eq!(reported, members);
     assert_eq!(node.run(&["blame", "huge"]).expect(0).stdout.lines().count(), 2_500);
     // Operations beyond the first 1,000 of a change are only counted.
     let history = node.run(&["--output", "json", "history", "huge"]).expect(0).json();
@@ -193,12 +193,16 @@ fn a_document_of_any_size_is_told_of_whole() {
         (&history["items"][0]["more"], history["items"].as_array().map(Vec::len)),
         (&json!(1_500), Some(1))
     );
-    let told = node.run(&["history", "huge"]).expect(0).stdout;
-    assert!(told.trim_end().ends_with("and 1500 operations more"), "{}", &told[told.len() - 80..]);
+    let reported = node.run(&["history", "huge"]).expect(0).stdout;
+    assert!(
+        reported.trim_end().ends_with("and 1500 operations more"),
+        "{}",
+        &reported[reported.len() - 80..]
+    );
 }
 
 #[test]
-fn a_node_that_dies_in_the_middle_of_an_answer_is_told_of_with_exit_code_7() {
+fn a_truncated_response_exits_with_7() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = format!("http://{}", listener.local_addr().expect("an address"));
     // The mock starts a long response to every request, then closes the connection.

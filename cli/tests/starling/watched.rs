@@ -63,7 +63,7 @@ impl Watched {
     #[track_caller]
     fn refused<T>(&self, what: &str, code: Code, ask: impl FnOnce() -> T) -> T {
         let (before, logged) = (self.requests_with(code.status()), self.flushed_log().len());
-        let told = ask();
+        let reported = ask();
         let log = self.flushed_log();
         let lines = log[logged..].lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
         let refusals: Vec<_> = lines.filter(|line| line["event"] == "request_refused").collect();
@@ -71,7 +71,7 @@ impl Watched {
         assert_eq!(refusals[0]["code"], code.name(), "{what}: {}", refusals[0]);
         assert_eq!(refusals[0]["status"], code.status(), "{what}: {}", refusals[0]);
         assert_eq!(self.requests_with(code.status()), before + 1, "{what}: the figure of {}", code.status());
-        told
+        reported
     }
 
     /// The log, once it has caught up with a request made now. The node writes it asynchronously.
@@ -87,9 +87,9 @@ impl Watched {
     fn requests_with(&self, status: u16) -> u64 {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         let client = Client::new(NodeAddress::Unix(self.directory.join(SOCKET_FILE)));
-        let figures = runtime.block_on(client.metrics()).expect("the node serves its figures");
+        let exposition = runtime.block_on(client.metrics()).expect("the node serves its figures");
         let label = format!("status=\"{status}\"");
-        figures
+        exposition
             .lines()
             .filter(|line| line.starts_with("starling_http_requests_total{") && line.contains(&label))
             .map(|line| line.rsplit(' ').next().and_then(|count| count.parse::<u64>().ok()).expect("a count"))

@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_is_woken_once_oldest_first() {
+    fn orphans_are_woken_once_oldest_first() {
         let mut orphans = Orphans::default();
         for number in 0..3 {
             assert_eq!(orphans.hold(missing(1), orphan(number, 10, 1)), 0);
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_delta_is_held_once_per_what_it_waits_for() {
+    fn a_delta_is_held_once_per_missing_dependency() {
         let mut orphans = Orphans::default();
         for from in [1, 2, 1] {
             orphans.hold(missing(1), orphan(0, 10, from));
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn one_change_made_in_two_documents_is_held_for_both_and_wakes_what_waits_in_its_own() {
+    fn one_change_in_two_documents_is_held_and_woken_per_document() {
         let mut orphans = Orphans::default();
         let [one, other] = ["d/one", "d/other"].map(|name| orphan_in(name, 0, 10, 1));
         assert_eq!(one.delta.last_hash(), other.delta.last_hash());

@@ -10,7 +10,7 @@ const DISCONNECT_AT: u64 = 10_000;
 /// Score at which a peer is blocked, in thousandths of a point.
 const BLOCK_AT: u64 = 30_000;
 /// Score decay per second, in thousandths of a point. Ten points decay in about 15 minutes.
-const FADING_PER_SECOND: u64 = 11;
+const DECAY_PER_SECOND: u64 = 11;
 /// Duration of the first block. Each further block is twice as long.
 const BLOCK_FIRST: Duration = Duration::from_secs(60);
 /// Maximum block duration, so that a bug cannot lock an honest node out permanently.
@@ -113,7 +113,7 @@ pub(super) struct Record {
 
 impl Record {
     pub(super) fn add(&mut self, now: Moment, offence: Offence) -> OffenceAction {
-        self.score = self.faded(now).saturating_add(offence.weight());
+        self.score = self.decayed(now).saturating_add(offence.weight());
         self.at = now;
         self.offences = self.offences.saturating_add(1);
         if self.score >= BLOCK_AT {
@@ -130,11 +130,11 @@ impl Record {
     }
 
     pub(super) fn standing(&self, now: Moment) -> Standing {
-        Standing { score: self.faded(now), offences: self.offences, blocks: self.blocks }
+        Standing { score: self.decayed(now), offences: self.offences, blocks: self.blocks }
     }
 
-    fn faded(&self, now: Moment) -> u64 {
-        let faded = now.since(self.at).as_millis() * u128::from(FADING_PER_SECOND) / 1_000;
-        self.score.saturating_sub(u64::try_from(faded).unwrap_or(u64::MAX))
+    fn decayed(&self, now: Moment) -> u64 {
+        let decayed = now.since(self.at).as_millis() * u128::from(DECAY_PER_SECOND) / 1_000;
+        self.score.saturating_sub(u64::try_from(decayed).unwrap_or(u64::MAX))
     }
 }

@@ -99,7 +99,7 @@ impl Charter {
     }
 
     /// Checks that the charter has capacity for a statement.
-    pub(super) fn room_for(&self, statement: &VerifiedStatement) -> Result<(), InsertError> {
+    pub(super) fn check_capacity(&self, statement: &VerifiedStatement) -> Result<(), InsertError> {
         let is_in = |past: &Past| past.0.contains(&statement.id());
         if self.fits(statement)
             || self.has_reserve(statement)

@@ -100,7 +100,7 @@ impl Graph {
     }
 
     pub(super) fn holds(&self, id: StatementId) -> bool {
-        self.judged(id) || self.waiting.contains_key(&id)
+        self.evaluated(id) || self.waiting.contains_key(&id)
     }
 
     pub(super) fn is_void(&self, id: StatementId) -> bool {
@@ -229,7 +229,7 @@ impl Graph {
     /// Returns the `tips` that are absent or waiting. The search is not transitive, because an attacker could make it
     /// slow by signing a long chain of waiting statements.
     pub(super) fn missing(&self, tips: &[StatementId]) -> Vec<StatementId> {
-        tips.iter().filter(|tip| !self.judged(**tip)).copied().collect()
+        tips.iter().filter(|tip| !self.evaluated(**tip)).copied().collect()
     }
 
     /// Returns true if a join of `member` is waiting.
@@ -258,10 +258,10 @@ impl Graph {
         }
     }
 
-    /// Removes and returns the waiting statements whose last missing dependency was `judged`.
-    pub(super) fn release(&mut self, judged: StatementId) -> Vec<VerifiedStatement> {
+    /// Removes and returns the waiting statements whose last missing dependency was `evaluated`.
+    pub(super) fn release(&mut self, evaluated: StatementId) -> Vec<VerifiedStatement> {
         let mut released = Vec::new();
-        for id in self.dependents.remove(&judged).unwrap_or_default() {
+        for id in self.dependents.remove(&evaluated).unwrap_or_default() {
             let Some(waiting) = self.waiting.get_mut(&id) else { continue };
             waiting.missing -= 1;
             if waiting.missing == 0 {
@@ -272,7 +272,7 @@ impl Graph {
         released
     }
 
-    fn judged(&self, id: StatementId) -> bool {
+    fn evaluated(&self, id: StatementId) -> bool {
         self.positions.contains_key(&id) || self.void.contains_key(&id)
     }
 

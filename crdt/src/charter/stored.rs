@@ -36,7 +36,7 @@ impl Charter {
         if statement.space != self.space || !self.graph.missing(&statement.tips).is_empty() {
             return false;
         }
-        match self.judge(&statement) {
+        match self.authorise(&statement) {
             Ok(authorised) => self.take_effect(statement, authorised),
             Err(reason) => self.graph.set_void(statement.id(), reason),
         }

@@ -71,7 +71,7 @@ fn join(charter: &Charter, invite: StatementId, secret: u8, member: u8) -> State
 }
 
 /// Signs `body`, citing the tips of `charter`, even if the statement would be void.
-fn say(charter: &Charter, issuer: u8, body: StatementBody) -> VerifiedStatement {
+fn sign_unchecked(charter: &Charter, issuer: u8, body: StatementBody) -> VerifiedStatement {
     let tips = charter.tips_for(who(issuer).key());
     Statement::sign(&who(issuer), charter.space(), tips, TIME, body).verify().unwrap()
 }
@@ -132,10 +132,10 @@ fn grants_give_rights_from_where_they_are_cited() {
 }
 
 #[test]
-fn unknown_and_void_tips_are_told_apart() {
+fn unknown_and_void_tips_are_distinguished() {
     let mut charter = charter();
     let absent = StatementId([3; 32]);
-    let void = say(&charter, 2, grant(3, Role::Reader, ""));
+    let void = sign_unchecked(&charter, 2, grant(3, Role::Reader, ""));
     let void_id = void.id();
     assert_eq!(void_reason(&mut charter, void), VoidReason::NotAdmin);
     let fault = charter.rights_at(who(1).key(), &[absent, void_id]).unwrap_err();
@@ -152,15 +152,15 @@ fn an_admin_of_a_prefix_acts_within_it_only() {
     for body in
         [grant(4, Role::Reader, ""), grant(4, Role::Reader, "teams/"), invite(50, Role::Reader, "", None)]
     {
-        let statement = say(&charter, 2, body);
+        let statement = sign_unchecked(&charter, 2, body);
         assert_eq!(void_reason(&mut charter, statement), VoidReason::NotAdmin);
     }
 }
 
 #[test]
-fn a_right_gained_later_does_not_help_what_was_said_before() {
+fn a_later_grant_does_not_authorise_an_earlier_statement() {
     let mut charter = charter();
-    let early = say(&charter, 2, grant(3, Role::Reader, ""));
+    let early = sign_unchecked(&charter, 2, grant(3, Role::Reader, ""));
     add(&mut charter, 1, grant(2, Role::Admin, ""));
     assert_eq!(void_reason(&mut charter, early), VoidReason::NotAdmin);
     assert!(!charter.is_member(who(3).key()));
@@ -169,7 +169,7 @@ fn a_right_gained_later_does_not_help_what_was_said_before() {
 }
 
 #[test]
-fn nobody_issues_what_would_have_no_effect() {
+fn issuing_a_void_statement_fails() {
     let charter = charter();
     let refused = charter.issue(&who(2), TIME, grant(3, Role::Reader, "")).unwrap_err();
     assert_eq!(refused, IssueError::Void(VoidReason::NotAdmin));
@@ -202,7 +202,7 @@ fn statements_wait_for_what_they_cite_and_then_cascade() {
 #[test]
 fn what_cites_a_void_statement_is_void_in_any_order() {
     let source = charter();
-    let bad = say(&source, 2, grant(3, Role::Reader, ""));
+    let bad = sign_unchecked(&source, 2, grant(3, Role::Reader, ""));
     let tips = vec![bad.id()];
     let body = grant(4, Role::Reader, "");
     let on_top = Statement::sign(&who(1), source.space(), tips, TIME, body).verify().unwrap();
@@ -246,11 +246,11 @@ fn waiting_and_void_statements_are_bounded() {
 }
 
 #[test]
-fn a_charter_full_of_joins_still_takes_what_admins_say() {
+fn a_charter_full_of_joins_still_accepts_admin_statements() {
     let mut charter = charter();
     let id = add(&mut charter, 1, invite(50, Role::Reader, "", None));
     charter.joins = STATEMENTS_JOINS_MAX;
-    let late = say(&charter, 1, join(&charter, id, 50, 3));
+    let late = sign_unchecked(&charter, 1, join(&charter, id, 50, 3));
     let before = charter.fingerprint();
     assert_eq!(charter.insert(late), Err(InsertError::Full(1)));
     assert_eq!(charter.fingerprint(), before);

@@ -57,7 +57,7 @@ impl VoidReason {
 
 impl Charter {
     /// Authorises a statement whose tips have all been evaluated (rule 1).
-    pub(super) fn judge(&self, statement: &VerifiedStatement) -> Result<Authorised, VoidReason> {
+    pub(super) fn authorise(&self, statement: &VerifiedStatement) -> Result<Authorised, VoidReason> {
         let cited = self.cited(&statement.tips).map_err(|_| VoidReason::CitesVoid)?;
         let issuer = statement.issuer;
         let before = self.last_cited_entry(statement.kind(), &cited)?;
@@ -70,7 +70,7 @@ impl Charter {
                 let (invite, state) = self.invite_within(*invite, &cited)?;
                 (Act::Close { invite }, &state.invite().prefix)
             }
-            StatementKind::Join(join) => return self.judge_join(issuer, join, &cited),
+            StatementKind::Join(join) => return self.authorise_join(issuer, join, &cited),
             StatementKind::Revoke(Revoke { member, scope, .. }) => {
                 (Act::Revoke { member: *member, scope: scope.clone() }, scope)
             }
@@ -84,7 +84,7 @@ impl Charter {
                 return Authorised::by(Act::Frontier, self.authority.support(issuer, &cited, |_| true));
             }
         };
-        self.judge_admin(issuer, act, prefix.as_ref(), &cited)
+        self.authorise_admin(issuer, act, prefix.as_ref(), &cited)
     }
 
     /// Checks that the frontier part which a statement references is in its causal past, and returns its last entry.
@@ -127,7 +127,7 @@ impl Charter {
         Ok(self.graph.closure(&positions))
     }
 
-    fn judge_admin(
+    fn authorise_admin(
         &self,
         issuer: AuthorKey,
         act: Act,
@@ -144,7 +144,12 @@ impl Charter {
         if cited.contains(position) { Ok((position, invite)) } else { Err(VoidReason::UnknownInvite) }
     }
 
-    fn judge_join(&self, witness: AuthorKey, join: &Join, cited: &Closure) -> Result<Authorised, VoidReason> {
+    fn authorise_join(
+        &self,
+        witness: AuthorKey,
+        join: &Join,
+        cited: &Closure,
+    ) -> Result<Authorised, VoidReason> {
         let (invite, state) = self.invite_within(join.invite, cited)?;
         let Invite { invite_key, role, prefix, .. } = state.invite();
         if *invite_key != join.invite_key {

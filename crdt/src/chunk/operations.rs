@@ -10,7 +10,7 @@ use super::columns::{
     PREDECESSOR_COUNT, PREDECESSOR_COUNTER, VALUE, VALUE_META,
 };
 use super::reader::Reader;
-use super::rows::{Booleans, Differences, OtherForm, Runs};
+use super::rows::{Booleans, Differences, NonCanonical, Runs};
 use crate::id::Actor;
 use crate::limits::OP_COUNTER_MAX;
 
@@ -94,7 +94,7 @@ pub(crate) struct Operations<'a> {
 
 impl ChangeChunk {
     /// The operations of this change, given its bytes.
-    pub(crate) fn operations<'a>(&self, bytes: &'a [u8]) -> Result<Operations<'a>, OtherForm> {
+    pub(crate) fn operations<'a>(&self, bytes: &'a [u8]) -> Result<Operations<'a>, NonCanonical> {
         let mut reader = Reader::new(bytes);
         self.skip_header(&mut reader)?;
         let columns = columns::split(&mut reader)?;
@@ -131,7 +131,7 @@ impl ChangeChunk {
             match operations.next() {
                 Ok(Some(_)) => {}
                 Ok(None) => return operations.is_certain(),
-                Err(OtherForm) => return false,
+                Err(NonCanonical) => return false,
             }
         }
     }
@@ -144,14 +144,14 @@ impl<'a> Operations<'a> {
     }
 
     /// The next operation; none after the last.
-    pub(crate) fn next(&mut self) -> Result<Option<Operation<'a, '_>>, OtherForm> {
+    pub(crate) fn next(&mut self) -> Result<Option<Operation<'a, '_>>, NonCanonical> {
         let Some(left) = self.left.checked_sub(1) else { return Ok(None) };
         self.left = left;
         let (actor, counter) = (self.object.0.next()?, self.object.1.next()?);
         let object = match (actor, counter) {
             (None, None) => None,
             (Some(actor), Some(counter)) => Some(self.id(actor, counter)?),
-            _ => return Err(OtherForm),
+            _ => return Err(NonCanonical),
         };
         let key = self.key()?;
         let insert = self.insert.next()?;
@@ -179,25 +179,25 @@ impl<'a> Operations<'a> {
         self.left == 0 && self.certain && is_read && self.named.iter().skip(1).all(|named| *named)
     }
 
-    fn id(&mut self, actor: u64, counter: u64) -> Result<OpId, OtherForm> {
-        let actor = usize::try_from(actor).map_err(|_| OtherForm)?;
-        *self.named.get_mut(actor).ok_or(OtherForm)? = true;
+    fn id(&mut self, actor: u64, counter: u64) -> Result<OpId, NonCanonical> {
+        let actor = usize::try_from(actor).map_err(|_| NonCanonical)?;
+        *self.named.get_mut(actor).ok_or(NonCanonical)? = true;
         // No valid operation has a counter outside this range, and Automerge may re-encode one differently.
         self.certain &= (1..OP_COUNTER_MAX).contains(&counter);
         Ok(OpId { counter, actor })
     }
 
-    fn key(&mut self) -> Result<Key<'a>, OtherForm> {
+    fn key(&mut self) -> Result<Key<'a>, NonCanonical> {
         match (self.key.0.next()?, self.key.1.next()?, self.key.2.next()?) {
             (None, None, Some(name)) => Ok(Key::Member(name)),
             (None, Some(0), None) => Ok(Key::Head),
             (Some(actor), Some(counter), None) => Ok(Key::Element(self.id(actor, counter)?)),
-            _ => Err(OtherForm),
+            _ => Err(NonCanonical),
         }
     }
 
-    fn action(&mut self) -> Result<Action<'a>, OtherForm> {
-        let number = self.action.next()?.ok_or(OtherForm)?;
+    fn action(&mut self) -> Result<Action<'a>, NonCanonical> {
+        let number = self.action.next()?.ok_or(NonCanonical)?;
         let action = match (number, self.scalar()?) {
             (0, Some(Scalar::Null)) => Action::MakeMap,
             (1, Some(value)) => Action::Put(value),
@@ -206,7 +206,7 @@ impl<'a> Operations<'a> {
             (4, Some(Scalar::Null)) => Action::MakeText,
             (5, Some(Scalar::Integer(by))) => Action::Increment(by),
             (1 | 6 | 7, _) => Action::Unsupported,
-            _ => return Err(OtherForm),
+            _ => return Err(NonCanonical),
         };
         self.certain &= match action {
             Action::Unsupported => false,
@@ -218,9 +218,9 @@ impl<'a> Operations<'a> {
     }
 
     /// Reads the operation's value; `None` for an unknown type.
-    fn scalar(&mut self) -> Result<Option<Scalar<'a>>, OtherForm> {
-        let meta = self.value.0.next()?.ok_or(OtherForm)?;
-        let bytes = self.value.1.take(usize::try_from(meta >> 4).map_err(|_| OtherForm)?)?;
+    fn scalar(&mut self) -> Result<Option<Scalar<'a>>, NonCanonical> {
+        let meta = self.value.0.next()?.ok_or(NonCanonical)?;
+        let bytes = self.value.1.take(usize::try_from(meta >> 4).map_err(|_| NonCanonical)?)?;
         let mut reader = Reader::new(bytes);
         let value = match meta & 0b1111 {
             0 => Scalar::Null,
@@ -228,30 +228,30 @@ impl<'a> Operations<'a> {
             2 => Scalar::Bool(true),
             3 => Scalar::Unsigned(reader.unsigned()?),
             4 => Scalar::Integer(reader.signed()?),
-            5 => Scalar::Float(f64::from_le_bytes(reader.take(8)?.try_into().map_err(|_| OtherForm)?)),
+            5 => Scalar::Float(f64::from_le_bytes(reader.take(8)?.try_into().map_err(|_| NonCanonical)?)),
             6 => {
                 return std::str::from_utf8(bytes)
                     .map(|text| Some(Scalar::Text(text)))
-                    .map_err(|_| OtherForm);
+                    .map_err(|_| NonCanonical);
             }
             7 => return Ok(Some(Scalar::Bytes(bytes))),
             8 => Scalar::Counter(reader.signed()?),
             9 => Scalar::Time(reader.signed()?),
             _ => return Ok(None),
         };
-        if reader.remaining() > 0 { Err(OtherForm) } else { Ok(Some(value)) }
+        if reader.remaining() > 0 { Err(NonCanonical) } else { Ok(Some(value)) }
     }
 
-    fn read_predecessors(&mut self) -> Result<(), OtherForm> {
+    fn read_predecessors(&mut self) -> Result<(), NonCanonical> {
         self.predecessors.clear();
-        let count = self.predecessor.0.next()?.ok_or(OtherForm)?;
+        let count = self.predecessor.0.next()?.ok_or(NonCanonical)?;
         for _ in 0..count {
-            let actor = self.predecessor.1.next()?.ok_or(OtherForm)?;
-            let counter = self.predecessor.2.next()?.ok_or(OtherForm)?;
+            let actor = self.predecessor.1.next()?.ok_or(NonCanonical)?;
+            let counter = self.predecessor.2.next()?.ok_or(NonCanonical)?;
             let id = self.id(actor, counter)?;
             let order = |id: &OpId| (id.counter, self.actors[id.actor]);
             if self.predecessors.last().is_some_and(|last| order(last) > order(&id)) {
-                return Err(OtherForm);
+                return Err(NonCanonical);
             }
             self.predecessors.push(id);
         }
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn what_automerge_writes_is_known_to_be_in_its_form() {
+    fn automerge_output_is_recognised_as_canonical() {
         let changes = changes();
         assert!(changes.len() > 15);
         for bytes in changes {

@@ -7,9 +7,9 @@ use super::reader::Reader;
 
 /// The input is not canonical, or not known to be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct OtherForm;
+pub(crate) struct NonCanonical;
 
-impl From<super::ChunkError> for OtherForm {
+impl From<super::ChunkError> for NonCanonical {
     fn from(_: super::ChunkError) -> Self {
         Self
     }
@@ -17,25 +17,25 @@ impl From<super::ChunkError> for OtherForm {
 
 /// The value type of a run-length encoded column.
 pub(super) trait Cell<'a>: Copy + PartialEq {
-    fn read(reader: &mut Reader<'a>) -> Result<Self, OtherForm>;
+    fn read(reader: &mut Reader<'a>) -> Result<Self, NonCanonical>;
 }
 
 impl<'a> Cell<'a> for u64 {
-    fn read(reader: &mut Reader<'a>) -> Result<Self, OtherForm> {
+    fn read(reader: &mut Reader<'a>) -> Result<Self, NonCanonical> {
         Ok(reader.unsigned()?)
     }
 }
 
 impl<'a> Cell<'a> for i64 {
-    fn read(reader: &mut Reader<'a>) -> Result<Self, OtherForm> {
+    fn read(reader: &mut Reader<'a>) -> Result<Self, NonCanonical> {
         Ok(reader.signed()?)
     }
 }
 
 impl<'a> Cell<'a> for &'a str {
-    fn read(reader: &mut Reader<'a>) -> Result<Self, OtherForm> {
+    fn read(reader: &mut Reader<'a>) -> Result<Self, NonCanonical> {
         let length = reader.length()?;
-        std::str::from_utf8(reader.take(length)?).map_err(|_| OtherForm)
+        std::str::from_utf8(reader.take(length)?).map_err(|_| NonCanonical)
     }
 }
 
@@ -66,7 +66,7 @@ impl<'a, T: Cell<'a>> Runs<'a, T> {
     }
 
     /// Reads the next row. An omitted column yields `None` for every row.
-    pub(super) fn next(&mut self) -> Result<Option<T>, OtherForm> {
+    pub(super) fn next(&mut self) -> Result<Option<T>, NonCanonical> {
         if self.left > 0 {
             if self.run == Run::Literal {
                 self.value = Some(self.other()?);
@@ -85,25 +85,25 @@ impl<'a, T: Cell<'a>> Runs<'a, T> {
         self.left == 0 && self.reader.remaining() == 0
     }
 
-    fn begin(&mut self) -> Result<(), OtherForm> {
+    fn begin(&mut self) -> Result<(), NonCanonical> {
         let before = self.run;
         match self.reader.signed()? {
             0 => {
                 self.left = self.reader.unsigned()?;
                 let is_all = before == Run::Start && self.reader.remaining() == 0;
                 if self.left == 0 || before == Run::Absent || is_all {
-                    return Err(OtherForm);
+                    return Err(NonCanonical);
                 }
                 (self.run, self.value) = (Run::Absent, None);
             }
-            1 => return Err(OtherForm),
+            1 => return Err(NonCanonical),
             count if count > 0 => {
                 self.left = count.unsigned_abs();
                 (self.run, self.value) = (Run::Same, Some(self.other()?));
             }
             count => {
                 if before == Run::Literal {
-                    return Err(OtherForm);
+                    return Err(NonCanonical);
                 }
                 self.left = count.unsigned_abs();
                 (self.run, self.value) = (Run::Literal, Some(self.other()?));
@@ -113,9 +113,9 @@ impl<'a, T: Cell<'a>> Runs<'a, T> {
     }
 
     /// Reads a value that must differ from the previous row's, because equal values belong in one run.
-    fn other(&mut self) -> Result<T, OtherForm> {
+    fn other(&mut self) -> Result<T, NonCanonical> {
         let value = T::read(&mut self.reader)?;
-        if self.value == Some(value) { Err(OtherForm) } else { Ok(value) }
+        if self.value == Some(value) { Err(NonCanonical) } else { Ok(value) }
     }
 }
 
@@ -130,10 +130,10 @@ impl<'a> Differences<'a> {
         Self { runs: Runs::new(bytes), last: 0 }
     }
 
-    pub(super) fn next(&mut self) -> Result<Option<u64>, OtherForm> {
+    pub(super) fn next(&mut self) -> Result<Option<u64>, NonCanonical> {
         let Some(difference) = self.runs.next()? else { return Ok(None) };
-        self.last = self.last.checked_add(difference).ok_or(OtherForm)?;
-        u64::try_from(self.last).map(Some).map_err(|_| OtherForm)
+        self.last = self.last.checked_add(difference).ok_or(NonCanonical)?;
+        u64::try_from(self.last).map(Some).map_err(|_| NonCanonical)
     }
 
     pub(super) fn is_read(&self) -> bool {
@@ -149,19 +149,19 @@ pub(super) struct Booleans<'a> {
 }
 
 impl<'a> Booleans<'a> {
-    pub(super) fn new(bytes: &'a [u8]) -> Result<Self, OtherForm> {
+    pub(super) fn new(bytes: &'a [u8]) -> Result<Self, NonCanonical> {
         let mut reader = Reader::new(bytes);
         // Only the first run may be empty, when the first row is true.
         let left = if bytes.is_empty() { 0 } else { reader.unsigned()? };
         Ok(Self { reader, value: false, left })
     }
 
-    pub(super) fn next(&mut self) -> Result<bool, OtherForm> {
+    pub(super) fn next(&mut self) -> Result<bool, NonCanonical> {
         if self.left == 0 {
             self.left = self.reader.unsigned()?;
             self.value = !self.value;
         }
-        self.left = self.left.checked_sub(1).ok_or(OtherForm)?;
+        self.left = self.left.checked_sub(1).ok_or(NonCanonical)?;
         Ok(self.value)
     }
 

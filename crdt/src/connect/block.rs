@@ -49,10 +49,10 @@ impl ConnectPolicy {
     pub fn unblock(&mut self, now: Moment, peer: AuthorKey) -> bool {
         let was = self.blocked.remove(&peer).is_some();
         if was {
-            self.known.start_over(now, peer);
+            self.known.reset_now(now, peer);
             self.known.mark(peer);
             for seed in self.seeds.values_mut().filter(|seed| seed.peer == Some(peer)) {
-                seed.retry.start_over(now);
+                seed.retry.reset_now(now);
             }
             self.wake(now);
         }
@@ -119,7 +119,7 @@ impl ConnectPolicy {
     /// Like [`Self::record`], but in the stored format.
     pub(crate) fn stored(&self, now: Now, peer: AuthorKey) -> Option<StoredPeer> {
         let PeerRecord { addresses, last_contact, blocked, blocked_until } = self.record(now, peer)?;
-        let reached = self.known.proven(peer).map(|_| true);
+        let reached = self.known.backoff_if_reached(peer).map(|_| true);
         Some(StoredPeer { addresses, last_contact, blocked, blocked_until, reached })
     }
 

@@ -85,7 +85,7 @@ struct Known {
     fresh: Moment,
     retry: Retry,
     /// The peer is exempt from pruning until this time. An inbound connection before then extends the exemption.
-    spared_until: Moment,
+    prune_exempt_until: Moment,
     /// The relayed addresses in its last heartbeat.
     relayed: Vec<Address>,
     /// True if the peer has ever announced a relayed address.
@@ -128,7 +128,7 @@ pub(super) struct KnownPeers {
 
 impl KnownPeers {
     /// Returns the earliest time for the next dial and the failure count, if the peer has an address.
-    pub(super) fn prospect(&self, peer: AuthorKey) -> Option<(Moment, u32)> {
+    pub(super) fn next_attempt(&self, peer: AuthorKey) -> Option<(Moment, u32)> {
         let known = self.peers.get(&peer).filter(|known| !known.addresses.is_empty())?;
         let is_futile = known.behind_nat && known.retry.failures() > 1 && !known.reached;
         let pause = if is_futile { BEHIND_NAT_PAUSE } else { Duration::ZERO };
@@ -136,7 +136,7 @@ impl KnownPeers {
     }
 
     /// The backoff of a peer that this node has dialled successfully before.
-    pub(super) fn proven(&self, peer: AuthorKey) -> Option<&Retry> {
+    pub(super) fn backoff_if_reached(&self, peer: AuthorKey) -> Option<&Retry> {
         self.peers.get(&peer).filter(|known| known.reached).map(|known| &known.retry)
     }
 
@@ -156,7 +156,7 @@ impl KnownPeers {
     }
 
     /// The recently seen addresses at which a dial has reached a peer.
-    pub(super) fn answers_at(&self, now: Moment, peer: AuthorKey) -> impl Iterator<Item = &Address> {
+    pub(super) fn recently_reached_at(&self, now: Moment, peer: AuthorKey) -> impl Iterator<Item = &Address> {
         let addresses = self.peers.get(&peer).into_iter().flat_map(|known| &known.addresses);
         addresses
             .filter(move |(_, (source, seen))| {
@@ -205,7 +205,7 @@ impl KnownPeers {
         source: AddressSource,
         keep: impl Fn(&AuthorKey) -> bool,
     ) -> bool {
-        if !self.has_room(peer, keep) {
+        if !self.ensure_capacity(peer, keep) {
             return false;
         }
         let known = self.peers.entry(peer).or_default();
@@ -221,8 +221,8 @@ impl KnownPeers {
             new |= known.add(address, source, now);
         }
         match source {
-            AddressSource::Operator => known.retry.start_over(now),
-            _ if new && known.retry.failures() > 0 => known.retry.hope(now, rng, Duration::ZERO),
+            AddressSource::Operator => known.retry.reset_now(now),
+            _ if new && known.retry.failures() > 0 => known.retry.reset_soon(now, rng, Duration::ZERO),
             _ => {}
         }
         if new {
@@ -233,7 +233,7 @@ impl KnownPeers {
 
     /// Records a connection. Returns the number of preceding failed dials.
     pub(super) fn on_contact(&mut self, now: Now, peer: AuthorKey, keep: impl Fn(&AuthorKey) -> bool) -> u32 {
-        if !self.has_room(peer, keep) {
+        if !self.ensure_capacity(peer, keep) {
             return 0;
         }
         let known = self.peers.entry(peer).or_default();
@@ -247,30 +247,30 @@ impl KnownPeers {
     /// Records that the peer's connection was pruned.
     pub(super) fn on_pruned(&mut self, now: Moment, peer: AuthorKey) {
         if let Some(known) = self.peers.get_mut(&peer) {
-            known.spared_until = now + PRUNE_RETURN_MAX;
+            known.prune_exempt_until = now + PRUNE_RETURN_MAX;
         }
     }
 
     /// Records an inbound connection. Soon after pruning, it suggests that the peer has few others.
     pub(super) fn on_inbound(&mut self, now: Moment, peer: AuthorKey) {
-        if let Some(known) = self.peers.get_mut(&peer).filter(|known| known.spared_until > now) {
-            known.spared_until = now + SPARED_TIME;
+        if let Some(known) = self.peers.get_mut(&peer).filter(|known| known.prune_exempt_until > now) {
+            known.prune_exempt_until = now + SPARED_TIME;
         }
     }
 
-    pub(super) fn spared_until(&self, peer: AuthorKey) -> Moment {
-        self.peers.get(&peer).map_or(Moment(0), |known| known.spared_until)
+    pub(super) fn prune_exempt_until(&self, peer: AuthorKey) -> Moment {
+        self.peers.get(&peer).map_or(Moment(0), |known| known.prune_exempt_until)
     }
 
-    pub(super) fn start_over(&mut self, now: Moment, peer: AuthorKey) {
+    pub(super) fn reset_now(&mut self, now: Moment, peer: AuthorKey) {
         if let Some(known) = self.peers.get_mut(&peer) {
-            known.retry.start_over(now);
+            known.retry.reset_now(now);
         }
     }
 
-    pub(super) fn hope(&mut self, now: Moment, rng: &mut ChaCha8Rng, spread: Duration) {
+    pub(super) fn reset_soon(&mut self, now: Moment, rng: &mut ChaCha8Rng, spread: Duration) {
         for known in self.peers.values_mut().filter(|known| known.retry.failures() > 0) {
-            known.retry.hope(now, rng, spread);
+            known.retry.reset_soon(now, rng, spread);
         }
     }
 
@@ -317,12 +317,12 @@ impl KnownPeers {
     }
 
     /// Returns true if `peer` fits in the table, evicting the stalest unprotected peer if necessary.
-    fn has_room(&mut self, peer: AuthorKey, keep: impl Fn(&AuthorKey) -> bool) -> bool {
+    fn ensure_capacity(&mut self, peer: AuthorKey, keep: impl Fn(&AuthorKey) -> bool) -> bool {
         if self.peers.len() < PEERS_KNOWN_MAX || self.peers.contains_key(&peer) {
             return true;
         }
-        let loose = self.peers.iter().filter(|(peer, _)| !keep(peer));
-        let stalest = loose.min_by_key(|(_, known)| (known.last_contact, known.fresh));
+        let evictable = self.peers.iter().filter(|(peer, _)| !keep(peer));
+        let stalest = evictable.min_by_key(|(_, known)| (known.last_contact, known.fresh));
         match stalest.map(|(peer, _)| *peer) {
             Some(stalest) => {
                 self.peers.remove(&stalest);

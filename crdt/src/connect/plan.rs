@@ -17,7 +17,7 @@ use crate::time::Moment;
 
 /// Connection count up to which pruning exemptions apply. Above it, slots are scarce, and exempt members take turns
 /// with those that cannot connect.
-const SPARING_MAX: usize = CONNECTIONS_INBOUND_MAX - DEGREE_HIGH;
+const PRUNE_EXEMPTIONS_UP_TO: usize = CONNECTIONS_INBOUND_MAX - DEGREE_HIGH;
 
 /// Extra concurrent dials for a stranded node, because dials to unreachable members may occupy all of [`DIALS_MAX`].
 const REDIALS_MAX: usize = 4;
@@ -36,7 +36,7 @@ struct Candidate {
 
 /// The kind of connection that the node needs.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Lack {
+enum Need {
     /// Below the target degree: dial any wanted peer.
     Connections,
     /// At the target degree: dial only peers that may be behind a partition.
@@ -86,29 +86,29 @@ fn prune(policy: &mut ConnectPolicy, now: Moment, rng: &mut ChaCha8Rng) -> Vec<C
     if excess == 0 || policy.prune_next > now {
         return Vec::new();
     }
-    let due = loose(policy).filter(|(_, from)| *from <= now);
-    let mut loose: Vec<AuthorKey> = due.map(|(peer, _)| peer).collect();
-    if loose.is_empty() {
+    let due = prunable(policy).filter(|(_, from)| *from <= now);
+    let mut prunable: Vec<AuthorKey> = due.map(|(peer, _)| peer).collect();
+    if prunable.is_empty() {
         return Vec::new();
     }
-    shuffle(rng, &mut loose);
-    loose.sort_by_key(|peer| policy.wanted.contains(*peer));
-    loose.truncate(excess.min(PRUNES_MAX));
+    shuffle(rng, &mut prunable);
+    prunable.sort_by_key(|peer| policy.wanted.contains(*peer));
+    prunable.truncate(excess.min(PRUNES_MAX));
     policy.prune_next = now + PRUNE_SPACING;
-    policy.closing.extend(&loose);
-    loose.iter().for_each(|peer| policy.known.on_pruned(now, *peer));
+    policy.closing.extend(&prunable);
+    prunable.iter().for_each(|peer| policy.known.on_pruned(now, *peer));
     let reason = DisconnectReason::TooMany;
-    loose.into_iter().map(|peer| ConnectAction::Disconnect { peer, reason }).collect()
+    prunable.into_iter().map(|peer| ConnectAction::Disconnect { peer, reason }).collect()
 }
 
 /// The connections that may be pruned, each with the earliest time to do so.
-fn loose(policy: &ConnectPolicy) -> impl Iterator<Item = (AuthorKey, Moment)> + '_ {
+fn prunable(policy: &ConnectPolicy) -> impl Iterator<Item = (AuthorKey, Moment)> + '_ {
     let seeds: BTreeSet<AuthorKey> = policy.seeds.values().filter_map(|seed| seed.peer).collect();
-    let spares = policy.connected.len() <= SPARING_MAX;
+    let has_exemptions = policy.connected.len() <= PRUNE_EXEMPTIONS_UP_TO;
     let standing = dispensable(policy).map(move |(peer, connection)| {
         let old_enough = connection.since + PRUNE_AGE_MIN;
-        let is_spared = spares && connection.wanted;
-        (*peer, if is_spared { old_enough.max(policy.known.spared_until(*peer)) } else { old_enough })
+        let is_exempt = has_exemptions && connection.wanted;
+        (*peer, if is_exempt { old_enough.max(policy.known.prune_exempt_until(*peer)) } else { old_enough })
     });
     standing.filter(move |(peer, _)| !seeds.contains(peer) && !policy.closing.contains(peer))
 }
@@ -125,37 +125,37 @@ fn excess(policy: &ConnectPolicy) -> usize {
 }
 
 /// Returns every target that could meet the need, whether or not its dial is due.
-fn candidates(policy: &ConnectPolicy, now: Moment, lack: Lack) -> Vec<Candidate> {
+fn candidates(policy: &ConnectPolicy, now: Moment, needed: Need) -> Vec<Candidate> {
     let free = |peer: AuthorKey| {
         !policy.connected.contains_key(&peer)
             && !policy.is_blocked(now, peer)
             && !policy.dialling.contains_key(&DialTarget::Peer(peer))
     };
-    let mut under_way = BTreeSet::new();
+    let mut in_flight = BTreeSet::new();
     let mut found = Vec::new();
     for (address, seed) in &policy.seeds {
         let target = DialTarget::Seed(address.clone());
         if policy.dialling.contains_key(&target) {
-            under_way.extend(seed.peer);
-        } else if seed.peer.is_none_or(free) && serves(policy, lack, seed.peer) {
+            in_flight.extend(seed.peer);
+        } else if seed.peer.is_none_or(free) && serves(policy, needed, seed.peer) {
             found.push(Candidate { target, due: seed.retry.due(), failures: seed.retry.failures() });
         }
     }
     let taken = taken_addresses(policy, now);
     let mut add = |peer: AuthorKey| {
         if free(peer)
-            && !under_way.contains(&peer)
-            && let Some((due, failures)) = policy.known.prospect(peer)
+            && !in_flight.contains(&peer)
+            && let Some((due, failures)) = policy.known.next_attempt(peer)
             && policy.known.has_address_outside(peer, &taken)
         {
             found.push(Candidate { target: DialTarget::Peer(peer), due, failures });
         }
     };
-    match lack {
-        Lack::Connections => policy.wanted.peers().for_each(&mut add),
-        Lack::Bridges => policy.wanted.away().for_each(&mut add),
+    match needed {
+        Need::Connections => policy.wanted.peers().for_each(&mut add),
+        Need::Bridges => policy.wanted.away().for_each(&mut add),
     }
-    if lack == Lack::Connections && may_lack_a_hub(policy) {
+    if needed == Need::Connections && may_lack_a_hub(policy) {
         // A non-member may be a revoked hub whose address leads to its replacement, or that replacement, whose
         // admission has not reached this node yet.
         policy.known.reached().filter(|peer| !policy.wanted.contains(*peer)).for_each(&mut add);
@@ -171,16 +171,16 @@ fn may_lack_a_hub(policy: &ConnectPolicy) -> bool {
 }
 
 /// Returns true if dialling a seed could meet the need. `peer` is the peer last reached there, if any.
-fn serves(policy: &ConnectPolicy, lack: Lack, peer: Option<AuthorKey>) -> bool {
+fn serves(policy: &ConnectPolicy, needed: Need, peer: Option<AuthorKey>) -> bool {
     let bridges = |peer: AuthorKey| peer != policy.own && !policy.wanted.is_present(peer);
-    lack == Lack::Connections || peer.is_none_or(bridges)
+    needed == Need::Connections || peer.is_none_or(bridges)
 }
 
 /// Returns the current need and the number of additional dials that it justifies.
-fn need(policy: &ConnectPolicy, now: Moment) -> (Lack, usize) {
+fn need(policy: &ConnectPolicy, now: Moment) -> (Need, usize) {
     match DEGREE_TARGET.saturating_sub(policy.degree()) {
-        0 => (Lack::Bridges, usize::from(policy.bridge_next <= now)),
-        lacking => (Lack::Connections, lacking.saturating_sub(policy.dialling.len())),
+        0 => (Need::Bridges, usize::from(policy.bridge_next <= now)),
+        lacking => (Need::Connections, lacking.saturating_sub(policy.dialling.len())),
     }
 }
 
@@ -192,31 +192,31 @@ fn dial(
     rng: &mut ChaCha8Rng,
     actions: &mut Vec<ConnectAction>,
 ) -> Option<Moment> {
-    let (lack, worth) = need(policy, now);
+    let (needed, dials_wanted) = need(policy, now);
     let slots = DIALS_MAX.saturating_sub(policy.dialling.len());
-    if slots == 0 || (lack == Lack::Connections && worth == 0) {
+    if slots == 0 || (needed == Need::Connections && dials_wanted == 0) {
         return None;
     }
-    if worth == 0 {
+    if dials_wanted == 0 {
         let waits = policy.wanted.away().next().is_some()
-            || policy.seeds.values().any(|seed| serves(policy, lack, seed.peer));
+            || policy.seeds.values().any(|seed| serves(policy, needed, seed.peer));
         return waits.then_some(policy.bridge_next);
     }
-    let mut candidates = candidates(policy, now, lack);
+    let mut candidates = candidates(policy, now, needed);
     let later = candidates.iter().map(|candidate| candidate.due).filter(|due| *due > now).min();
     candidates.retain(|candidate| candidate.due <= now);
     let due = candidates.len();
-    let dialled = dial_some(policy, now, rng, candidates, worth.min(slots));
+    let dialled = dial_some(policy, now, rng, candidates, dials_wanted.min(slots));
     let dials = dialled.len();
     actions.extend(dialled);
-    match lack {
-        Lack::Bridges if dials > 0 => {
+    match needed {
+        Need::Bridges if dials > 0 => {
             policy.bridge_next = now + between(rng, BRIDGE_SPACING, BRIDGE_SPACING * 2);
             let next = if due > dials { Some(policy.bridge_next) } else { later };
             next.map(|next| next.max(policy.bridge_next))
         }
         // The remaining candidates wait for a dial in flight to finish.
-        Lack::Connections if dials == worth || dials == slots => None,
+        Need::Connections if dials == dials_wanted || dials == slots => None,
         _ => later,
     }
 }
@@ -229,16 +229,16 @@ fn redial(
     rng: &mut ChaCha8Rng,
     actions: &mut Vec<ConnectAction>,
 ) -> Option<Moment> {
-    let lost_lately = policy.last_loss.is_some_and(|at| now.since(at) < STRANDED_TIME);
+    let lost_recently = policy.last_loss.is_some_and(|at| now.since(at) < STRANDED_TIME);
     let is_cut_off = policy.degree() == 0 && policy.wanted.peers().next().is_some();
     let is_stranded =
-        is_cut_off || policy.connected.is_empty() || (lost_lately && policy.degree() < DEGREE_TARGET / 2);
+        is_cut_off || policy.connected.is_empty() || (lost_recently && policy.degree() < DEGREE_TARGET / 2);
     if !is_stranded || policy.dialling.len() >= DIALS_MAX + REDIALS_MAX {
         return None;
     }
-    let urgent = candidates(policy, now, Lack::Connections).into_iter().filter_map(|candidate| {
+    let urgent = candidates(policy, now, Need::Connections).into_iter().filter_map(|candidate| {
         let retry = match &candidate.target {
-            DialTarget::Peer(peer) => policy.known.proven(*peer)?,
+            DialTarget::Peer(peer) => policy.known.backoff_if_reached(*peer)?,
             DialTarget::Seed(address) => &policy.seeds.get(address)?.retry,
         };
         Some((retry.due_when_stranded(), candidate))
@@ -253,13 +253,13 @@ fn redial(
     Some(policy.redial_next)
 }
 
-/// Dials at most `room` of the candidates, fewest failures first.
+/// Dials at most `dials_max` of the candidates, fewest failures first.
 fn dial_some(
     policy: &mut ConnectPolicy,
     now: Moment,
     rng: &mut ChaCha8Rng,
     mut candidates: Vec<Candidate>,
-    room: usize,
+    dials_max: usize,
 ) -> Vec<ConnectAction> {
     shuffle(rng, &mut candidates);
     candidates.sort_by_key(|candidate| candidate.failures);
@@ -267,7 +267,7 @@ fn dial_some(
     // Two seeds, or a seed and a known peer, may be the same peer. Dial it only once.
     let mut aimed: BTreeSet<AuthorKey> = BTreeSet::new();
     for Candidate { target, .. } in candidates {
-        if dialled.len() == room {
+        if dialled.len() == dials_max {
             break;
         }
         let peer = match &target {
@@ -285,7 +285,7 @@ fn dial_some(
 /// The addresses at which connected peers were reached. Sites reuse private addresses, so a dial to a peer at another
 /// site could reach a neighbour, which would mistake repeated dials for a cloned key.
 fn taken_addresses(policy: &ConnectPolicy, now: Moment) -> BTreeSet<&Address> {
-    policy.connected.keys().flat_map(|peer| policy.known.answers_at(now, *peer)).collect()
+    policy.connected.keys().flat_map(|peer| policy.known.recently_reached_at(now, *peer)).collect()
 }
 
 fn action(policy: &ConnectPolicy, now: Moment, target: &DialTarget) -> ConnectAction {
@@ -305,7 +305,7 @@ fn next_wakeup(policy: &ConnectPolicy, next_dial: Option<Moment>) -> Option<Mome
     let dials = policy.dialling.values().copied().min();
     let blocks = policy.blocked.values().copied().flatten().min();
     let crowded = excess(policy) > 0;
-    let first = crowded.then(|| loose(policy).map(|(_, from)| from).min()).flatten();
+    let first = crowded.then(|| prunable(policy).map(|(_, from)| from).min()).flatten();
     let pruning = first.map(|first| policy.prune_next.max(first));
     [dials, blocks, pruning, next_dial].into_iter().flatten().min()
 }

@@ -64,13 +64,13 @@ impl Retry {
     }
 
     /// Postpones the next attempt by `pause` and clears the failure count.
-    pub(super) fn rest(&mut self, now: Moment, pause: Duration) {
+    pub(super) fn pause_for(&mut self, now: Moment, pause: Duration) {
         self.failures = 0;
         (self.due, self.urgent) = (now + pause, None);
     }
 
     /// Resets the backoff and schedules an attempt within `spread`, unless it was reset recently.
-    pub(super) fn hope(&mut self, now: Moment, rng: &mut ChaCha8Rng, spread: Duration) {
+    pub(super) fn reset_soon(&mut self, now: Moment, rng: &mut ChaCha8Rng, spread: Duration) {
         let too_soon = self.reset.is_some_and(|last| now.since(last) < RESET_SPACING_MIN);
         if !too_soon {
             let due = now + between(rng, Duration::ZERO, spread);
@@ -79,7 +79,7 @@ impl Retry {
     }
 
     /// Resets the backoff unconditionally and makes an attempt due immediately.
-    pub(super) fn start_over(&mut self, now: Moment) {
+    pub(super) fn reset_now(&mut self, now: Moment) {
         *self = Self { failures: 0, due: now, reset: Some(now), urgent: None };
     }
 }
@@ -108,18 +108,18 @@ mod tests {
     }
 
     #[test]
-    fn hope_resets_once_in_a_while_only() {
+    fn backoff_resets_are_rate_limited() {
         let mut rng = ChaCha8Rng::from_seed([1; 32]);
         let mut retry = Retry::default();
         let start = Moment(1_000_000_000);
         (0..20).for_each(|_| retry.fail(start, &mut rng));
-        retry.hope(start, &mut rng, Duration::from_secs(1));
+        retry.reset_soon(start, &mut rng, Duration::from_secs(1));
         assert!(retry.due() <= start + Duration::from_secs(1));
         (0..20).for_each(|_| retry.fail(start, &mut rng));
         let due = retry.due();
-        retry.hope(start + Duration::from_secs(9), &mut rng, Duration::ZERO);
+        retry.reset_soon(start + Duration::from_secs(9), &mut rng, Duration::ZERO);
         assert_eq!(retry.due(), due);
-        retry.hope(start + Duration::from_secs(10), &mut rng, Duration::ZERO);
+        retry.reset_soon(start + Duration::from_secs(10), &mut rng, Duration::ZERO);
         assert_eq!(retry.due(), start + Duration::from_secs(10));
     }
 }

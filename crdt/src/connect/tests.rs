@@ -87,7 +87,7 @@ fn seed(text: &str) -> DialTarget {
 }
 
 #[test]
-fn a_seed_is_dialled_at_once_and_retried_for_ever_within_a_minute() {
+fn a_seed_is_dialled_immediately_and_retried_at_least_once_a_minute() {
     let mut policy = ConnectPolicy::new(OWN);
     connect(&mut policy, 0.0, 9);
     policy.add_seed(at(0.0), address("seed:1")).unwrap();
@@ -168,7 +168,7 @@ fn a_seed_that_is_this_node_is_tried_again_rarely_since_a_name_may_move() {
 }
 
 #[test]
-fn where_another_answers_than_the_peer_dialled_the_dial_has_failed() {
+fn a_dial_that_reaches_another_peer_fails() {
     let mut policy = knowing(1..2);
     let mut rng = rng();
     let target = DialTarget::Peer(key(1));
@@ -311,7 +311,7 @@ fn the_most_trusted_addresses_are_kept_and_tried_first() {
 }
 
 #[test]
-fn addresses_nobody_confirmed_for_hours_make_room_for_those_of_a_peer_that_moved() {
+fn stale_addresses_are_evicted_for_new_ones() {
     let mut policy = ConnectPolicy::new(OWN);
     let mut rng = rng();
     let old: Vec<Address> = (0..ADDRESSES_MAX).map(|n| address(&format!("old-{n}:1"))).collect();
@@ -352,7 +352,7 @@ fn blocked_peers_are_disconnected_and_not_dialled_until_unblocked() {
 }
 
 #[test]
-fn a_block_for_good_is_not_shortened_and_a_longer_one_wins() {
+fn a_block_is_never_shortened() {
     let mut policy = ConnectPolicy::new(OWN);
     let block = |policy: &mut ConnectPolicy, seconds: Option<u64>| {
         policy.block(at(0.0), key(1), seconds.map(Duration::from_secs)).unwrap();
@@ -421,7 +421,7 @@ fn records_restore_addresses_and_blocks_across_a_restart() {
 }
 
 #[test]
-fn what_is_to_be_stored_is_told_once() {
+fn changed_records_are_reported_once() {
     let mut policy = knowing(1..3);
     assert_eq!(policy.take_changed(), BTreeSet::from([key(1), key(2)]));
     assert!(policy.take_changed().is_empty());

@@ -54,7 +54,7 @@ fn fault(delta: Delta) -> DeltaFault {
 }
 
 #[test]
-fn what_is_signed_verifies_and_says_what_it_holds() {
+fn a_signed_delta_verifies_and_exposes_its_changes() {
     for count in [1, 2, DELTA_CHANGES_MAX] {
         let delta = signed(count);
         let verified = VerifiedDelta::verify(delta.clone(), &incarnation()).unwrap();
@@ -67,7 +67,7 @@ fn what_is_signed_verifies_and_says_what_it_holds() {
 }
 
 #[test]
-fn a_part_of_a_run_that_ends_it_is_as_good() {
+fn a_suffix_of_a_delta_verifies_but_a_prefix_does_not() {
     let whole = signed(5);
     let mut end = whole.clone();
     end.changes.drain(..2);
@@ -128,7 +128,7 @@ fn another_actor_or_space_is_foreign() {
 }
 
 #[test]
-fn whatever_is_signed_is_covered_by_the_signature() {
+fn altering_a_signed_field_invalidates_the_signature() {
     let good = signed(3);
     let name = DocumentName::new("other").unwrap();
     let mut bent = good.signature;
@@ -186,7 +186,7 @@ fn record(count: usize) -> DeltaRecord {
 }
 
 #[test]
-fn a_record_comes_back_and_has_little_beside_signature_and_changes() {
+fn a_record_round_trips_with_little_overhead() {
     for (count, most) in [(1, 8), (64, 10)] {
         let record = record(count);
         let bytes = encode(&record);

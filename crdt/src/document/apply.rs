@@ -160,21 +160,21 @@ impl Document {
             self.damaged = !matches!(outcome, Ok(true));
         }
         if was_empty {
-            *self = Self { room: self.room, ..Self::new() };
-            return self.apply_to_copies(changes);
+            *self = Self { capacity: self.capacity, ..Self::new() };
+            return self.apply_isolating_failures(changes);
         }
         poison
     }
 
     /// Applies changes to an empty document, isolating those on which automerge fails.
-    fn apply_to_copies(&mut self, changes: &[&[u8]]) -> Vec<Poison> {
+    fn apply_isolating_failures(&mut self, changes: &[&[u8]]) -> Vec<Poison> {
         let (mut poison, mut rest) = (Vec::new(), changes.iter());
         let parts = std::iter::from_fn(|| {
             let part = self.next_part(&mut rest, APPLY_OPS_MAX, &mut poison);
             (!part.is_empty()).then_some(part)
         });
         let parts = parts.collect();
-        self.apply_from_nothing(parts, &mut poison, applied);
+        self.apply_bisecting(parts, &mut poison, applied);
         poison
     }
 
@@ -212,7 +212,7 @@ impl Document {
         if self.index.contains(&hash) {
             return Ok(None);
         }
-        if !self.room.takes(self.index.working(), &chunk) {
+        if !self.capacity.takes(self.index.working(), &chunk) {
             return Err(Poison { hash, reason: PoisonReason::NoRoom });
         }
         let Ok(Ok(change)) = catch_unwind(AssertUnwindSafe(|| Change::try_from(bytes))) else {
@@ -234,7 +234,7 @@ impl Document {
 
     /// Applies batches to an empty document. If automerge fails, bisection finds the failing changes, which are left
     /// out together with their descendants.
-    fn apply_from_nothing(
+    fn apply_bisecting(
         &mut self,
         parts: Vec<Vec<Change>>,
         poison: &mut Vec<Poison>,
@@ -304,7 +304,7 @@ fn applied(automerge: &Automerge, changes: &[Change]) -> Option<Automerge> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::document::room::Room;
+    use crate::document::capacity::Capacity;
     use crate::document::{Commit, Edit, EditError, Json, ReadError};
     use crate::id::Actor;
 
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_on_which_automerge_fails_is_left_out_with_what_stands_on_it() {
+    fn a_change_that_crashes_automerge_is_left_out_with_its_descendants() {
         let mut others = history(&mut Document::new(), 1, &["a", "b", "c", "d", "e"]);
         let bystander = history(&mut Document::new(), 2, &["x", "y"]);
         others.splice(2..2, bystander);
@@ -329,7 +329,7 @@ mod tests {
         // The change that sets `c`; it fails in any batch.
         let failing = changes[4].hash();
         let mut poison = Vec::new();
-        document.apply_from_nothing(vec![changes], &mut poison, |automerge, part| {
+        document.apply_bisecting(vec![changes], &mut poison, |automerge, part| {
             let fails = part.iter().any(|change| change.hash() == failing);
             if fails { None } else { applied(automerge, part) }
         });
@@ -344,12 +344,12 @@ mod tests {
     }
 
     #[test]
-    fn a_document_takes_no_more_operations_than_a_node_builds_one_of() {
+    fn the_operation_limit_is_enforced() {
         let mut writer = Document::new();
         let changes = history(&mut writer, 1, &["a", "b", "c", "d"]);
         let changes: Vec<&[u8]> = changes.iter().map(Vec::as_slice).collect();
-        let room = Room { ops: 2, ..Room::new() };
-        let mut document = Document { room, ..Document::new() };
+        let capacity = Capacity { ops: 2, ..Capacity::new() };
+        let mut document = Document { capacity, ..Document::new() };
         let refused: Vec<_> = document.apply(&changes).iter().map(|poison| poison.reason.code()).collect();
         assert_eq!(refused, ["poison-no-room"; 2]);
         assert_eq!(document.read(None, None).ok(), Json::parse(r#"{"a": true, "b": true}"#).ok());
@@ -357,13 +357,13 @@ mod tests {
         let put = Edit::Put { value: Json::Map([("c".to_owned(), Json::Null)].into()), base: None };
         assert_eq!(document.edit(commit, &put), Err(EditError::Exhausted));
         let deletion = document.edit(commit, &Edit::Remove).expect("there is a reserve").changes.remove(0);
-        let mut other = Document { room, ..Document::new() };
+        let mut other = Document { capacity, ..Document::new() };
         assert_eq!(other.apply(&[changes[0], changes[1], &deletion.bytes]), []);
         assert!(other.is_deleted(None));
     }
 
     #[test]
-    fn a_new_document_that_automerge_left_half_changed_is_made_again() {
+    fn a_new_document_is_rebuilt_after_a_partial_apply() {
         let changes = history(&mut Document::new(), 1, &["a", "b", "c", "d"]);
         let changes: Vec<&[u8]> = changes.iter().map(Vec::as_slice).collect();
         let fails = |automerge: &mut Automerge, part: Vec<Change>| {
@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_document_refuses_everything_until_it_is_built_anew() {
+    fn a_damaged_document_rejects_everything_until_rebuilt() {
         let mut document = Document::new();
         let changes = history(&mut document, 1, &["a"]);
         document.damaged = true;

@@ -221,7 +221,7 @@ mod tests {
         Edit::Set { pointer: pointer.parse().expect("a pointer"), value }
     }
 
-    fn told(page: &BlamePage) -> Vec<String> {
+    fn summary(page: &BlamePage) -> Vec<String> {
         let line = |blamed: &Blamed| {
             let by = |value: &ConflictValue| {
                 let text = value.value.as_ref().map_or("-".to_owned(), Json::to_text);
@@ -241,16 +241,16 @@ mod tests {
         assert!(other.apply(&[&bytes]).is_empty());
         let (second, _) = edit(&mut other, 2, &set("/l/1", Json::Integer(9)));
         let page = other.blame(&Pointer::root(), None, ALL).expect("sound");
-        assert_eq!(told(&page), ["/a 1 by 1", "/l/0 1 by 1", "/l/1 9 by 2", "/m {} by 1", "/n/x 1 by 1"]);
+        assert_eq!(summary(&page), ["/a 1 by 1", "/l/0 1 by 1", "/l/1 9 by 2", "/m {} by 1", "/n/x 1 by 1"]);
         assert_eq!((page.values[0].shown.change, page.values[2].shown.change), (first, second));
         let then = other.blame(&"/l".parse().expect("a pointer"), Some(&[first]), ALL).expect("known");
-        assert_eq!(told(&then), ["/l/0 1 by 1", "/l/1 2 by 1"]);
+        assert_eq!(summary(&then), ["/l/0 1 by 1", "/l/1 2 by 1"]);
         let absent = other.blame(&"/no".parse().expect("a pointer"), None, ALL);
         assert!(matches!(absent, Err(ReadError::NotFound(_))));
     }
 
     #[test]
-    fn losing_values_stand_beneath_the_one_shown() {
+    fn losing_values_are_listed_with_the_visible_one() {
         let mut here = Document::new();
         let (_, bytes) = edit(&mut here, 1, &put(r#"{"a": 1}"#));
         let mut there = Document::new();
@@ -259,7 +259,7 @@ mod tests {
         let (_, bytes) = edit(&mut there, 2, &set("/a", Json::Integer(3)));
         assert!(here.apply(&[&bytes]).is_empty());
         let page = here.blame(&Pointer::root(), None, ALL).expect("sound");
-        assert_eq!(told(&page), ["/a 3 by 2 2 by 1"]);
+        assert_eq!(summary(&page), ["/a 3 by 2 2 by 1"]);
     }
 
     #[test]
@@ -285,15 +285,15 @@ mod tests {
     }
 
     #[test]
-    fn a_page_behind_concurrent_maps_that_read_as_one_repeats_nothing() {
+    fn paging_through_merged_maps_repeats_nothing() {
         let (mut here, mut there) = (Document::new(), Document::new());
         let map = |text| set("/m", Json::parse(text).expect("JSON"));
         edit(&mut here, 1, &map(r#"{"a": 1}"#));
         let (_, bytes) = edit(&mut there, 2, &map(r#"{"b": 2}"#));
         assert!(here.apply(&[&bytes]).is_empty());
         let page = |skip| here.blame(&Pointer::root(), None, BlameRange { skip, ..ALL }).expect("sound");
-        assert_eq!(told(&page(0)), ["/m/a 1 by 1", "/m/b 2 by 2"]);
-        assert_eq!(told(&page(1)), ["/m/b 2 by 2"]);
+        assert_eq!(summary(&page(0)), ["/m/a 1 by 1", "/m/b 2 by 2"]);
+        assert_eq!(summary(&page(1)), ["/m/b 2 by 2"]);
     }
 
     #[test]
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_names_the_author_of_each_stretch() {
+    fn a_text_names_the_author_of_each_span() {
         let mut here = Document::new();
         let (_, bytes) = edit(&mut here, 1, &put(r#"{"t": {"$text": "good day"}}"#));
         let mut there = Document::new();

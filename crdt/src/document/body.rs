@@ -87,7 +87,7 @@ pub fn operation(body: &[u8]) -> Result<Operation, BodyError> {
         known if OPERATIONS.contains(&known) => Operation::Edit(members.edit(known)?),
         _ => return Err(BodyError::UnknownOperation(name)),
     };
-    members.nothing_else()?;
+    members.reject_unknown()?;
     Ok(operation)
 }
 
@@ -100,7 +100,7 @@ pub fn batch_line(line: &[u8]) -> (Option<String>, Result<(DocumentName, Edit), 
         let document = DocumentName::new(name).map_err(BodyError::Name)?;
         let operation = members.text("op")?;
         let edit = members.edit(&operation)?;
-        members.nothing_else()?;
+        members.reject_unknown()?;
         Ok((document, edit))
     });
     (named, read)
@@ -195,7 +195,7 @@ impl Members {
     }
 
     /// Rejects any field that was not read, such as a misspelt one.
-    fn nothing_else(self) -> Result<(), BodyError> {
+    fn reject_unknown(self) -> Result<(), BodyError> {
         self.0.into_keys().next().map_or(Ok(()), |member| Err(BodyError::Unknown(member)))
     }
 
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_says_what_to_do_with_which_document() {
+    fn batch_lines_parse_to_edits() {
         let base = format!(r#""op":"put","value":{{}},"base":["{0}"," {0}"]"#, "Ab".repeat(32));
         let empty = Json::Map(BTreeMap::new());
         let merge = Edit::Merge { pointer: Pointer::root(), patch: Json::parse(r#"{"a":null}"#).unwrap() };
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_is_named() {
+    fn errors_describe_the_problem() {
         let many = format!(r#""op":"put","value":{{}},"base":[{}]"#, vec!["\"a\""; 1_025].join(","));
         for (members, words) in [
             (r#""pointer":"/n""#, "the field \"op\" is missing"),
@@ -286,8 +286,8 @@ mod tests {
             (r#""op":"put","value":{},"base":"zz""#, "the field \"base\" is not a list of up to"),
             (many.as_str(), "the field \"base\" is not a list of up to"),
         ] {
-            let said = line(members).expect_err(members).to_string();
-            assert!(said.contains(words), "{members}: {said}");
+            let message = line(members).expect_err(members).to_string();
+            assert!(message.contains(words), "{members}: {message}");
         }
         let (name, read) = batch_line(br#"{"doc":"a//b","op":"delete"}"#);
         assert_eq!(name.as_deref(), Some("a//b"));
@@ -297,14 +297,17 @@ mod tests {
     }
 
     #[test]
-    fn an_operation_does_less_than_a_line_and_goes_back() {
+    fn operations_support_revert_but_not_batch_only_edits() {
         let revert = operation(br#"{"op":"revert","to":"yesterday"}"#);
         assert_eq!(revert, Ok(Operation::Revert { to: "yesterday".into() }));
         let unset = operation(br#"{"op":"remove","pointer":"/a"}"#);
         assert_eq!(unset, Ok(Operation::Edit(Edit::Unset { pointer: at("/a") })));
         for beyond in [r#"{"op":"delete"}"#, r#"{"op":"put","value":{}}"#, r#"{"op":"merge","patch":{}}"#] {
-            let said = operation(beyond.as_bytes()).expect_err(beyond).to_string();
-            assert!(said.ends_with("increment, set, remove, insert, splice, resolve, revert"), "{said}");
+            let message = operation(beyond.as_bytes()).expect_err(beyond).to_string();
+            assert!(
+                message.ends_with("increment, set, remove, insert, splice, resolve, revert"),
+                "{message}"
+            );
         }
         assert_eq!(operation(br#"{"op":"revert","to":"x","at":1}"#), Err(BodyError::Unknown("at".into())));
     }

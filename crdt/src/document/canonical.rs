@@ -56,9 +56,9 @@ pub(crate) fn check_form(chunk: &ChangeChunk, bytes: &[u8]) -> Result<(), Canoni
     if is_certain && !cfg!(debug_assertions) {
         return Ok(());
     }
-    let asked = catch_unwind(AssertUnwindSafe(|| reencodes(bytes))).unwrap_or(Err(CanonicalError::Crash));
-    debug_assert!(!is_certain || asked.is_ok(), "{asked:?} of {bytes:02x?}");
-    asked
+    let checked = catch_unwind(AssertUnwindSafe(|| reencodes(bytes))).unwrap_or(Err(CanonicalError::Crash));
+    debug_assert!(!is_certain || checked.is_ok(), "{checked:?} of {bytes:02x?}");
+    checked
 }
 
 fn reencodes(bytes: &[u8]) -> Result<(), CanonicalError> {

@@ -13,7 +13,7 @@ use crate::limits::SEQUENCE_DIFF_EDITS_MAX;
 
 /// Pointer length in bytes beyond which a subtree is reported as one value. Every difference carries its full pointer,
 /// so a few long field names could otherwise be repeated a hundred thousand times.
-const PLACE_BYTES_MAX: usize = 1_024;
+const POINTER_BYTES_MAX: usize = 1_024;
 
 /// One difference between two values. At least one of `before` and `after` is present.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,9 +35,9 @@ pub fn compare(before: &Json, after: &Json) -> Vec<Difference> {
 
 /// Recursion is bounded by the depth rule, which every value of a document obeys.
 fn values(pointer: &Pointer, before: &Json, after: &Json, found: &mut Vec<Difference>) {
-    let is_short = pointer.bytes() <= PLACE_BYTES_MAX;
+    let is_short = pointer.bytes() <= POINTER_BYTES_MAX;
     match (before, after) {
-        (Json::Map(before), Json::Map(after)) if is_short && entered(before) && entered(after) => {
+        (Json::Map(before), Json::Map(after)) if is_short && can_descend(before) && can_descend(after) => {
             members(pointer, before, after, found);
         }
         (Json::List(before), Json::List(after)) if is_short => elements(pointer, before, after, found),
@@ -48,7 +48,7 @@ fn values(pointer: &Pointer, before: &Json, after: &Json, found: &mut Vec<Differ
 
 /// Returns true if the diff can descend into a map. A sole field starting with `$` may be escaped in JSON, so such a
 /// map is reported whole.
-fn entered(members: &BTreeMap<String, Json>) -> bool {
+fn can_descend(members: &BTreeMap<String, Json>) -> bool {
     members.len() != 1 || members.keys().all(|key| !key.starts_with('$'))
 }
 
@@ -147,10 +147,10 @@ mod tests {
     }
 
     #[test]
-    fn each_difference_is_told_where_it_is() {
+    fn each_difference_has_its_pointer() {
         let before = json(r#"{"a": 1, "b": {"c": [1, 2, 3], "d": "x"}, "e": true}"#);
         let after = json(r#"{"a": 1, "b": {"c": [1, 9, 3, 4], "d": "y"}, "f": {"$counter": 2}}"#);
-        let told: Vec<_> = compare(&before, &after)
+        let reported: Vec<_> = compare(&before, &after)
             .into_iter()
             .map(|found| {
                 let text = |side: Option<Json>| side.map_or("-".to_owned(), |value| value.to_text());
@@ -158,12 +158,12 @@ mod tests {
             })
             .collect();
         let expected = ["/b/c/1 2 9", "/b/c/3 - 4", r#"/b/d "x" "y""#, "/e true -", r#"/f - {"$counter":2}"#];
-        assert_eq!(told, expected);
+        assert_eq!(reported, expected);
         assert_eq!(compare(&after, &after), []);
     }
 
     #[test]
-    fn what_is_spelt_like_a_special_form_is_one_value() {
+    fn an_escaped_special_form_is_one_value() {
         let (before, after) = (json(r#"{"a": {"$$counter": 1}}"#), json(r#"{"a": {"$$counter": 2}}"#));
         let found = compare(&before, &after);
         assert_eq!(found.len(), 1);
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lies_below_long_names_is_one_value() {
+    fn a_subtree_below_long_names_is_one_value() {
         let below = |names: usize, value: u8| {
             let bottom = json(&format!(r#"{{"a": {value}, "b": {value}}}"#));
             (0..names).fold(bottom, |inner, _| Json::Map([("x".repeat(600), inner)].into()))

@@ -24,7 +24,7 @@ use sequence::Alternative;
 /// Size limit in estimated bytes, applied separately to listed document versions and to other values with their
 /// pointers. Beyond it, values are only counted. A value is repeated for each conflict that encloses it, so a change of
 /// a few hundred bytes could otherwise produce hundreds of megabytes of output.
-const TOLD_BYTES_MAX: usize = 16 * 1024 * 1024;
+const REPORT_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// A location with more than one value.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -113,7 +113,7 @@ impl Walk<'_> {
         if count == 0 {
             return Ok(());
         }
-        if let Some(last) = self.found.last_mut().filter(|_| self.bytes >= TOLD_BYTES_MAX) {
+        if let Some(last) = self.found.last_mut().filter(|_| self.bytes >= REPORT_BYTES_MAX) {
             last.omitted += 1 + count;
             return Ok(());
         }
@@ -154,7 +154,7 @@ impl Walk<'_> {
         op: u64,
         read: impl FnOnce() -> Result<Json, Crashed>,
     ) -> Walked {
-        if self.bytes >= TOLD_BYTES_MAX {
+        if self.bytes >= REPORT_BYTES_MAX {
             conflict.omitted += 1;
             return Ok(());
         }
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deletion_that_ran_into_many_edits_is_told_with_some_of_them() {
+    fn a_deletion_conflict_lists_a_limited_number_of_edits() {
         let set =
             |value| Edit::Set { pointer: "/a".parse().expect("a pointer"), value: Json::Integer(value) };
         let mut document = Document::new();
@@ -212,13 +212,13 @@ mod tests {
             assert_eq!(document.apply(&[&change]), []);
         }
         let conflicts = document.conflicts().expect("it can be read");
-        let told: Vec<bool> = conflicts[0].values.iter().map(|value| value.value.is_some()).collect();
-        assert_eq!(told, [[true; deletion::VERSIONS_MAX].as_slice(), &[false]].concat());
+        let reported: Vec<bool> = conflicts[0].values.iter().map(|value| value.value.is_some()).collect();
+        assert_eq!(reported, [[true; deletion::VERSIONS_MAX].as_slice(), &[false]].concat());
         assert_eq!(conflicts[0].omitted, 3);
     }
 
     #[test]
-    fn a_value_inside_many_contested_places_is_not_told_with_each_of_them() {
+    fn nested_conflicts_respect_the_report_size_limit() {
         const PLACES: usize = 24;
         let (mut here, mut there) = (Document::new(), Document::new());
         let mut place = Pointer::root();

@@ -329,7 +329,7 @@ impl Document {
             return Err(EditError::Damaged);
         }
         if let Edit::Revert { to } = edit {
-            let edit = self.going_back(to)?;
+            let edit = self.revert_edit(to)?;
             return self.edit_with(commit, &edit, deletion);
         }
         let commit = checked(commit, edit)?;
@@ -360,7 +360,7 @@ impl Document {
                 Ok(Edited { changes, created: outcome.created })
             }
             Err(error) => {
-                self.take_back(&hashes(&changes));
+                self.roll_back(&hashes(&changes));
                 Err(error)
             }
         }
@@ -369,7 +369,7 @@ impl Document {
 
 impl Document {
     /// Translates a revert into the equivalent put or deletion.
-    fn going_back(&self, to: &[ChangeHash]) -> Result<Edit, EditError> {
+    fn revert_edit(&self, to: &[ChangeHash]) -> Result<Edit, EditError> {
         self.known_heads(to)?;
         if self.is_deleted(Some(to)) {
             return Ok(Edit::Remove);

@@ -554,7 +554,7 @@ impl Index {
         self.nodes.push(change);
         self.record(node, &clock, settlements);
         self.clocks.insert(node, clock);
-        self.forget_clock(node);
+        self.evict_clock(node);
     }
 }
 
@@ -563,7 +563,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_of_a_change_that_is_taken_back_are_forgotten() {
+    fn rollback_removes_interned_names() {
         let mut index = Index::new();
         index.mark();
         index.intern("kept");

@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_patch_names_the_operation_at_fault() {
+    fn patch_errors_name_the_invalid_operation() {
         let missing = |step, member| PatchError::Missing { step, member };
         let rows = [
             ("{}", PatchError::NotAList),

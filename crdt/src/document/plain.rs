@@ -13,12 +13,12 @@ use std::collections::BTreeMap;
 
 use automerge::legacy::{ObjectId, OpId};
 
+use super::capacity::Capacity;
 use super::edit::{self, MERGED_HEADS_MAX};
 use super::index::Index;
 use super::json::Json;
 use super::pointer::Pointer;
 use super::read::{Entry, Node, View};
-use super::room::Room;
 use super::snapshot::Extent;
 use super::tag::{Intent, Tag};
 use super::{Commit, Deletion, Document, Edit, EditError, Edited};
@@ -38,7 +38,7 @@ const PLAIN_BYTES: usize = 1024;
 #[derive(Debug)]
 pub struct PlainDocument {
     index: Index,
-    room: Room,
+    capacity: Capacity,
     members: Members,
 }
 
@@ -62,7 +62,7 @@ enum Value {
 impl PlainDocument {
     /// Creates an empty document.
     pub fn new() -> Self {
-        Self { index: Index::new(), room: Room::new(), members: Members::new() }
+        Self { index: Index::new(), capacity: Capacity::new(), members: Members::new() }
     }
 
     /// Moves the state needed for the fast path out of `document`, leaving it empty. Returns `None` and leaves it
@@ -71,10 +71,10 @@ impl PlainDocument {
         if document.index.names() > MEMBERS_MAX {
             return None;
         }
-        let mut room = MEMBERS_MAX;
-        let members = document.viewed(None, |view| members(view, &automerge::ROOT, &mut room)).ok()??;
-        let Document { index, room, .. } = std::mem::take(document);
-        Some(Self { index, room, members })
+        let mut capacity = MEMBERS_MAX;
+        let members = document.viewed(None, |view| members(view, &automerge::ROOT, &mut capacity)).ok()??;
+        let Document { index, capacity, .. } = std::mem::take(document);
+        Some(Self { index, capacity, members })
     }
 
     /// As [`Document::heads`].
@@ -93,7 +93,7 @@ impl PlainDocument {
 
     /// As [`Document::limit_live_size`].
     pub(crate) fn limit_live_size(&mut self, is_live: bool) {
-        self.room.is_live = is_live;
+        self.capacity.is_live = is_live;
     }
 
     /// As [`Document::objects`].
@@ -166,7 +166,7 @@ impl PlainDocument {
         if operations.is_empty() && exists != matches!(edit, Edit::Remove) {
             return Some(Edited::default());
         }
-        if operations.len().max(1) as u64 > self.room.left_in(&self.index, matches!(edit, Edit::Remove)) {
+        if operations.len().max(1) as u64 > self.capacity.left_in(&self.index, matches!(edit, Edit::Remove)) {
             // Fall back to the full document, which rejects the edit.
             return None;
         }
@@ -245,20 +245,21 @@ fn json(members: &Members) -> Option<Json> {
 fn members(
     view: &View<'_, automerge::Automerge>,
     map: &automerge::ObjId,
-    room: &mut usize,
+    capacity: &mut usize,
 ) -> Result<Option<Members>, automerge::AutomergeError> {
     let mut found = Members::new();
     let maps = std::slice::from_ref(map);
     for (key, live) in view.live_members(maps)? {
         let entry = view.scope.merge(&view.places(maps, &key), live).entry;
-        let (Some(Entry { node, id, is_plain: true, .. }), Some(left)) = (&entry, room.checked_sub(1)) else {
+        let (Some(Entry { node, id, is_plain: true, .. }), Some(left)) = (&entry, capacity.checked_sub(1))
+        else {
             return Ok(None);
         };
-        *room = left;
+        *capacity = left;
         let value = match node {
             Node::Scalar(value) => Value::Scalar(value.clone()),
             Node::List(_) | Node::Text(_) => Value::Sequence,
-            Node::Map(_) => match members(view, id, room)? {
+            Node::Map(_) => match members(view, id, capacity)? {
                 Some(inner) => Value::Map(inner),
                 None => return Ok(None),
             },

@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn each_change_comes_before_what_it_rests_on() {
+    fn each_change_precedes_its_ancestors() {
         let (mut document, [first, second, third]) = branched();
         let (last, _) = set(&mut document, 2, 7, "d");
         let order: Vec<_> =
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_state_by_time_holds_only_what_rests_on_earlier_claims() {
+    fn a_version_by_time_excludes_descendants_of_later_changes() {
         let (document, [first, second, third]) = branched();
         let mut both = vec![second, third];
         both.sort_unstable();
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn unique_beginnings_stand_for_a_hash() {
+    fn unique_prefixes_resolve_to_a_hash() {
         let (document, [first, second, _]) = branched();
         let whole = first.to_string();
         assert_eq!(document.heads_named([&whole[..8]]), Ok(vec![first]));
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ambiguous_beginning_names_its_candidates() {
+    fn an_ambiguous_prefix_lists_its_candidates() {
         let mut document = Document::new();
         // Of 2,000 hashes some share their first four digits.
         let hashes: Vec<_> = (0..2_000).map(|n| set(&mut document, 1, n, "n").0.to_string()).collect();

@@ -4,7 +4,7 @@
 //! Automerge can apply the accepted changes in any causal order and batching, and the result is always the same
 //! document, with a loadable file. Each rule has a [`PoisonReason`].
 //!
-//! Stateless rules are in `chunk` and `canonical`, and document size limits are in `room`.
+//! Stateless rules are in `chunk` and `canonical`, and document size limits are in `capacity`.
 
 use super::apply::PoisonReason;
 use super::digest;
@@ -12,7 +12,7 @@ use super::index::{
     ActorRef, Clock, Effect, Index, Kind, NONE, NewChange, NodeRef, Object, ObjectRef, Op, OpRef, ROOT,
 };
 use super::tag::Tag;
-use crate::chunk::{Action, ChangeChunk, Key, OpId, Operation, Operations, OtherForm, Scalar};
+use crate::chunk::{Action, ChangeChunk, Key, NonCanonical, OpId, Operation, Operations, Scalar};
 use crate::limits::{COUNTER_START_MAX, COUNTER_STEP_MAX, DOCUMENT_DEPTH_MAX, OP_COUNTER_MAX};
 
 /// Validates a parsed change and adds it to the index. On failure the index is unchanged.
@@ -27,7 +27,7 @@ pub(super) fn admit(index: &mut Index, chunk: &ChangeChunk, bytes: &[u8]) -> Res
         // This rejection is not final: an older snapshot, or the whole history, decides.
         return Err(PoisonReason::Dependency(index.node(0).hash));
     }
-    let start_op = check_place(index, chunk)?;
+    let start_op = check_sequence(index, chunk)?;
     let mut operations = chunk.operations(bytes).map_err(malformed)?;
     let mark = index.mark();
     let actor = index.enter_actor(chunk.actor);
@@ -53,12 +53,12 @@ pub(super) fn admit(index: &mut Index, chunk: &ChangeChunk, bytes: &[u8]) -> Res
 }
 
 /// Never reached for a change that passed [`super::canonical`].
-fn malformed(_: OtherForm) -> PoisonReason {
+fn malformed(_: NonCanonical) -> PoisonReason {
     PoisonReason::Malformed
 }
 
 /// Checks a change's sequence number and operation counters, and returns its first counter.
-fn check_place(index: &Index, change: &ChangeChunk) -> Result<u32, PoisonReason> {
+fn check_sequence(index: &Index, change: &ChangeChunk) -> Result<u32, PoisonReason> {
     // An actor's first change depends on none of its own changes. A later one depends on exactly the previous one.
     let own = index.own_seqs(change.actor, &change.dependencies);
     let follows = match own.as_slice() {

@@ -163,12 +163,12 @@ impl<'d> Writer<'_, 'd> {
             }
             (Json::Map(members), _, Some(Node::Map(maps))) => self.change_map(None, &maps, members),
             (Json::List(items), Some(Node::List(read)), Some(Node::List(list)))
-                if self.takes_difference(&read, &list)? =>
+                if self.can_apply_diff(&read, &list)? =>
             {
                 self.change_list(&read, &list, items)
             }
             (Json::Text(wanted), Some(Node::Text(read)), Some(Node::Text(text)))
-                if self.takes_difference(&read, &text)? =>
+                if self.can_apply_diff(&read, &text)? =>
             {
                 self.change_text(&read, &text, wanted)
             }
@@ -289,7 +289,7 @@ impl<'d> Writer<'_, 'd> {
         write: impl FnOnce(&mut Transaction<'d>) -> Result<T, AutomergeError>,
     ) -> Result<T, WriteError> {
         let mut values = Vec::new();
-        if self.made.has_room() {
+        if self.made.can_record() {
             values.extend(self.tx.get_all(map, key)?.into_iter().map(|(_, id)| id));
         }
         let before = self.tx.pending_ops();

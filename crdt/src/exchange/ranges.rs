@@ -21,9 +21,9 @@ const RANGE_PARTS: usize = 8;
 const LISTED_ITEMS_MAX: usize = 8;
 /// The listing threshold if the requester has no items in the range, so that all must be listed eventually. This many
 /// in each of [`RANGES_MAX`] ranges fill half a frame.
-const LISTED_TO_NOTHING_MAX: usize = 32;
+const LISTED_FOR_EMPTY_MAX: usize = 32;
 /// The fingerprint of a range without items.
-const NOTHING: u32 = 0;
+const EMPTY_FINGERPRINT: u32 = 0;
 /// Maximum wants, and maximum offers, in one reconciliation. The next one finds the rest.
 ///
 /// Reaching the limit on wants ends the reconciliation. Excess offers are only dropped, because the peer may never
@@ -42,7 +42,7 @@ const HASHED_ITEMS_MIN: usize = 4_096;
 type Span = (ItemKey, Option<ItemKey>);
 
 /// An item's key and its term in the fingerprint of any range that contains it.
-type Print = (ItemKey, u32);
+type FingerprintTerm = (ItemKey, u32);
 
 fn offered(key: ItemKey, item: &Item) -> OfferedItem {
     let mut hash = [0; 8];
@@ -55,19 +55,19 @@ fn share(salt: u64, key: ItemKey, tip: &FrontierRecord) -> u32 {
     (item_fingerprint(salt, key, tip) >> 32) as u32
 }
 
-fn prints(items: &Items, salt: u64, (start, end): Span) -> Vec<Print> {
+fn terms(items: &Items, salt: u64, (start, end): Span) -> Vec<FingerprintTerm> {
     items.range(start, end).map(|(key, item)| (key, share(salt, key, &item.tip))).collect()
 }
 
-fn sum(prints: &[Print]) -> u32 {
-    prints.iter().fold(NOTHING, |sum, (_, print)| sum.wrapping_add(*print))
+fn sum(terms: &[FingerprintTerm]) -> u32 {
+    terms.iter().fold(EMPTY_FINGERPRINT, |sum, (_, print)| sum.wrapping_add(*print))
 }
 
 /// Splits the items of a range into at most `most` parts of about equal size.
-fn parts(mine: &[Print], most: usize) -> Tiles {
+fn parts(mine: &[FingerprintTerm], most: usize) -> Tiles {
     let size = mine.len().div_ceil(most).max(1);
     let mut parts = mine.chunks(size);
-    let first = parts.next().map_or(NOTHING, sum);
+    let first = parts.next().map_or(EMPTY_FINGERPRINT, sum);
     // Cut between each part's first item and the last item of the previous part.
     let rest = parts
         .enumerate()
@@ -96,11 +96,12 @@ pub fn answer_ranges(items: &Items, salt: u64, asked: &Tiles) -> Vec<Option<Rang
 }
 
 fn answer_range(items: &Items, salt: u64, range: &RangeFingerprint) -> Option<RangeAnswer> {
-    let mine = prints(items, salt, (range.start, range.end));
+    let mine = terms(items, salt, (range.start, range.end));
     if sum(&mine) == range.fingerprint {
         return None;
     }
-    let listed_max = if range.fingerprint == NOTHING { LISTED_TO_NOTHING_MAX } else { LISTED_ITEMS_MAX };
+    let listed_max =
+        if range.fingerprint == EMPTY_FINGERPRINT { LISTED_FOR_EMPTY_MAX } else { LISTED_ITEMS_MAX };
     if mine.len() > listed_max {
         return Some(RangeAnswer::Parts(parts(&mine, RANGE_PARTS)));
     }
@@ -109,7 +110,7 @@ fn answer_range(items: &Items, salt: u64, range: &RangeFingerprint) -> Option<Ra
 }
 
 /// Returns the ranges to request for a differing range: its parts, or the whole range if it has few items.
-fn questions(mine: &[Print], span: Span, most: usize) -> Vec<RangeFingerprint> {
+fn request_ranges(mine: &[FingerprintTerm], span: Span, most: usize) -> Vec<RangeFingerprint> {
     let most = if mine.len() <= LISTED_ITEMS_MAX { 1 } else { most };
     // The cuts lie between items of the range, so they are always inside it.
     parts(mine, most).parts(span).unwrap_or_default()
@@ -123,7 +124,7 @@ pub struct Reconciliation {
     /// Limit on wants plus offers; reaching it ends the reconciliation.
     most: usize,
     /// Separate limit on wants and on offers. Reaching it for wants ends the reconciliation; excess offers are dropped.
-    each_most: usize,
+    per_direction_max: usize,
     /// Remaining hashing budget, in items.
     hashes: usize,
     /// Ranges still to compare, disjoint and ascending.
@@ -148,14 +149,14 @@ impl Reconciliation {
     /// known.
     pub fn within(items: &Items, salt: u64, range: Option<(ItemKey, Option<ItemKey>)>, most: usize) -> Self {
         let span = range.unwrap_or((ItemKey::LOWEST, None));
-        let mine = prints(items, salt, span);
+        let mine = terms(items, salt, span);
         Self {
             salt,
             rounds: 0,
             most,
-            each_most: DIFFERENCES_MAX,
+            per_direction_max: DIFFERENCES_MAX,
             hashes: HASHED_TIMES_MAX * mine.len().max(HASHED_ITEMS_MIN),
-            open: questions(&mine, span, RANGE_PARTS),
+            open: request_ranges(&mine, span, RANGE_PARTS),
             asked: Vec::new(),
             wants: BTreeMap::new(),
             offers: Vec::new(),
@@ -171,7 +172,7 @@ impl Reconciliation {
     /// Returns true if no ranges are left to request, or a limit is reached.
     pub fn is_done(&self) -> bool {
         let (wants, found) = (self.wants.len(), self.wants.len() + self.offers.len());
-        let found_enough = wants >= self.each_most || found >= self.most;
+        let found_enough = wants >= self.per_direction_max || found >= self.most;
         self.open.is_empty() || found_enough || self.rounds >= ROUNDS_MAX || self.hashes == 0
     }
 
@@ -211,7 +212,7 @@ impl Reconciliation {
         // If many ranges differ, split them less or not at all, so that they fit in one request.
         let most = (RANGES_MAX / differing.len().max(1)).clamp(1, RANGE_PARTS);
         for (span, mine) in differing {
-            self.open.extend(questions(&mine, span, most));
+            self.open.extend(request_ranges(&mine, span, most));
         }
     }
 
@@ -221,7 +222,7 @@ impl Reconciliation {
         items: &Items,
         range: &RangeFingerprint,
         parts: &Tiles,
-    ) -> Vec<(Span, Vec<Print>)> {
+    ) -> Vec<(Span, Vec<FingerprintTerm>)> {
         // Require at least two parts: a peer that returned the whole range could keep the reconciliation going
         // indefinitely.
         let parts = parts.parts((range.start, range.end)).unwrap_or_default();
@@ -231,7 +232,7 @@ impl Reconciliation {
         let mut differing = Vec::new();
         for part in parts {
             let span = (part.start, part.end);
-            let mine = prints(items, self.salt, span);
+            let mine = terms(items, self.salt, span);
             self.hashes = self.hashes.saturating_sub(mine.len());
             if sum(&mine) != part.fingerprint {
                 differing.push((span, mine));
@@ -244,7 +245,7 @@ impl Reconciliation {
         let inside = |key: ItemKey| key >= range.start && range.end.is_none_or(|end| key < end);
         let mut theirs: BTreeMap<ItemKey, OfferedItem> = theirs
             .into_iter()
-            .take(LISTED_TO_NOTHING_MAX)
+            .take(LISTED_FOR_EMPTY_MAX)
             .filter(|item| inside(item.key))
             .map(|item| (item.key, item))
             .collect();
@@ -256,7 +257,7 @@ impl Reconciliation {
                 }
                 Some(their) if (their.seq, their.hash) == (mine.seq, mine.hash) => {}
                 Some(their) if their.seq == mine.seq => self.forked.push(key),
-                their if self.offers.len() < self.each_most => {
+                their if self.offers.len() < self.per_direction_max => {
                     self.offers.push(Less { mine, theirs: their.map_or(0, |their| their.seq) });
                 }
                 _ => {}

@@ -114,15 +114,15 @@ pub(super) fn cut_between(below: ItemKey, above: ItemKey) -> ItemKey {
     cut
 }
 
-fn told(cut: &ItemKey) -> &[u8] {
+fn cut_bytes(cut: &ItemKey) -> &[u8] {
     let length = cut.0.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
     &cut.0[..length]
 }
 
-fn heard(told: &[u8]) -> Option<ItemKey> {
+fn decode_cut(cut_bytes: &[u8]) -> Option<ItemKey> {
     let mut cut = ItemKey::LOWEST;
-    cut.0.get_mut(..told.len())?.copy_from_slice(told);
-    told.last().is_some_and(|last| *last != 0).then_some(cut)
+    cut.0.get_mut(..cut_bytes.len())?.copy_from_slice(cut_bytes);
+    cut_bytes.last().is_some_and(|last| *last != 0).then_some(cut)
 }
 
 impl<C> Encode<C> for Tiles {
@@ -133,7 +133,7 @@ impl<C> Encode<C> for Tiles {
     ) -> Result<(), minicbor::encode::Error<W::Error>> {
         e.array(2 * self.rest.len() as u64 + 1)?.encode(self.first)?;
         for (cut, tile) in &self.rest {
-            e.bytes(told(cut))?.encode(tile)?;
+            e.bytes(cut_bytes(cut))?.encode(tile)?;
         }
         Ok(())
     }
@@ -148,7 +148,7 @@ impl<'b, C> Decode<'b, C> for Tiles {
         }
         let mut tiles = Self { first: d.decode()?, rest: Vec::new() };
         for _ in 0..length / 2 {
-            let cut = heard(d.bytes()?)
+            let cut = decode_cut(d.bytes()?)
                 .ok_or_else(|| refused("a range boundary is not a key in its shortest form"))?;
             tiles.push(cut, d.decode()?).map_err(refused)?;
         }

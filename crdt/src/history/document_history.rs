@@ -223,15 +223,15 @@ impl DocumentHistory {
         let mut next = 0;
         while let Some(hash) = left.get(next) {
             next += 1;
-            let resting = dependents.remove(hash).unwrap_or_default();
-            left.extend(resting.into_iter().filter(|hash| self.excluded.insert(*hash)));
+            let direct_dependents = dependents.remove(hash).unwrap_or_default();
+            left.extend(direct_dependents.into_iter().filter(|hash| self.excluded.insert(*hash)));
         }
-        self.look_over_view();
+        self.recompute_view();
         left
     }
 
     /// Recomputes the view's heads and totals.
-    fn look_over_view(&mut self) {
+    fn recompute_view(&mut self) {
         let floor = self.floor().cloned().unwrap_or_default();
         let shown = || {
             self.nodes
@@ -427,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_excluded_leaves_with_all_that_rests_on_it() {
+    fn excluding_a_change_excludes_its_descendants() {
         let mut history = small();
         assert_eq!(history.exclude([hash(9)]), vec![]);
         assert_eq!(history.exclude([hash(1)]), vec![hash(1), hash(2), hash(3)]);
@@ -442,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn excluding_a_head_shows_what_it_rested_on() {
+    fn excluding_a_head_makes_its_dependencies_heads() {
         let mut history = small();
         assert_eq!(history.exclude([hash(2)]), vec![hash(2)]);
         assert_eq!(history.view_heads(), vec![hash(3)]);

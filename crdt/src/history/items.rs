@@ -163,7 +163,7 @@ mod tests {
     use crate::id::ChangeHash;
 
     #[test]
-    fn replaced_items_are_as_if_the_others_had_never_been() {
+    fn replaced_items_leave_no_trace_in_the_fingerprint() {
         let name = |name: &str| Arc::new(DocumentName::new(name).expect("a sound name"));
         let tip = |seq| FrontierRecord { seq, hash: ChangeHash([seq as u8; 32]) };
         let (one, two) = (Actor([1; 16]), Actor([2; 16]));

@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_early_waits_for_all_it_rests_on() {
+    fn an_early_change_waits_for_all_its_dependencies() {
         let changes =
             vec![change(4, &[1, 2]), change(5, &[4]), change(3, &[2]), change(1, &[]), change(2, &[1])];
         let ordered = order(changes, &[]);
@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn what_rests_on_what_is_nowhere_is_left_out() {
+    fn changes_with_missing_dependencies_are_omitted() {
         let changes = || vec![change(1, &[]), change(2, &[9]), change(3, &[2]), change(4, &[1])];
         assert_eq!(order(changes(), &[]), [1, 4]);
         assert_eq!(order(changes(), &[9]), [1, 2, 3, 4]);

@@ -89,7 +89,7 @@ mod tests {
     use crate::identity::{BadSignature, Identity, verify};
 
     #[test]
-    fn a_remembered_signature_is_not_checked_again_and_a_bent_one_is() {
+    fn a_cached_signature_is_not_checked_again_and_an_altered_one_is() {
         let (one, two) = (Identity::from_seed(&[1; 32]), Identity::from_seed(&[2; 32]));
         let signable = Signable::new("starling/test").number(7);
         let other = Signable::new("starling/test").number(8);

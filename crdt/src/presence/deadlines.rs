@@ -24,18 +24,18 @@ impl Deadlines {
     }
 
     /// Returns true if the member's deadline had expired at its check time `at`. A postponed deadline is rescheduled.
-    pub(super) fn has_come(&mut self, at: Moment, author: AuthorKey, sighting: &mut Sighting) -> bool {
-        sighting.looked_at = sighting.deadline.filter(|deadline| *deadline > at);
-        self.0.extend(sighting.looked_at.map(|later| (later, author)));
-        sighting.looked_at.is_none() && sighting.deadline.is_some()
+    pub(super) fn is_expired(&mut self, at: Moment, author: AuthorKey, sighting: &mut Sighting) -> bool {
+        sighting.check_at = sighting.deadline.filter(|deadline| *deadline > at);
+        self.0.extend(sighting.check_at.map(|later| (later, author)));
+        sighting.check_at.is_none() && sighting.deadline.is_some()
     }
 
     /// Schedules a check of the member no later than its deadline.
-    pub(super) fn meet(&mut self, author: AuthorKey, sighting: &mut Sighting) {
+    pub(super) fn ensure_scheduled(&mut self, author: AuthorKey, sighting: &mut Sighting) {
         if let Some(deadline) = sighting.deadline
-            && sighting.looked_at.is_none_or(|looked_at| deadline < looked_at)
+            && sighting.check_at.is_none_or(|check_at| deadline < check_at)
         {
-            if let Some(later) = sighting.looked_at.replace(deadline) {
+            if let Some(later) = sighting.check_at.replace(deadline) {
                 self.0.remove(&(later, author));
             }
             self.0.insert((deadline, author));

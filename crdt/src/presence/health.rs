@@ -11,62 +11,62 @@ use super::SUSPECT_FOR;
 use crate::time::Moment;
 
 /// Maximum local health penalty. Each step adds [`SUSPECT_FOR`] to the timeout for all members.
-const UNWELL_MAX: u32 = 3;
+const PENALTY_MAX: u32 = 3;
 /// Time without further trouble after which the health penalty drops by one step.
 const RECOVERY: Duration = Duration::from_secs(30);
 /// A timer that fires later than this indicates that the node was paused: suspended, stopped or starved of CPU.
-const STANDSTILL: Duration = Duration::from_secs(1);
+const PAUSE_THRESHOLD: Duration = Duration::from_secs(1);
 /// Maximum doublings of one member's suspicion timeout.
-const DOUBTS_MAX: u32 = 2;
+const RECOVERIES_MAX: u32 = 2;
 /// Time without a recovery after which a member's timeout returns to normal.
-const DOUBTS_FORGOTTEN: Duration = Duration::from_secs(60);
+const RECOVERIES_TTL: Duration = Duration::from_secs(60);
 
 /// This node's local health penalty.
 #[derive(Debug, Default)]
 pub(super) struct Health {
-    unwell: u32,
+    penalty: u32,
     since: Moment,
 }
 
 impl Health {
     /// Raises the penalty by one step.
-    pub(super) fn worsens(&mut self, now: Moment) {
-        self.unwell = (self.steps(now) + 1).min(UNWELL_MAX);
+    pub(super) fn penalise(&mut self, now: Moment) {
+        self.penalty = (self.steps(now) + 1).min(PENALTY_MAX);
         self.since = now;
     }
 
     /// Returns true if a timer is so late that this node must have been paused.
-    pub(super) fn stood_still(now: Moment, due: Moment) -> bool {
-        now.since(due) > STANDSTILL
+    pub(super) fn was_paused(now: Moment, due: Moment) -> bool {
+        now.since(due) > PAUSE_THRESHOLD
     }
 
     /// The suspicion timeout for a member.
-    pub(super) fn patience(&self, now: Moment, doubts: &Doubts) -> Duration {
-        SUSPECT_FOR * (1 + self.steps(now)) * (1 << doubts.steps(now))
+    pub(super) fn suspicion_timeout(&self, now: Moment, recoveries: &Recoveries) -> Duration {
+        SUSPECT_FOR * (1 + self.steps(now)) * (1 << recoveries.steps(now))
     }
 
     fn steps(&self, now: Moment) -> u32 {
         let recovered = now.since(self.since).as_secs() / RECOVERY.as_secs();
-        self.unwell.saturating_sub(u32::try_from(recovered).unwrap_or(u32::MAX))
+        self.penalty.saturating_sub(u32::try_from(recovered).unwrap_or(u32::MAX))
     }
 }
 
 /// The count of one member's recent recoveries from the suspect or away state.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(super) struct Doubts {
+pub(super) struct Recoveries {
     cleared: u32,
     last: Moment,
 }
 
-impl Doubts {
+impl Recoveries {
     /// Records a recovery.
     pub(super) fn clear(&mut self, now: Moment) {
-        self.cleared = (self.steps(now) + 1).min(DOUBTS_MAX);
+        self.cleared = (self.steps(now) + 1).min(RECOVERIES_MAX);
         self.last = now;
     }
 
     fn steps(&self, now: Moment) -> u32 {
-        if now.since(self.last) < DOUBTS_FORGOTTEN { self.cleared } else { 0 }
+        if now.since(self.last) < RECOVERIES_TTL { self.cleared } else { 0 }
     }
 }
 
@@ -79,19 +79,19 @@ mod tests {
     }
 
     #[test]
-    fn patience_grows_with_trouble_is_bounded_and_comes_back() {
-        let (mut health, mut doubts) = (Health::default(), Doubts::default());
-        assert_eq!(health.patience(at(0), &doubts), SUSPECT_FOR);
+    fn the_suspicion_timeout_grows_to_a_bound_and_recovers() {
+        let (mut health, mut recoveries) = (Health::default(), Recoveries::default());
+        assert_eq!(health.suspicion_timeout(at(0), &recoveries), SUSPECT_FOR);
         for _ in 0..10 {
-            health.worsens(at(0));
+            health.penalise(at(0));
         }
-        assert_eq!(health.patience(at(0), &doubts), 4 * SUSPECT_FOR);
-        assert_eq!(health.patience(at(31), &doubts), 3 * SUSPECT_FOR);
-        assert_eq!(health.patience(at(91), &doubts), SUSPECT_FOR);
+        assert_eq!(health.suspicion_timeout(at(0), &recoveries), 4 * SUSPECT_FOR);
+        assert_eq!(health.suspicion_timeout(at(31), &recoveries), 3 * SUSPECT_FOR);
+        assert_eq!(health.suspicion_timeout(at(91), &recoveries), SUSPECT_FOR);
         for (times, factor) in [(1, 2), (1, 4), (5, 4)] {
-            (0..times).for_each(|_| doubts.clear(at(100)));
-            assert_eq!(health.patience(at(100), &doubts), factor * SUSPECT_FOR);
+            (0..times).for_each(|_| recoveries.clear(at(100)));
+            assert_eq!(health.suspicion_timeout(at(100), &recoveries), factor * SUSPECT_FOR);
         }
-        assert_eq!(health.patience(at(161), &doubts), SUSPECT_FOR);
+        assert_eq!(health.suspicion_timeout(at(161), &recoveries), SUSPECT_FOR);
     }
 }

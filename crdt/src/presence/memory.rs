@@ -48,7 +48,7 @@ impl Presence {
         }
         let beacon = record.beacon.and_then(|bytes| VerifiedBeacon::from_bytes(&bytes).ok());
         let beacon = beacon.filter(|beacon| beacon.author == author && beacon.space == self.space);
-        sighting.heard = record.heard.filter(|_| beacon.is_some()).map(|heard| Seen::long_ago(now, heard));
+        sighting.heard = record.heard.filter(|_| beacon.is_some()).map(|heard| Seen::from_wall(now, heard));
         sighting.beacon = beacon;
         sighting.clock_offset_ms = record.clock_offset_ms;
         match record.state {
@@ -58,12 +58,12 @@ impl Presence {
                 sighting.former_neighbour = record.reason == Reason::Connected;
                 let deadline = now.monotonic + (sighting.period() * BEACONS_MISSED).max(SUSPECT_FOR);
                 sighting.deadline = Some(deadline);
-                self.deadlines.meet(author, sighting);
+                self.deadlines.ensure_scheduled(author, sighting);
             }
             State::Away | State::Left => {
                 sighting.state = record.state;
                 sighting.reason = record.reason;
-                sighting.since = Seen::long_ago(now, record.since);
+                sighting.since = Seen::from_wall(now, record.since);
             }
         }
     }
@@ -77,11 +77,11 @@ impl Presence {
             let fresh = self.members.iter().filter(|(_, sighting)| sighting.fresh);
             news.extend(fresh.map(|(author, _)| *author));
         }
-        let told = |author| {
+        let stored = |author| {
             let sighting = self.members.get_mut(&author);
             (author, sighting.map(|sighting| record(now, sighting)))
         };
-        news.into_iter().map(told).collect()
+        news.into_iter().map(stored).collect()
     }
 
     /// Replaces this freshly loaded state with `before` after an uncertain commit. All records are marked to be stored
@@ -89,13 +89,13 @@ impl Presence {
     pub fn resume(&mut self, before: Self) {
         let gone = std::mem::replace(self, before);
         self.news.extend(gone.news);
-        let told = self.members.iter().filter(|(_, seen)| seen.reason != Reason::NeverHeard);
-        self.news.extend(told.map(|(author, _)| *author));
+        let stored = self.members.iter().filter(|(_, seen)| seen.reason != Reason::NeverHeard);
+        self.news.extend(stored.map(|(author, _)| *author));
     }
 
     /// Makes this node's heartbeats continue above `floor`.
     pub(crate) fn raise_own_counter(&mut self, floor: u64) {
-        self.voice.counter = self.voice.counter.max(floor);
+        self.schedule.counter = self.schedule.counter.max(floor);
     }
 
     /// Returns true if any state change has not been stored.
@@ -133,7 +133,7 @@ fn wall_of(now: Now, age: std::time::Duration) -> WallTime {
 
 impl Seen {
     /// Converts a stored wall-clock time. A time in the future counts as now.
-    fn long_ago(now: Now, wall: WallTime) -> Self {
+    fn from_wall(now: Now, wall: WallTime) -> Self {
         let before = u64::try_from(now.wall.0.saturating_sub(wall.0)).unwrap_or(0);
         Self { at: now.monotonic, before: std::time::Duration::from_millis(before) }
     }

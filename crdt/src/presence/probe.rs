@@ -17,8 +17,8 @@ impl Presence {
         let Some(seen) = self.members.get_mut(&author) else { return };
         seen.confirmed = Some((progress, now));
         // The member was only slow. Cancel the prompt, which would make it send a heartbeat to the whole fleet.
-        if seen.unanswered_since.take().is_some() && self.voice.lost.get(&author) == Some(&0) {
-            self.voice.unsay(author);
+        if seen.unanswered_since.take().is_some() && self.schedule.lost.get(&author) == Some(&0) {
+            self.schedule.cancel_report(author);
         }
     }
 
@@ -42,19 +42,19 @@ impl Presence {
         author: AuthorKey,
         reason: Reason,
     ) -> Option<StateChange> {
-        let losses = self.voice.lost.values().filter(|counter| **counter > 0).count();
+        let losses = self.schedule.lost.values().filter(|counter| **counter > 0).count();
         if self.is_connected(author) || losses >= BEACON_LOST_MAX {
             self.prompt(now, author);
             return None;
         }
         let counter = self.member(author)?.counter();
-        self.voice.report(author, counter, now);
+        self.schedule.report(author, counter, now);
         self.enter(author, now, State::Suspect, reason)
     }
 
     /// Prompts a member for a heartbeat by sending a loss report with counter 0. Every version responds to such a
     /// report, and none suspects the member because of it.
     fn prompt(&mut self, now: Moment, author: AuthorKey) {
-        self.voice.report(author, 0, now);
+        self.schedule.report(author, 0, now);
     }
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use minicbor::{Decode, Encode};
 
-use super::health::Doubts;
-use super::voice::BEACONS;
+use super::health::Recoveries;
+use super::schedule::HEARTBEAT_RATE;
 use super::{BEACON_PERIOD_MAX, BEACON_PERIOD_MIN, VerifiedBeacon};
 use crate::bucket::Bucket;
 use crate::id::AuthorKey;
@@ -103,8 +103,8 @@ impl StateChange {
     /// Returns true for a transition between alive and suspect, in either direction.
     #[doc(alias = "is_suspicion")]
     pub fn is_doubt(&self) -> bool {
-        let counted_on = |state| matches!(state, State::Alive | State::Suspect);
-        counted_on(self.from) && counted_on(self.to)
+        let is_up = |state| matches!(state, State::Alive | State::Suspect);
+        is_up(self.from) && is_up(self.to)
     }
 }
 
@@ -156,16 +156,16 @@ pub struct Sighting {
     /// Time at which the current state times out.
     pub(super) deadline: Option<Moment>,
     /// The scheduled check time, at or before the deadline.
-    pub(super) looked_at: Option<Moment>,
+    pub(super) check_at: Option<Moment>,
     /// Set once the suspicion timeout has been restarted because this node was paused.
-    pub(super) spared: bool,
+    pub(super) timeout_restarted: bool,
     /// Set if the record has changed since it was last stored.
     pub(super) fresh: bool,
     /// Time of the last counter correction sent to the member.
     pub(super) corrected: Option<Moment>,
-    pub(super) doubts: Doubts,
+    pub(super) recoveries: Recoveries,
     /// Rate limiter for the member's heartbeats.
-    pub(super) beacons: Bucket,
+    pub(super) heartbeats: Bucket,
     /// The progress that the member has confirmed since its last heartbeat, and the time of that confirmation.
     pub(crate) confirmed: Option<(Progress, Moment)>,
     /// Time since which confirmation requests have gone unanswered.
@@ -189,8 +189,8 @@ impl Sighting {
             beacon: None,
             clock_offset_ms: None,
             deadline: None,
-            looked_at: None,
-            spared: false,
+            check_at: None,
+            timeout_restarted: false,
             fresh: false,
             corrected: None,
             confirmed: None,
@@ -198,8 +198,8 @@ impl Sighting {
             second_hand: false,
             former_neighbour: false,
             loss_reports: 0,
-            doubts: Doubts::default(),
-            beacons: Bucket::full(now, BEACONS),
+            recoveries: Recoveries::default(),
+            heartbeats: Bucket::full(now, HEARTBEAT_RATE),
         }
     }
 
@@ -213,7 +213,7 @@ impl Sighting {
         counter > self.counter() || (self.second_hand && counter == self.counter())
     }
 
-    pub(super) fn take_beacon(&mut self, beacon: VerifiedBeacon, heard: Seen) {
+    pub(super) fn store_heartbeat(&mut self, beacon: VerifiedBeacon, heard: Seen) {
         // A confirmation may have overtaken the heartbeat.
         self.confirmed = self.confirmed.filter(|(progress, at)| {
             progress.changes > beacon.facts.change_count

@@ -10,7 +10,7 @@ use crate::identity::BadSignature;
 use crate::limits::{ADDRESSES_MAX, BEACON_BYTES_MAX, BEACON_LOST_MAX};
 use crate::time::WallTime;
 
-mod patience;
+mod suspicion_timeout;
 
 const SPACE: SpaceId = SpaceId([4; 32]);
 const SECOND: Duration = Duration::from_secs(1);
@@ -112,7 +112,7 @@ fn a_member_lacks_a_feature_until_its_latest_heartbeat_shows_an_upgrade() {
 }
 
 #[test]
-fn replayed_and_older_beacons_change_nothing() {
+fn replayed_and_older_heartbeats_change_nothing() {
     let mut presence = presence(2);
     presence.on_beacon(at(0), &mut rng(), heard(2, 7));
     let before = presence.member(who(2).key()).cloned();
@@ -127,7 +127,7 @@ fn replayed_and_older_beacons_change_nothing() {
 }
 
 #[test]
-fn silence_makes_suspect_and_then_away_by_the_own_clock() {
+fn a_silent_member_becomes_suspect_then_away_by_the_local_clock() {
     let mut presence = presence(2);
     presence.on_beacon(at(0), &mut rng(), heard(2, 1));
     let changes = pass(&mut presence, 0, 30_000);
@@ -139,7 +139,7 @@ fn silence_makes_suspect_and_then_away_by_the_own_clock() {
 }
 
 #[test]
-fn a_deadline_that_beacons_put_off_comes_when_it_is_due_and_in_its_turn() {
+fn postponed_deadlines_expire_on_time_and_in_order() {
     let mut presence = presence(3);
     presence.on_beacon(at(0), &mut rng(), heard(2, 1));
     presence.on_beacon(at(5_000), &mut rng(), heard(3, 1));
@@ -159,7 +159,7 @@ fn a_deadline_that_beacons_put_off_comes_when_it_is_due_and_in_its_turn() {
 }
 
 #[test]
-fn a_connected_member_stays_alive_without_beacons() {
+fn a_connected_member_stays_alive_without_heartbeats() {
     let mut presence = presence(2);
     presence.on_peer_up(at(0), who(2).key());
     assert_eq!(state(&presence, 2), (State::Alive, Reason::Connected));
@@ -186,7 +186,7 @@ fn a_lost_connection_is_suspected_at_once_reported_soon_and_away_in_seconds() {
 }
 
 #[test]
-fn a_reconnection_or_a_beacon_clears_the_suspicion() {
+fn a_reconnection_or_a_heartbeat_clears_the_suspicion() {
     let mut presence = presence(3);
     for (millis, reason) in [(0, Reason::Connected), (100_000, Reason::Heard)] {
         presence.on_peer_up(at(millis), who(2).key());
@@ -224,9 +224,9 @@ fn a_report_makes_suspect_unless_something_newer_was_heard() {
 }
 
 #[test]
-fn a_node_reported_lost_refutes_at_once_and_not_without_bound() {
+fn a_loss_report_is_refuted_immediately_at_a_bounded_rate() {
     let mut presence = presence(3);
-    let counter = presence.voice.counter;
+    let counter = presence.schedule.counter;
     presence.on_beacon(at(3_000), &mut rng(), reports(2, 1, 1, counter));
     assert!(presence.beacon_due(at(3_050)));
     let refutation = presence.beacon(now(3_050), &mut rng(), &who(1), facts());
@@ -246,11 +246,11 @@ fn a_node_reported_lost_refutes_at_once_and_not_without_bound() {
         }
     }
     assert!((8..=12).contains(&sent), "{sent}");
-    assert!(presence.voice.counter < counter + 20, "a lie does not move the counter");
+    assert!(presence.schedule.counter < counter + 20, "a lie does not move the counter");
 }
 
 #[test]
-fn what_others_reported_first_is_not_said_again() {
+fn a_loss_that_another_node_reported_is_not_reported_again() {
     let mut presence = presence(4);
     presence.on_beacon(at(0), &mut rng(), heard(2, 7));
     presence.on_peer_up(at(0), who(2).key());
@@ -260,7 +260,7 @@ fn what_others_reported_first_is_not_said_again() {
 }
 
 #[test]
-fn a_farewell_is_left_until_the_node_comes_back() {
+fn a_member_that_announced_its_leave_stays_left_until_it_returns() {
     let mut presence = presence(2);
     presence.on_peer_up(at(0), who(2).key());
     let mut leaving = beacon(2, 5, vec![]);
@@ -277,7 +277,7 @@ fn a_farewell_is_left_until_the_node_comes_back() {
 }
 
 #[test]
-fn a_connection_takes_no_farewell_back_and_a_greeting_over_a_younger_one_does() {
+fn only_a_greeting_on_a_newer_connection_clears_the_left_state() {
     let mut presence = presence(3);
     let mut leaving = beacon(2, 5, vec![]);
     leaving.leaving = true;
@@ -295,7 +295,7 @@ fn a_connection_takes_no_farewell_back_and_a_greeting_over_a_younger_one_does() 
 }
 
 #[test]
-fn a_beacon_that_others_wait_for_comes_although_a_loss_need_not_be_reported_any_more() {
+fn cancelling_a_loss_report_keeps_an_early_heartbeat_scheduled() {
     let mut presence = presence(3);
     presence.on_peer_up(at(0), who(2).key());
     presence.on_peer_down(at(2_000), &mut rng(), who(2).key());
@@ -330,17 +330,17 @@ fn a_clock_set_back_between_two_starts_is_overcome() {
 }
 
 #[test]
-fn two_processes_with_one_identity_find_out_and_do_not_shout_each_other_down() {
+fn a_duplicate_identity_is_detected_without_a_heartbeat_storm() {
     let mut twins = [1_000, 5_000].map(|counter| {
-        let mut twin = Presence::new(SPACE, who(2).key(), counter, at(0));
-        twin.set_members(at(0), [who(1).key(), who(2).key()]);
-        twin
+        let mut duplicate = Presence::new(SPACE, who(2).key(), counter, at(0));
+        duplicate.set_members(at(0), [who(1).key(), who(2).key()]);
+        duplicate
     });
-    let (mut beacons, mut found) = (0, [None, None]);
+    let (mut heartbeats, mut found) = (0, [None, None]);
     for millis in (0..600_000).step_by(100) {
         for speaker in [0, 1] {
             if twins[speaker].beacon_due(at(millis)) {
-                beacons += 1;
+                heartbeats += 1;
                 let said = twins[speaker].beacon(now(millis), &mut rng(), &who(2), facts());
                 twins[1 - speaker].on_beacon(at(millis), &mut rng(), said);
             }
@@ -350,13 +350,13 @@ fn two_processes_with_one_identity_find_out_and_do_not_shout_each_other_down() {
         }
     }
     assert!(found.iter().any(|found| found.is_some_and(|millis| millis < 120_000)), "{found:?}");
-    assert!(beacons < 300, "{beacons} beacons in ten minutes");
+    assert!(heartbeats < 300, "{heartbeats} beacons in ten minutes");
     // The duplicate identity is forgotten long after the other process stops.
-    assert!(twins.iter().all(|twin| !twin.has_twin(at(1_300_000))));
+    assert!(twins.iter().all(|duplicate| !duplicate.has_twin(at(1_300_000))));
 }
 
 #[test]
-fn who_is_no_member_any_more_is_forgotten() {
+fn former_members_are_forgotten() {
     let mut presence = presence(3);
     presence.on_beacon(at(0), &mut rng(), heard(2, 1));
     presence.on_beacon(at(0), &mut rng(), heard(3, 1));
@@ -370,7 +370,7 @@ fn who_is_no_member_any_more_is_forgotten() {
 }
 
 #[test]
-fn the_period_keeps_beacons_rare_in_a_space_of_any_size() {
+fn the_interval_bounds_the_heartbeat_rate_in_a_space_of_any_size() {
     assert_eq!(own_beacon_period(1), Duration::from_secs(5));
     assert_eq!(own_beacon_period(5), Duration::from_secs(5));
     assert_eq!(own_beacon_period(50), Duration::from_secs(185));
@@ -402,7 +402,7 @@ fn pauses(presence: &mut Presence, count: u8, documents: impl Fn(u8) -> u8) -> V
 }
 
 #[test]
-fn beacons_with_news_come_at_the_jittered_period() {
+fn heartbeats_with_changes_use_the_jittered_base_interval() {
     let mut gaps = pauses(&mut presence(2), 50, |n| n + 10);
     gaps.sort();
     assert!(gaps[0] >= Duration::from_millis(4_250) && gaps[49] <= Duration::from_millis(5_750));
@@ -410,20 +410,20 @@ fn beacons_with_news_come_at_the_jittered_period() {
 }
 
 #[test]
-fn beacons_without_news_become_rare_and_say_so_until_something_changes() {
+fn idle_heartbeats_back_off_and_advertise_their_interval() {
     let mut presence = presence(2);
     let gaps = pauses(&mut presence, 8, |_| 9);
     for (gap, doubled) in gaps[1..].iter().zip([1, 2, 4, 8, 16, 16, 16]) {
         let period = BEACON_PERIOD_MIN * doubled;
         assert!(*gap >= period.mul_f64(0.85) && *gap <= period.mul_f64(1.15), "{gap:?} for {period:?}");
     }
-    let start = presence.voice.last.expect("it has spoken");
-    let calm = BEACON_PERIOD_MIN * 16;
+    let start = presence.schedule.last.expect("it has spoken");
+    let idle_backoff = BEACON_PERIOD_MIN * 16;
     let said =
         presence.beacon(Now { monotonic: start, wall: WallTime(0) }, &mut rng(), &who(1), facts_with(9));
-    assert_eq!(u128::from(said.period_ms), calm.as_millis());
+    assert_eq!(u128::from(said.period_ms), idle_backoff.as_millis());
     // Receivers use the advertised interval, so the longer silence causes no suspicion.
-    assert!(Sighting::period(&sighting(said)) == calm);
+    assert!(Sighting::period(&sighting(said)) == idle_backoff);
     presence.notice(start, &mut rng(), ([1; 8], [9; 8]));
     assert!(presence.next_wakeup() > Some(start + BEACON_PERIOD_MIN), "nothing is new");
     presence.notice(start, &mut rng(), ([1; 8], [7; 8]));
@@ -434,10 +434,10 @@ fn beacons_without_news_become_rare_and_say_so_until_something_changes() {
 }
 
 #[test]
-fn somebody_who_comes_back_hears_calm_nodes_soon() {
+fn a_returning_member_ends_the_idle_backoff() {
     let mut presence = presence(2);
     pauses(&mut presence, 8, |_| 9);
-    let start = presence.voice.last.expect("it has spoken");
+    let start = presence.schedule.last.expect("it has spoken");
     presence.on_beacon(start, &mut rng(), heard(2, 1));
     presence.notice(start, &mut rng(), ([1; 8], [9; 8]));
     assert!(presence.next_wakeup() <= Some(start + BEACON_PERIOD_MIN));
@@ -505,7 +505,7 @@ fn a_dead_node_is_away_everywhere_within_ten_seconds_at_fifty_nodes() {
 }
 
 #[test]
-fn a_beacon_round_trips_and_every_changed_bit_is_noticed() {
+fn a_heartbeat_round_trips_and_every_changed_bit_is_detected() {
     let good = reports(2, 7, 3, 9);
     let bytes = good.to_bytes();
     assert_eq!(VerifiedBeacon::from_bytes(&bytes), Ok(good.clone()));
@@ -522,7 +522,7 @@ fn a_beacon_round_trips_and_every_changed_bit_is_noticed() {
 }
 
 #[test]
-fn beacons_over_their_bounds_are_refused() {
+fn heartbeats_over_their_limits_are_rejected() {
     let mut wide = beacon(2, 1, vec![]);
     wide.facts.addresses = vec![Address::new("a:1").unwrap(); ADDRESSES_MAX + 1];
     let mut long = beacon(2, 1, vec![]);
@@ -540,7 +540,7 @@ fn beacons_over_their_bounds_are_refused() {
 }
 
 #[test]
-fn a_member_that_floods_is_not_listened_to_for_longer_than_it_takes_to_calm_down() {
+fn heartbeats_are_rate_limited_per_member() {
     let mut presence = presence(2);
     let mut taken = |millis| (0..100).filter(|_| presence.may_speak(at(millis), who(2).key())).count();
     assert_eq!((taken(0), taken(900), taken(1_000), taken(4_000)), (20, 0, 1, 3));

@@ -90,27 +90,28 @@ fn liveness(seen: &Sighting) -> Liveness {
 impl Presence {
     pub(crate) fn view(&self) -> View {
         let others = self.members().map(|(key, seen)| (key.into(), seen.counter(), liveness(seen)));
-        let own = std::iter::once((self.own.into(), self.voice.counter, Liveness::Up));
+        let own = std::iter::once((self.own.into(), self.schedule.counter, Liveness::Up));
         View { entries: own.chain(others).take(ENTRIES_MAX).collect(), is_reply: false }
     }
 
     /// Compares a neighbour's view with this node's.
     pub(crate) fn merge(&mut self, now: Moment, from: AuthorKey, view: &View) -> Merged {
         let theirs: BTreeMap<_, _> =
-            view.entries.iter().map(|&(key, counter, said)| (key, (counter, said))).collect();
-        if theirs.get(&self.own.into()).is_some_and(|(counter, _)| *counter < self.voice.counter) {
-            self.voice.repeat(now);
+            view.entries.iter().map(|&(key, counter, reported)| (key, (counter, reported))).collect();
+        if theirs.get(&self.own.into()).is_some_and(|(counter, _)| *counter < self.schedule.counter) {
+            self.schedule.repeat(now);
         }
         let (mut merged, mut differs) = (Merged::default(), false);
         for author in self.members.keys().copied().collect::<Vec<_>>() {
-            let Some((&(counter, said), seen)) = theirs.get(&author.into()).zip(self.member(author)) else {
+            let Some((&(counter, reported), seen)) = theirs.get(&author.into()).zip(self.member(author))
+            else {
                 continue;
             };
             if counter > seen.counter() {
                 differs = true;
             } else if counter == seen.counter() {
-                differs |= said != liveness(seen);
-                merged.changes.extend(self.weigh(now, from, author, said));
+                differs |= reported != liveness(seen);
+                merged.changes.extend(self.merge_liveness(now, from, author, reported));
             } else if let Some((beacon, heard)) = seen.beacon.clone().zip(seen.heard) {
                 merged.newer.push(Hearsay { beacon, age: heard.age(now), liveness: liveness(seen) });
             }
@@ -120,7 +121,7 @@ impl Presence {
     }
 
     /// Applies a missed heartbeat that a neighbour passed on. Its loss reports are stale and ignored.
-    pub(crate) fn on_hearsay(
+    pub(crate) fn on_relayed_heartbeat(
         &mut self,
         now: Moment,
         from: AuthorKey,
@@ -132,7 +133,7 @@ impl Presence {
         if beacon.space != self.space || beacon.counter <= seen.counter() {
             return None;
         }
-        seen.take_beacon(beacon, Seen { at: now, before: age });
+        seen.store_heartbeat(beacon, Seen { at: now, before: age });
         seen.second_hand = true;
         let is_gone = matches!(seen.state, State::Away | State::Left);
         let is_away = seen.state == State::Away && seen.reason != Reason::NeverHeard;
@@ -140,25 +141,25 @@ impl Presence {
         match liveness {
             _ if self.is_connected(author) && !is_gone => None,
             _ if leaving => self.enter(author, now, State::Left, Reason::Farewell),
-            Liveness::Up => self.believe_up(now, author),
+            Liveness::Up => self.mark_alive(now, author),
             _ if is_away => None,
             _ if is_gone => self.enter(author, now, State::Away, Reason::ReportedLost(from)),
-            said => self.weigh(now, from, author, said),
+            reported => self.merge_liveness(now, from, author, reported),
         }
     }
 
     /// Merges the liveness reported by a neighbour that has the same heartbeat as this node.
-    fn weigh(
+    fn merge_liveness(
         &mut self,
         now: Moment,
         from: AuthorKey,
         author: AuthorKey,
-        said: Liveness,
+        reported: Liveness,
     ) -> Option<StateChange> {
         let seen = self.member(author)?;
         let reason = Reason::ReportedLost(from);
-        match (seen.state, seen.reason, said) {
-            (State::Suspect, Reason::Remembered, Liveness::Up) => self.believe_up(now, author),
+        match (seen.state, seen.reason, reported) {
+            (State::Suspect, Reason::Remembered, Liveness::Up) => self.mark_alive(now, author),
             (State::Suspect, Reason::Remembered, Liveness::Down) => {
                 self.enter(author, now, State::Away, reason)
             }
@@ -167,7 +168,7 @@ impl Presence {
         }
     }
 
-    fn believe_up(&mut self, now: Moment, author: AuthorKey) -> Option<StateChange> {
+    fn mark_alive(&mut self, now: Moment, author: AuthorKey) -> Option<StateChange> {
         if self.is_connected(author) {
             return self.enter(author, now, State::Alive, Reason::Connected);
         }
@@ -177,7 +178,7 @@ impl Presence {
         let left = (seen.period() * BEACONS_MISSED).saturating_sub(age).max(seen.period());
         seen.deadline =
             Some(now + if seen.former_neighbour { left.min(FORMER_NEIGHBOUR_TIMEOUT) } else { left });
-        self.deadlines.meet(author, seen);
+        self.deadlines.ensure_scheduled(author, seen);
         change
     }
 }

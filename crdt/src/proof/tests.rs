@@ -40,21 +40,21 @@ fn two_signed_changes_with_one_number_prove_a_fork() {
 }
 
 #[test]
-fn what_does_not_contradict_proves_nothing() {
+fn deltas_that_do_not_conflict_prove_nothing() {
     let fault = |first, second| proof(first, second).verify().unwrap_err();
     assert_eq!(fault(delta("d", &[1, 2]), delta("d", &[1, 2, 3])), ProofFault::NoContradiction);
     assert_eq!(fault(delta("d", &[1]), delta("e", &[2])), ProofFault::TwoDocuments);
 }
 
 #[test]
-fn a_bent_byte_anywhere_is_noticed() {
+fn any_altered_byte_is_detected() {
     let good = proof(delta("d", &[1]), delta("d", &[2])).to_bytes();
     let fork = ForkProof::from_bytes(&good).unwrap().verify().unwrap();
     for place in 0..good.len() {
         let mut bent = good.clone();
         bent[place] ^= 1;
-        let judged = ForkProof::from_bytes(&bent).and_then(|proof| proof.verify());
-        assert_ne!(judged, Ok(fork.clone()), "byte {place}");
+        let verified = ForkProof::from_bytes(&bent).and_then(|proof| proof.verify());
+        assert_ne!(verified, Ok(fork.clone()), "byte {place}");
     }
     let mut newer = proof(delta("d", &[1]), delta("d", &[2]));
     newer.version = VERSION + 1;
@@ -63,7 +63,7 @@ fn a_bent_byte_anywhere_is_noticed() {
 }
 
 #[test]
-fn a_certificate_of_somebody_else_proves_nothing_against_them() {
+fn a_proof_with_another_authors_certificate_is_rejected() {
     let other = VerifiedIncarnation::sign(&Identity::from_seed(&[7; 32]), SPACE, [2; 16], Vec::new());
     let proof = ForkProof::new(other.certificate().clone(), delta("d", &[1]), delta("d", &[2]));
     assert_eq!(proof.verify(), Err(ProofFault::Delta(DeltaFault::ForeignActor)));

@@ -16,14 +16,14 @@ use super::members::heartbeats::Membership;
 use super::members::peers::Peers;
 use super::options::Options;
 use super::report::Reporter;
-use super::space::{Room, Space};
+use super::space::{QuotaState, Space};
 use super::spaces::Spaces;
 use super::status::Status;
 use super::step::Step;
 use super::sync::compare::{CompareContext, Comparisons};
 use super::sync::notices::Outbox;
 use super::sync::server::Server;
-use super::sync::sessions::{Context, Repair, Sessions};
+use super::sync::sessions::{AntiEntropy, Context, Sessions};
 use super::sync::waits::Waits;
 use crate::gossip::Screener;
 use crate::id::{DocumentName, Position, SpaceId};
@@ -68,14 +68,14 @@ pub(super) struct Core {
     /// Arrival number of the last stored delta.
     pub(super) arrival: u64,
     /// Set from a failed commit until the next successful one: the store may show data that is not durable.
-    pub(super) doubted: bool,
+    pub(super) commit_uncertain: bool,
 
     pub(super) documents: Documents,
     pub(super) loads: Loads,
     pub(super) request_ids: RequestIds,
     pub(super) entries: Entries,
 
-    pub(super) repair: Repair,
+    pub(super) anti_entropy: AntiEntropy,
     pub(super) server: Server,
     pub(super) waits: Waits,
     pub(super) comparisons: Comparisons,
@@ -118,9 +118,9 @@ impl Core {
             loads: Loads::default(),
             request_ids: RequestIds::new(now.monotonic),
             entries: Entries::default(),
-            repair: Repair::default(),
+            anti_entropy: AntiEntropy::default(),
             server: Server::default(),
-            doubted: false,
+            commit_uncertain: false,
             peers,
             waits: Waits::default(),
             notices: Outbox::default(),
@@ -159,7 +159,7 @@ impl Core {
                 space.members_changed(now.monotonic);
             } else {
                 // The space survived a failed attempt to leave it. Restore its connected peers from the sync state.
-                for (peer, _) in self.repair.peers().iter().filter(|(_, peer)| peer.spoke) {
+                for (peer, _) in self.anti_entropy.peers().iter().filter(|(_, peer)| peer.has_sent) {
                     space.presence.on_peer_up(now.monotonic, *peer);
                 }
             }
@@ -173,7 +173,7 @@ impl Core {
         self.documents.reload(store, self.spaces.values().map(|space| space.index), &meta, self.now)?;
         for space in self.spaces.values_mut() {
             for name in std::mem::take(&mut space.uncached) {
-                self.documents.unchecked().note(self.now, meta.commit + 1, (space.index, name));
+                self.documents.validation_queue().note(self.now, meta.commit + 1, (space.index, name));
             }
         }
         self.compaction.reload(store)?;
@@ -186,9 +186,20 @@ impl Core {
     }
 
     pub(super) fn sync_parts(&mut self) -> SyncParts<'_> {
-        let Self { identity, options, spaces, rng, now, repair, notices, waits, comparisons, peers, .. } =
-            self;
-        let sessions = repair.sessions(Context { identity, options, spaces, rng, now: *now });
+        let Self {
+            identity,
+            options,
+            spaces,
+            rng,
+            now,
+            anti_entropy,
+            notices,
+            waits,
+            comparisons,
+            peers,
+            ..
+        } = self;
+        let sessions = anti_entropy.sessions(Context { identity, options, spaces, rng, now: *now });
         SyncParts { sessions, notices, waits, comparisons, peers }
     }
 
@@ -199,8 +210,8 @@ impl Core {
     }
 
     pub(super) fn membership(&mut self) -> Membership<'_> {
-        let Self { identity, options, spaces, peers, notices, rng, doubted, .. } = self;
-        Membership { identity, options, spaces, peers, notices, rng, doubted: *doubted }
+        let Self { identity, options, spaces, peers, notices, rng, commit_uncertain, .. } = self;
+        Membership { identity, options, spaces, peers, notices, rng, commit_uncertain: *commit_uncertain }
     }
 
     pub(super) fn reporter(&self) -> Reporter<'_> {
@@ -211,7 +222,7 @@ impl Core {
             spaces,
             documents,
             peers,
-            connected: self.repair.peers(),
+            connected: self.anti_entropy.peers(),
         }
     }
 
@@ -221,9 +232,10 @@ impl Core {
     }
 
     /// Returns a refusal if the space has used up its quota on this node.
-    pub(super) fn fullness(&self, space: SpaceId) -> Option<Refusal> {
+    pub(super) fn quota_refusal(&self, space: SpaceId) -> Option<Refusal> {
         let (space, most) = (self.spaces.get(&space)?, self.options.space_bytes_max?);
-        (space.room(Some(most)) == Room::UsedUp).then_some(Refusal::SpaceFull { bytes: space.bytes, most })
+        (space.quota_state(Some(most)) == QuotaState::Exhausted)
+            .then_some(Refusal::SpaceFull { bytes: space.bytes, most })
     }
 
     pub(super) fn space(&self, space: SpaceId) -> Result<&Space, Refusal> {
@@ -265,13 +277,13 @@ impl Core {
     /// Records a successful commit.
     pub(super) fn committed(&mut self, commit: u64) {
         self.commit = commit;
-        self.sessions().store_works();
+        self.sessions().store_recovered();
         self.documents.trim();
     }
 
     /// Flushes the step's pending changes to its transaction, then evicts cached documents down to the budget. They can
     /// be reloaded from the transaction.
-    pub(super) fn put_away(&mut self, step: &mut Step<'_>) -> Result<(), Refusal> {
+    pub(super) fn flush_and_evict(&mut self, step: &mut Step<'_>) -> Result<(), Refusal> {
         let written = self.finish(step);
         self.documents.trim();
         written
@@ -286,18 +298,18 @@ impl Core {
     /// Notifies the components of a failed commit, so that they back off and discard state that may be lost.
     pub(super) fn commit_failed(&mut self, now: Moment) {
         self.peers.commit_failed(now);
-        self.repair.store_failed(now, &mut self.rng);
+        self.anti_entropy.store_failed(now, &mut self.rng);
         self.request_ids.commit_failed(now);
     }
 
     /// Returns a subscription for each space's topic. Subscribing is idempotent.
-    pub(super) fn topics_followed(&self) -> Vec<Effect> {
+    pub(super) fn subscriptions(&self) -> Vec<Effect> {
         self.spaces.values().map(|space| Effect::Subscribe(space.topic)).collect()
     }
 
     /// Returns the startup effects: subscriptions, peer blocks and reports of unreadable records.
     pub(super) fn standing_effects(&self) -> Vec<Effect> {
-        let topics = self.topics_followed().into_iter();
+        let topics = self.subscriptions().into_iter();
         let faults = self.spaces.values().flat_map(|space| space.faults.iter().cloned());
         let faults = faults.map(|error| Effect::Note(Note::StoreFault { error }));
         topics

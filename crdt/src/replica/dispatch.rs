@@ -7,8 +7,8 @@ use super::effect::{Effect, Refusal, Reply, Verdict};
 use super::event::Event;
 use super::input::{Input, LocalRequest, RequestTicket};
 use super::step::Step;
-use super::sync::compare::Wish;
-use super::sync::sessions::Asked;
+use super::sync::compare::CompareRequest;
+use super::sync::sessions::InFlight;
 use super::sync::waits::WaitRequest;
 use crate::address::Address;
 use crate::charter::IssueError;
@@ -30,7 +30,7 @@ impl Core {
         match event {
             Event::Input(input) => return self.handle_input(step, input),
             Event::Gossip { from, token, space, message } => {
-                self.heard(step, from);
+                self.on_peer_message(step, from);
                 let verdict = match message {
                     ScreenedMessage::Frame(frame) => {
                         return self.handle_input(step, Input::Gossip { from, token, space, frame });
@@ -52,7 +52,7 @@ impl Core {
                 step.reply(ticket, reply);
             }
             Event::Notice { peer, id, notice } => {
-                self.heard(step, peer);
+                self.on_peer_message(step, peer);
                 self.take_notice(step, peer, id, notice);
             }
         }
@@ -64,7 +64,7 @@ impl Core {
         | Input::Asked { peer, .. }
         | Input::Answered { peer, answer: Ok(_), .. } = &input
         {
-            self.heard(step, *peer);
+            self.on_peer_message(step, *peer);
         }
         match input {
             Input::Local { ticket, request } => self.local(step, ticket, request),
@@ -73,14 +73,14 @@ impl Core {
                 self.comparisons.cancel(ticket);
             }
             Input::Gossip { from, token, space, frame } => {
-                let judged = self.gossip(step, from, space, frame);
+                let outcome = self.gossip(step, from, space, frame);
                 // The network expects exactly one verdict, even after an error.
-                let verdict = judged.as_ref().map_or(Verdict::Ignore, |verdict| *verdict);
+                let verdict = outcome.as_ref().map_or(Verdict::Ignore, |verdict| *verdict);
                 step.effects.push(Effect::Verdict { token, verdict });
-                judged?;
+                outcome?;
             }
-            Input::Asked { peer, id, request } => return self.asked(step, peer, id, request),
-            Input::Answered { peer, id, answer } => return self.answered(step, peer, id, answer),
+            Input::Asked { peer, id, request } => return self.on_request(step, peer, id, request),
+            Input::Answered { peer, id, answer } => return self.on_response(step, peer, id, answer),
             Input::PeerUp { peer, address, inbound } => self.peer_up(step, peer, address, inbound),
             Input::Dialled { target, peer } => self.peers.on_dialled(step.now, &mut self.rng, peer, target),
             Input::PeerDown { peer } => self.peer_down(step, peer),
@@ -91,9 +91,9 @@ impl Core {
                 self.peers.on_discovered(step.now.monotonic, &mut self.rng, peer, &addresses, source)
             }
             Input::Offence { peer, offence, code } => self.peers.offend(step, peer, offence, code),
-            Input::RoundTrip { peer, time } => self.repair.note_round_trip(peer, time),
+            Input::RoundTrip { peer, time } => self.anti_entropy.note_round_trip(peer, time),
             Input::Built { space, document, poison } => {
-                return self.checked_beside(step, space, &document, &poison);
+                return self.on_slow_build_finished(step, space, &document, &poison);
             }
             Input::Listening { addresses } => self.membership().set_addresses(step.now.monotonic, addresses),
         }
@@ -113,8 +113,12 @@ impl Core {
             }
             LocalRequest::Compare { space, document, peer, timeout } => {
                 let (comparisons, context) = self.comparing(step);
-                let started =
-                    comparisons.start(step, &context, ticket, Wish { space, document, peer, timeout });
+                let started = comparisons.start(
+                    step,
+                    &context,
+                    ticket,
+                    CompareRequest { space, document, peer, timeout },
+                );
                 return step.reply_if_refused(ticket, started);
             }
             LocalRequest::CreateSpace { name, nonce, epoch_key } => {
@@ -124,7 +128,7 @@ impl Core {
                 let started = self.compaction.request(step, self.arrival, ticket);
                 return step.reply_if_refused(ticket, started);
             }
-            LocalRequest::Mend { damage, kept } => self.mend(step, &damage, &kept),
+            LocalRequest::Mend { damage, kept } => self.repair_store(step, &damage, &kept),
             LocalRequest::Join { ticket } => self.join(step, ticket),
             LocalRequest::LeaveSpace { space, confirm: None } => {
                 self.leave_space(step, space).map(|()| Reply::Left(Vec::new()))
@@ -181,8 +185,8 @@ impl Core {
         self.notices.open(peer);
         self.server.on_peer_up(now, peer);
         self.peers.on_route(now, &mut self.rng, peer, &address, inbound);
-        self.repair.connect(now, peer, address, inbound);
-        self.sessions().admit_peers();
+        self.anti_entropy.connect(now, peer, address, inbound);
+        self.sessions().update_membership();
     }
 
     fn peer_down(&mut self, step: &mut Step<'_>, peer: AuthorKey) {
@@ -191,25 +195,25 @@ impl Core {
         self.server.on_peer_down(peer);
         self.entries.on_peer_down(peer);
         self.notices.close(peer);
-        for asked in self.repair.disconnect(peer) {
+        for in_flight in self.anti_entropy.disconnect(peer) {
             // Retry the request in case the peer reconnects immediately.
-            if let Asked::Compare(question) = asked {
-                self.comparisons.retry(now, question);
+            if let InFlight::Compare(pending) = in_flight {
+                self.comparisons.retry(now, pending);
             }
         }
         self.membership().on_peer_down(step, peer);
     }
 
     /// Records a message from a peer. The first one on a connection updates membership.
-    fn heard(&mut self, step: &mut Step<'_>, peer: AuthorKey) {
-        if self.repair.first_heard(peer) {
+    fn on_peer_message(&mut self, step: &mut Step<'_>, peer: AuthorKey) {
+        if self.anti_entropy.note_message(peer) {
             self.membership().on_first_message(step, peer);
         }
     }
 
     /// Passes a peer's greeting in a space to membership.
     pub(super) fn greeted(&mut self, step: &mut Step<'_>, space: SpaceId, peer: AuthorKey) {
-        if let Some(since) = self.repair.peers().get(&peer).map(|known| known.since) {
+        if let Some(since) = self.anti_entropy.peers().get(&peer).map(|known| known.since) {
             self.membership().on_greeting(step, space, peer, since);
         }
     }

@@ -18,12 +18,12 @@ use crate::time::Moment;
 impl<S: Store> Replica<S> {
     /// Commits a batch. After a failure, first checks that the store's last commit is the one that the batch builds on.
     pub(super) fn commit(&mut self, batch: &WriteBatch) -> Result<(), StoreError> {
-        if self.core.doubted {
-            let mut nothing = WriteBatch::default();
+        if self.core.commit_uncertain {
+            let mut empty = WriteBatch::default();
             if batch.makes_room() {
-                nothing.make_room();
+                empty.make_room();
             }
-            self.try_store(&nothing)?;
+            self.probe_store(&empty)?;
         }
         self.store.commit(batch)
     }
@@ -32,37 +32,39 @@ impl<S: Store> Replica<S> {
     /// Processing them would fail the commit and force a full reload each time. Returns the remaining inputs and the
     /// refusals.
     pub(super) fn refuse_writes(&mut self, now: Moment, inputs: Vec<Event>) -> (Vec<Event>, Vec<Effect>) {
-        if !inputs.iter().any(brings_changes) {
+        if !inputs.iter().any(carries_changes) {
             return (inputs, Vec::new());
         }
-        let Err(error) = self.try_store(&WriteBatch::default()) else { return (inputs, Vec::new()) };
-        let (writes, others): (Vec<Event>, Vec<Event>) = inputs.into_iter().partition(brings_changes);
+        let Err(error) = self.probe_store(&WriteBatch::default()) else { return (inputs, Vec::new()) };
+        let (writes, others): (Vec<Event>, Vec<Event>) = inputs.into_iter().partition(carries_changes);
         let mut refused = vec![Effect::Note(Note::StoreFault { error: error.clone() })];
-        let mut brought_by = BTreeSet::new();
+        let mut source_peers = BTreeSet::new();
         for write in writes {
             match write {
                 Event::Input(Input::Local { ticket, .. }) => {
                     refused.push(Effect::Reply { ticket, reply: Err(Refusal::Store(error.clone())) });
                 }
                 Event::Input(Input::Gossip { from, token, .. }) => {
-                    brought_by.insert(from);
+                    source_peers.insert(from);
                     refused.push(Effect::Verdict { token, verdict: Verdict::Ignore });
                 }
                 _ => {}
             }
         }
-        if !brought_by.is_empty() {
-            self.core.repair.reload(brought_by.into_iter().chain(self.core.documents.orphans().peers()));
-            self.core.repair.store_failed(now, &mut self.core.rng);
-            self.core.sessions().ask_after_rest(now);
+        if !source_peers.is_empty() {
+            self.core
+                .anti_entropy
+                .reload(source_peers.into_iter().chain(self.core.documents.orphans().peers()));
+            self.core.anti_entropy.store_failed(now, &mut self.core.rng);
+            self.core.sessions().sync_after_backoff(now);
         }
         (others, refused)
     }
 
     /// Commits an empty batch, which lets the store reopen its file. If the store's last commit then differs from the
     /// one in memory, marks the state as stale and fails.
-    fn try_store(&mut self, nothing: &WriteBatch) -> Result<(), StoreError> {
-        self.store.commit(nothing)?;
+    fn probe_store(&mut self, empty: &WriteBatch) -> Result<(), StoreError> {
+        self.store.commit(empty)?;
         if stored_meta(&self.store)?.commit == self.core.last_commit() {
             return Ok(());
         }
@@ -72,7 +74,7 @@ impl<S: Store> Replica<S> {
 }
 
 /// Returns true if the event is a local write or a gossiped delta that screening did not reject.
-fn brings_changes(event: &Event) -> bool {
+fn carries_changes(event: &Event) -> bool {
     let Event::Input(input) = event else { return false };
     match input {
         Input::Local { request: LocalRequest::Write(_), .. } => true,

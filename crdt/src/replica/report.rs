@@ -147,18 +147,18 @@ impl Reporter<'_> {
             return Some(self.options.name.as_str().to_owned());
         }
         self.spaces.values().find_map(|space| {
-            let said = space.presence.member(key).and_then(|seen| seen.beacon.as_ref());
-            let said = said.map(|beacon| beacon.facts.name.as_str().to_owned());
+            let announced = space.presence.member(key).and_then(|seen| seen.beacon.as_ref());
+            let announced = announced.map(|beacon| beacon.facts.name.as_str().to_owned());
             let named =
                 || space.charter.member(key)?.name.as_ref().map(|name| Label::as_str(name).to_owned());
-            said.or_else(named)
+            announced.or_else(named)
         })
     }
 }
 
 fn last_word(space: &Space, now: Moment, seen: &Sighting) -> Option<LastWord> {
     let facts = &seen.beacon.as_ref()?.facts;
-    let word = LastWord {
+    let heartbeat = LastWord {
         age: seen.heard?.age(now),
         name: facts.name.as_str().to_owned(),
         version: facts.version.as_str().to_owned(),
@@ -175,8 +175,8 @@ fn last_word(space: &Space, now: Moment, seen: &Sighting) -> Option<LastWord> {
         in_sync: facts.documents == space.items.fingerprint().to_be_bytes()
             && facts.statements == space.charter.fingerprint(),
     };
-    let Some((progress, at)) = seen.confirmed else { return Some(word) };
+    let Some((progress, at)) = seen.confirmed else { return Some(heartbeat) };
     let in_sync = progress.fingerprint == space.items.fingerprint();
     let Progress { documents, changes, .. } = if in_sync { space.progress() } else { progress };
-    Some(LastWord { age: now.since(at), documents, changes, in_sync, ..word })
+    Some(LastWord { age: now.since(at), documents, changes, in_sync, ..heartbeat })
 }

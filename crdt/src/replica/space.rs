@@ -30,7 +30,7 @@ use crate::time::{Moment, Now};
 const WRITERS_MAX: usize = 4_096;
 
 /// Maximum number of corrupt records reported when a space is loaded.
-const FAULTS_TOLD_MAX: usize = 16;
+const FAULTS_REPORTED_MAX: usize = 16;
 
 /// A space's charter, sync items, membership state and counters.
 pub(super) struct Space {
@@ -66,15 +66,15 @@ pub(super) struct Space {
 
 /// The state of a space's quota.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Room {
-    Left,
-    UsedUp,
+pub(super) enum QuotaState {
+    Available,
+    Exhausted,
 }
 
 /// The incarnation this process writes as.
 pub(super) struct OwnIncarnation {
     pub(super) incarnation: VerifiedIncarnation,
-    pub(super) born: Moment,
+    pub(super) created_at: Moment,
     /// This node's rights when the incarnation was created. It is replaced when they change.
     pub(super) rights: Vec<Right>,
 }
@@ -188,7 +188,7 @@ impl Space {
                     space.bytes = space.bytes.saturating_add(known.stored_bytes());
                     space.documents += u64::from(!known.deleted);
                 }
-                Err(error) if space.faults.len() < FAULTS_TOLD_MAX => space.faults.push(error),
+                Err(error) if space.faults.len() < FAULTS_REPORTED_MAX => space.faults.push(error),
                 Err(_) => {}
             }
             Ok(())
@@ -256,8 +256,12 @@ impl Space {
     }
 
     /// Compares the space's size with the quota `bytes_max`.
-    pub(super) fn room(&self, bytes_max: Option<u64>) -> Room {
-        if bytes_max.is_some_and(|most| self.bytes >= most) { Room::UsedUp } else { Room::Left }
+    pub(super) fn quota_state(&self, bytes_max: Option<u64>) -> QuotaState {
+        if bytes_max.is_some_and(|most| self.bytes >= most) {
+            QuotaState::Exhausted
+        } else {
+            QuotaState::Available
+        }
     }
 
     /// Returns the space's row in the store.

@@ -100,11 +100,14 @@ impl MemberReport {
     /// member whose documents change sends a heartbeat within one period, so a longer silence means that its counts are
     /// still current.
     pub fn is_stale(&self, unchanged_for: Duration, members: usize) -> bool {
-        let Some(word) = self.last_word.as_ref().filter(|word| !word.in_sync) else { return false };
+        let Some(heartbeat) = self.last_word.as_ref().filter(|heartbeat| !heartbeat.in_sync) else {
+            return false;
+        };
         let with_jitter = |period: Duration| period.mul_f64(1.25);
         // Under constant writes, no heartbeat is ever newer than the last change.
-        let is_recent = word.age <= unchanged_for.clamp(BEACON_SPACING_MIN, with_jitter(BEACON_PERIOD_MIN));
-        let is_settled = word.age.min(unchanged_for) > with_jitter(own_beacon_period(members));
+        let is_recent =
+            heartbeat.age <= unchanged_for.clamp(BEACON_SPACING_MIN, with_jitter(BEACON_PERIOD_MIN));
+        let is_settled = heartbeat.age.min(unchanged_for) > with_jitter(own_beacon_period(members));
         matches!(self.state, Some(State::Alive | State::Suspect)) && !is_recent && !is_settled
     }
 }

@@ -32,14 +32,14 @@ pub(super) struct Step<'s> {
     /// Number of rebuilds of each long document in this step.
     pub(super) rebuilds: BTreeMap<DocumentKey, u32>,
     /// Documents created in this step.
-    pub(super) made: Vec<DocumentKey>,
+    pub(super) created: Vec<DocumentKey>,
     /// Peers that sent data which this step stores or buffers. If the commit fails, the data is fetched from them
     /// again.
-    pub(super) brought_by: BTreeSet<AuthorKey>,
+    pub(super) source_peers: BTreeSet<AuthorKey>,
     /// Set to request a probe commit after a store failure.
-    pub(super) tries_store: bool,
+    pub(super) wants_probe: bool,
     /// Original quarantine times of the changes that this step revalidates, by row key.
-    pub(super) kept_out_since: BTreeMap<Vec<u8>, WallTime>,
+    pub(super) quarantined_since: BTreeMap<Vec<u8>, WallTime>,
 }
 
 /// Author and time of a document's last change.
@@ -85,11 +85,11 @@ impl<'s> Step<'s> {
             touched: BTreeMap::new(),
             runs: BTreeMap::new(),
             unreviewed: BTreeSet::new(),
-            made: Vec::new(),
+            created: Vec::new(),
             rebuilds: BTreeMap::new(),
-            brought_by: BTreeSet::new(),
-            tries_store: false,
-            kept_out_since: BTreeMap::new(),
+            source_peers: BTreeSet::new(),
+            wants_probe: false,
+            quarantined_since: BTreeMap::new(),
         }
     }
 

@@ -10,18 +10,18 @@ impl Core {
     /// Runs all work that is due.
     pub(super) fn tick(&mut self, step: &mut Step<'_>) {
         let now = step.now.monotonic;
-        step.attempt(|step| self.admit_ripe(step));
+        step.attempt(|step| self.admit_unblocked(step));
         self.sweep_tick(step);
         self.rekey_tick(step);
         step.attempt(|step| self.forks_tick(step));
         self.membership().tick(step);
         if self.peers.update_members(step, &self.spaces) {
-            self.sessions().admit_peers();
+            self.sessions().update_membership();
         }
         self.peers.tick(step, &mut self.rng);
         self.server.tick(step, &self.spaces, &mut self.peers);
-        self.sessions().repair_news(now);
-        step.attempt(|step| self.sessions().repair_tick(step));
+        self.sessions().reset_idle_backoff(now);
+        step.attempt(|step| self.sessions().start_due(step));
         self.wait_tick(step);
         let (comparisons, mut context) = self.comparing(step);
         comparisons.tick(step, &mut context);
@@ -30,9 +30,9 @@ impl Core {
         let is_well_connected = self.peers.policy().is_well_connected();
         let SyncParts { notices, mut sessions, .. } = self.sync_parts();
         notices.send(step, &mut sessions, is_well_connected);
-        step.attempt(|step| self.purge.tick(step, &self.repair));
-        step.attempt(|step| self.compaction.tick(step, &self.spaces, self.arrival, &self.repair));
-        self.check_tick(step);
+        step.attempt(|step| self.purge.tick(step, &self.anti_entropy));
+        step.attempt(|step| self.compaction.tick(step, &self.spaces, self.arrival, &self.anti_entropy));
+        self.validation_tick(step);
         self.peers.persist(step, &mut self.spaces);
         // Documents loaded in this step count as used, so none that it still needs is evicted.
         self.documents.drop_idle(now);
@@ -44,15 +44,15 @@ impl Core {
         let presence = self.spaces.values().filter_map(|space| space.presence.next_wakeup());
         presence
             .chain(self.peers.wakeup(&self.spaces))
-            .chain(self.repair.wakeup(&self.spaces).filter(|_| !self.spaces.is_empty()))
-            .chain(self.waits.wakeup(self.repair.peers()))
+            .chain(self.anti_entropy.wakeup(&self.spaces).filter(|_| !self.spaces.is_empty()))
+            .chain(self.waits.wakeup(self.anti_entropy.peers()))
             .chain(self.spaces.values().filter_map(|space| space.views.next_wakeup()))
             .chain(self.spaces.values().any(|space| space.routes.has_unanswered()).then_some(self.now))
             .chain(self.comparisons.wakeup())
             .chain(self.entries.wakeup())
-            .chain(self.compaction.wakeup(self.now, self.arrival, &self.repair))
+            .chain(self.compaction.wakeup(self.now, self.arrival, &self.anti_entropy))
             .chain(self.documents.wakeup())
-            .chain(self.purge.wakeup(&self.repair))
+            .chain(self.purge.wakeup(&self.anti_entropy))
             .chain(self.sweep_wakeup())
             .chain(self.forks_wakeup())
             .chain(self.server.has_fetches().then_some(self.now))

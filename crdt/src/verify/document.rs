@@ -77,7 +77,7 @@ impl<'c> DocumentCheck<'c> {
         }
         self.deltas(store, meta)?;
         self.admit();
-        self.covers();
+        self.fix_admitted_counts();
         self.frontiers(store)?;
         self.quarantine(store)?;
         self.forks(store)?;
@@ -151,15 +151,15 @@ impl<'c> DocumentCheck<'c> {
                 }
             }
         }
-        let unfounded: usize = waiting.values().map(Vec::len).sum();
-        if unfounded > 0 {
-            self.found("dependency", format!("{unfounded} changes depend on missing changes"));
+        let orphaned: usize = waiting.values().map(Vec::len).sum();
+        if orphaned > 0 {
+            self.found("dependency", format!("{orphaned} changes depend on missing changes"));
         }
         misfits.into_iter().for_each(|what| self.found("misfit", what));
     }
 
     /// Lowers each delta's `admitted` count to the number of its changes that are in history.
-    fn covers(&mut self) {
+    fn fix_admitted_counts(&mut self) {
         for good in &mut self.good {
             let leading = good.delta.chunks().iter().take_while(|chunk| self.history.contains(&chunk.hash));
             let admitted = leading.count() as u64;
@@ -183,29 +183,36 @@ impl<'c> DocumentCheck<'c> {
         actors.extend(self.good.iter().map(|good| good.delta.delta().actor));
         for actor in actors {
             let tip = self.history.tip(actor).map(|(seq, hash)| FrontierRecord { seq, hash });
-            let said = rows.get(&actor);
-            if said.copied() != tip.map(Some) {
-                self.frontier(actor, said.copied(), tip);
+            let stored_tip = rows.get(&actor);
+            if stored_tip.copied() != tip.map(Some) {
+                self.frontier(actor, stored_tip.copied(), tip);
             }
         }
         Ok(())
     }
 
-    /// Reports and repairs a frontier that does not match the actor's changes. `said` is `None` if the row is
+    /// Reports and repairs a frontier that does not match the actor's changes. `stored_tip` is `None` if the row is
     /// missing, and `Some(None)` if it is unreadable.
-    fn frontier(&mut self, actor: Actor, said: Option<Option<FrontierRecord>>, tip: Option<FrontierRecord>) {
+    fn frontier(
+        &mut self,
+        actor: Actor,
+        stored_tip: Option<Option<FrontierRecord>>,
+        tip: Option<FrontierRecord>,
+    ) {
         let reached = tip.map_or(0, |tip| tip.seq);
-        let what = match said {
+        let what = match stored_tip {
             None => format!("actor {actor} has {reached} changes and no frontier"),
             Some(None) => format!("the frontier of actor {actor} cannot be read"),
-            Some(Some(said)) => {
-                format!("the frontier of actor {actor} says {}, its changes end at {reached}", said.seq)
+            Some(Some(stored_tip)) => {
+                format!("the frontier of actor {actor} says {}, its changes end at {reached}", stored_tip.seq)
             }
         };
         self.found("frontier", what);
-        if let Some(Some(said)) = said.filter(|said| said.is_some_and(|said| said.seq > reached)) {
+        if let Some(Some(stored_tip)) =
+            stored_tip.filter(|stored_tip| stored_tip.is_some_and(|stored_tip| stored_tip.seq > reached))
+        {
             let author = self.space.incarnation(actor).map(|incarnation| incarnation.author());
-            let (first, last) = (reached + 1, said.seq);
+            let (first, last) = (reached + 1, stored_tip.seq);
             let (space, document) = (self.space.space, self.name.clone());
             self.done.wrong.losses.push(Loss { space, document, actor, author, first, last });
         }

@@ -15,10 +15,10 @@ use crate::store::tables::{
 use crate::store::{KeyRange, StoreError, StoreRead, Table, after_prefix};
 
 /// Validator for keys that have a suffix after the document name; `None` if the key ends with the name.
-type SoundRest = Option<fn(&[u8]) -> bool>;
+type KeyValidator = Option<fn(&[u8]) -> bool>;
 
 /// Tables that name documents.
-const TABLES_OF_DOCUMENTS: [(Table, SoundRest); 5] = [
+const TABLES_OF_DOCUMENTS: [(Table, KeyValidator); 5] = [
     (Table::Deltas, Some(|key| delta_key(key).is_some())),
     (Table::Frontiers, Some(|key| frontier_key(key).is_some())),
     (Table::Documents, None),
@@ -34,7 +34,7 @@ pub(super) struct NextDocument {
 
 struct Cursor {
     table: Table,
-    rest: SoundRest,
+    rest: KeyValidator,
     start: Vec<u8>,
     next: Option<DocumentName>,
     ended: bool,
@@ -104,7 +104,7 @@ impl Cursor {
     }
 }
 
-fn name_in(key: &[u8], rest: SoundRest) -> Option<DocumentName> {
+fn name_in(key: &[u8], rest: KeyValidator) -> Option<DocumentName> {
     let name = match rest {
         None => std::str::from_utf8(key.get(4..)?).ok()?,
         Some(is_sound) => named_key(key).filter(|_| is_sound(key))?.0,
@@ -180,5 +180,5 @@ pub(super) fn small_records(verifier: &mut Verifier<'_, '_>) -> Result<(), Store
         }
         Ok(())
     })?;
-    verifier.tell(wrong)
+    verifier.repair_and_report(wrong)
 }

@@ -16,10 +16,10 @@ use crate::store::{StoreError, StoreRead, Table};
 
 /// Independent rows repaired in one step. Each holds up to 1 MiB and is read before removal, so more would delay
 /// writers.
-const ROWS_MENDED_MAX: usize = 64;
+const ROWS_REPAIRED_MAX: usize = 64;
 /// Attempts to repair a document whose damaged rows change while they are being saved. After that it is left to the
 /// next pass.
-const MEND_TRIES_MAX: usize = 4;
+const REPAIR_TRIES_MAX: usize = 4;
 
 /// The part of the store that a replica is asked to repair in one step.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -91,14 +91,14 @@ pub fn repair_running(spaces: &[SpaceId], mut running: Running<'_>) -> Result<Re
     }
     let mut report = repeated(|| {
         let snapshot = (running.snapshot)()?;
-        verify(snapshot.as_ref(), Some(&mut |wrong| running.put_right(wrong)))
+        verify(snapshot.as_ref(), Some(&mut |wrong| running.repair(wrong)))
     })?;
     known.into_iter().for_each(|finding| report.find(finding));
     Ok(report)
 }
 
 impl Running<'_> {
-    fn put_right(&mut self, wrong: &mut Wrong) -> Result<(), StoreError> {
+    fn repair(&mut self, wrong: &mut Wrong) -> Result<(), StoreError> {
         match wrong.document.clone() {
             Some((space, document)) => self.document(wrong, space, document),
             None => self.rows(&wrong.mend.aside),
@@ -106,7 +106,7 @@ impl Running<'_> {
     }
 
     fn rows(&mut self, rows: &[Aside]) -> Result<(), StoreError> {
-        for page in rows.chunks(ROWS_MENDED_MAX) {
+        for page in rows.chunks(ROWS_REPAIRED_MAX) {
             (self.keep)(page)?;
             let names = page.iter().map(|row| (row.table, row.key.clone())).collect();
             (self.mend)(Damage::Rows(names), page.iter().map(Aside::digest).collect())?;
@@ -123,7 +123,7 @@ impl Running<'_> {
     ) -> Result<(), StoreError> {
         let mut kept = BTreeSet::new();
         *wrong = Wrong { document: wrong.document.take(), ..Wrong::default() };
-        for _ in 0..MEND_TRIES_MAX {
+        for _ in 0..REPAIR_TRIES_MAX {
             let asked = (self.mend)(Damage::Document(space, document.clone()), kept.clone());
             let Mended { findings, losses, keep } = match asked {
                 Err(error @ StoreError::Corrupt(_)) => Mended {

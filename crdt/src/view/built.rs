@@ -74,7 +74,7 @@ impl BuiltView {
         let mut poison = Vec::new();
         for tips in self.parts(store, space, name, frontier, bytes_max)? {
             let was_new = self.known.is_empty();
-            poison.extend(self.take_in(store, space, name, &tips)?);
+            poison.extend(self.apply_up_to(store, space, name, &tips)?);
             if self.document.is_damaged() && !was_new {
                 // Automerge failed during an incremental update. A rebuild from scratch, in one part, identifies the
                 // faulty change.
@@ -115,7 +115,7 @@ impl BuiltView {
     }
 
     /// Applies the unapplied changes up to `tips`.
-    fn take_in(
+    fn apply_up_to(
         &mut self,
         store: &dyn StoreRead,
         space: SpaceIndex,
@@ -186,7 +186,7 @@ mod tests {
     use crate::time::WallTime;
 
     #[test]
-    fn a_document_is_built_anew_only_for_what_it_showed() {
+    fn a_document_is_rebuilt_only_when_an_applied_change_is_quarantined() {
         let (space, name) = (SpaceIndex(0), DocumentName::new("d").expect("a sound name"));
         let commit = Commit { actor: Actor([7; 16]), time_seconds: 0, message: None };
         let edit = Edit::Put { value: Json::parse(r#"{"a": 1}"#).expect("JSON"), base: None };

@@ -194,20 +194,20 @@ impl<T> ViewCache<T> {
 
     /// The effective capacity: the budget or, if one entry exceeds half of it, that entry plus half the budget.
     /// Otherwise, alternating between that entry and others would rebuild it each time.
-    fn room(&self) -> usize {
+    fn capacity(&self) -> usize {
         let largest = self.sizes.last_key_value().map_or(0, |(bytes, _)| *bytes);
         self.bytes_max.max(largest.saturating_add(self.bytes_max / 2))
     }
 
     /// Returns true if the cache exceeds its capacity by more than a whole budget.
     pub fn is_far_above_budget(&self) -> bool {
-        self.bytes > self.room().saturating_add(self.bytes_max)
+        self.bytes > self.capacity().saturating_add(self.bytes_max)
     }
 
     /// Evicts the least recently used entries until the cache is within budget. One large entry may stay in addition to
     /// half the budget.
     pub fn trim(&mut self) {
-        while self.bytes > self.room()
+        while self.bytes > self.capacity()
             && let Some((_, key)) = self.by_use.pop_first()
         {
             self.remove(&key);
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_used_between_two_calls_is_dropped() {
+    fn idle_entries_are_evicted() {
         let mut cache = ViewCache::new(100);
         for name in ["a", "b"] {
             cache.insert(key(name), name, 10);
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_large_is_kept_for_longer_although_nobody_uses_it() {
+    fn large_idle_entries_are_kept_longer() {
         let mut cache = ViewCache::new(100 * IDLE_BYTES_PER_PASS);
         cache.insert(key("small"), (), 0);
         cache.insert(key("large"), (), 20 * IDLE_BYTES_PER_PASS);
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_large_and_kept_for_longer_takes_no_room_from_what_little_is_spared() {
+    fn large_idle_entries_do_not_count_towards_spared_bytes() {
         let mut cache = ViewCache::new(100 * IDLE_BYTES_PER_PASS);
         cache.insert(key("large"), (), 20 * IDLE_BYTES_PER_PASS);
         cache.insert(key("small"), (), 0);
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_dropped_for_room_and_wanted_again_is_counted_and_a_walk_through_everything_is_not() {
+    fn rebuilds_after_eviction_are_counted_but_a_scan_is_not() {
         let entry = 10 + entry_bytes(&key("a"));
         let mut cache = ViewCache::new(2 * entry);
         let mut build = |name: &str| {
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn one_value_far_above_the_budget_has_the_others_dropped_only_when_they_fill_it() {
+    fn one_oversized_value_alone_is_not_far_above_budget() {
         let entry = entry_bytes(&key("a"));
         let mut cache = ViewCache::new(2 * entry);
         cache.insert(key("large"), (), 100 * entry);

@@ -24,7 +24,7 @@ use crate::time::WallTime;
 /// Most changes listed per document. The rest are only counted.
 const DOCUMENT_CHANGES_MAX: usize = 1_000;
 /// Most changes per document whose descendants are counted. Each count walks the graph.
-const HELD_BACK_TOLD_MAX: usize = 64;
+const DESCENDANT_COUNTS_MAX: usize = 64;
 /// Proofs read at once: each takes up to two MiB.
 const FORK_ROWS_MAX: usize = 16;
 
@@ -185,13 +185,13 @@ impl Reader {
         let shown = Source { store: self.store(), space: index, name: &name }.shown(&tips)?;
         let shown = shown.into_iter().map(|(actor, tip)| (actor, tip.seq)).collect();
         let chunks = chunks_up_to(self.store(), index, &name, &tips, &shown, &|_| true)?;
-        let mut found = self.kept_out_of(space, &name, rows, &chunks)?;
+        let mut found = self.describe_quarantined(space, &name, rows, &chunks)?;
         found.changes.extend(changes);
         found.more += more;
         Ok(Some(found))
     }
 
-    fn kept_out_of(
+    fn describe_quarantined(
         &self,
         space: SpaceId,
         name: &DocumentName,
@@ -200,17 +200,19 @@ impl Reader {
     ) -> Result<KeptOutDocument, ReadFault> {
         let kept: BTreeSet<ChangeHash> = rows.keys().copied().collect();
         let above = above(chunks, &kept);
-        let mut told: Vec<&ChangeChunk> = chunks.iter().filter(|chunk| kept.contains(&chunk.hash)).collect();
+        let mut listed: Vec<&ChangeChunk> =
+            chunks.iter().filter(|chunk| kept.contains(&chunk.hash)).collect();
         // The sort is stable, so both groups stay in causal order.
-        told.sort_by_key(|chunk| rows.get(&chunk.hash).is_none_or(|row| row.code.is_none()));
+        listed.sort_by_key(|chunk| rows.get(&chunk.hash).is_none_or(|row| row.code.is_none()));
         // Always list the newest overruled change, because readmitting it restores the others.
-        let newest =
-            told.iter().rposition(|chunk| rows.get(&chunk.hash).is_some_and(QuarantineRecord::is_overruled));
+        let newest = listed
+            .iter()
+            .rposition(|chunk| rows.get(&chunk.hash).is_some_and(QuarantineRecord::is_overruled));
         if let Some(newest) = newest.filter(|newest| *newest >= DOCUMENT_CHANGES_MAX) {
-            told.swap(DOCUMENT_CHANGES_MAX - 1, newest);
+            listed.swap(DOCUMENT_CHANGES_MAX - 1, newest);
         }
-        told.truncate(DOCUMENT_CHANGES_MAX);
-        let past = told.iter().map(|chunk| PastChange {
+        listed.truncate(DOCUMENT_CHANGES_MAX);
+        let past = listed.iter().map(|chunk| PastChange {
             hash: chunk.hash,
             actor: chunk.actor,
             seq: chunk.seq,
@@ -219,12 +221,12 @@ impl Reader {
             deletes: chunk.deletes(),
         });
         let authors = self.witness(space)?.authors(name, past)?;
-        let mut changes = Vec::with_capacity(told.len());
-        for chunk in told {
+        let mut changes = Vec::with_capacity(listed.len());
+        for chunk in listed {
             let (Some(row), Some(author)) = (rows.remove(&chunk.hash), authors.get(&chunk.hash)) else {
                 continue;
             };
-            let counted = row.code.is_some() && changes.len() < HELD_BACK_TOLD_MAX;
+            let counted = row.code.is_some() && changes.len() < DESCENDANT_COUNTS_MAX;
             changes.push(KeptOut {
                 change: chunk.hash,
                 reason: row.reason,
@@ -237,7 +239,7 @@ impl Reader {
                     time_seconds: chunk.time,
                 },
                 rests_on: chunk.dependencies.iter().filter(|hash| kept.contains(*hash)).copied().collect(),
-                holds_back: counted.then(|| reached(&above, chunk.hash)),
+                holds_back: counted.then(|| descendant_count(&above, chunk.hash)),
             });
         }
         Ok(KeptOutDocument { document: name.clone(), changes, more: rows.len() as u64 })
@@ -349,7 +351,7 @@ fn above(chunks: &[ChangeChunk], kept: &BTreeSet<ChangeHash>) -> BTreeMap<Change
 }
 
 /// Number of descendants of `from`.
-fn reached(above: &BTreeMap<ChangeHash, Vec<ChangeHash>>, from: ChangeHash) -> u64 {
+fn descendant_count(above: &BTreeMap<ChangeHash, Vec<ChangeHash>>, from: ChangeHash) -> u64 {
     let (mut seen, mut walk) = (BTreeSet::new(), vec![from]);
     while let Some(hash) = walk.pop() {
         let next = above.get(&hash).into_iter().flatten();

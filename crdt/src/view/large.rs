@@ -55,14 +55,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_as_large_as_advised_is_not_remembered() {
+    fn a_document_of_the_advised_size_is_not_tracked() {
         let mut large = LargeDocuments::default();
         large.note(&key(0, 0), DOCUMENT_OBJECTS_ADVISED);
         assert!(large.of(SpaceIndex(0)).is_empty());
     }
 
     #[test]
-    fn the_largest_are_remembered_as_they_were_last_and_those_of_a_space_forgotten_with_it() {
+    fn the_largest_documents_are_tracked_until_their_space_is_dropped() {
         let mut large = LargeDocuments::default();
         for number in 0..LARGE_DOCUMENTS_MAX {
             large.remember(&key(0, number), 6_000 + number);

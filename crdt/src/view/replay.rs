@@ -20,7 +20,7 @@ pub(super) struct Replayed {
 /// The reason a replay did not finish.
 pub(super) enum Stop {
     /// The change at this operation counter needs data that was trimmed.
-    Doubt(u64),
+    NeedsTrimmed(u64),
     /// A snapshot could not be made or read back, which is a defect of this program.
     Defect,
     Store(StoreError),
@@ -50,7 +50,7 @@ impl Replay<'_> {
         let mut trim_from = 0;
         loop {
             match self.run(Compactor::new(), &Frontier::new(), trim_from) {
-                Err(Stop::Doubt(counter)) => trim_from = (counter + 1).max(2 * trim_from),
+                Err(Stop::NeedsTrimmed(counter)) => trim_from = (counter + 1).max(2 * trim_from),
                 outcome => return outcome,
             }
         }
@@ -73,7 +73,7 @@ impl Replay<'_> {
                         Err(reason) if compactor.is_verdict(reason) => Some(reason),
                         // The history before it is too long to hold.
                         Err(_) if counter < trim_from => Some(PoisonReason::NoRoom),
-                        Err(_) => return Err(Stop::Doubt(counter)),
+                        Err(_) => return Err(Stop::NeedsTrimmed(counter)),
                     },
                 };
                 if let Some(reason) = reason {

@@ -72,7 +72,7 @@ static SCREENER: LazyLock<(Screener, Topic)> = LazyLock::new(|| {
 });
 
 /// Asserts that the value survives an encode and decode round trip.
-fn comes_back<T: Encode<()> + for<'b> Decode<'b, ()> + PartialEq + std::fmt::Debug>(value: &T) {
+fn assert_round_trip<T: Encode<()> + for<'b> Decode<'b, ()> + PartialEq + std::fmt::Debug>(value: &T) {
     assert_eq!(decode::<T>(&encode(value), "value").as_ref(), Ok(value));
 }
 
@@ -80,7 +80,7 @@ fn comes_back<T: Encode<()> + for<'b> Decode<'b, ()> + PartialEq + std::fmt::Deb
 pub fn frame(bytes: &[u8]) {
     let (screener, topic) = &*SCREENER;
     if let Ok(frame) = decode::<Frame>(bytes, "gossip frame") {
-        comes_back(&frame);
+        assert_round_trip(&frame);
         signed::frame(frame);
     }
     signed::entry(bytes);
@@ -92,7 +92,7 @@ pub fn frame(bytes: &[u8]) {
 /// An incarnation's certificate.
 pub fn incarnation(bytes: &[u8]) {
     let Ok(found) = decode::<Incarnation>(bytes, "incarnation") else { return };
-    comes_back(&found);
+    assert_round_trip(&found);
     if found.tips.len() > TIPS_MAX {
         assert!(VerifiedIncarnation::verify(found).is_err());
         return;
@@ -180,7 +180,7 @@ pub fn pieces(mut bytes: &[u8]) -> Vec<&[u8]> {
 /// file loads.
 pub fn delta(bytes: &[u8]) {
     if let Ok(found) = screen_encoded_delta(bytes) {
-        comes_back(&found);
+        assert_round_trip(&found);
         let _ = screen_delta(found, &CERTIFICATE);
     }
     let changes: Vec<Vec<u8>> = pieces(bytes).into_iter().map(framed).collect();

@@ -26,7 +26,7 @@ pub struct Case {
     /// The expected verdict: [`TAKEN`], or the rejection code.
     pub verdict: &'static str,
     /// The code that a node reports if it rejects the change before a document would.
-    pub node_says: Option<&'static str>,
+    pub node_verdict: Option<&'static str>,
 }
 
 /// Hex values for the placeholders in the files.
@@ -46,9 +46,9 @@ pub fn directory() -> PathBuf {
 pub fn cases() -> Vec<Case> {
     let case = |line: &'static str| {
         let cells: Vec<_> = line.split('|').map(|cell| cell.trim().trim_matches('`')).collect();
-        let [_, file, _, verdict, node_says, _] = cells[..] else { return None };
-        let node_says = (!node_says.is_empty()).then_some(node_says);
-        file.contains('.').then_some(Case { file, verdict, node_says })
+        let [_, file, _, verdict, node_verdict, _] = cells[..] else { return None };
+        let node_verdict = (!node_verdict.is_empty()).then_some(node_verdict);
+        file.contains('.').then_some(Case { file, verdict, node_verdict })
     };
     TABLE.lines().filter_map(case).collect()
 }
@@ -72,8 +72,8 @@ fn encoded(text: &str, names: &Names) -> Vec<u8> {
     let mut change = json!({
         "actor": names.hostile, "seq": 1, "startOp": 9, "time": 0, "message": null, "deps": [names.base],
     });
-    let said: Map<String, Value> = serde_json::from_str(text).expect("an object");
-    change.as_object_mut().expect("an object").extend(said);
+    let overrides: Map<String, Value> = serde_json::from_str(text).expect("an object");
+    change.as_object_mut().expect("an object").extend(overrides);
     let change: ExpandedChange = serde_json::from_value(change).expect("a change as automerge writes it");
     Change::from(change).raw_bytes().to_vec()
 }

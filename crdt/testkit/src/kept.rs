@@ -47,10 +47,11 @@ pub fn corpus(target: &str) -> Vec<Input> {
 /// Runs a target on one input. On failure, returns the panic message and the input in hex.
 pub fn tried(run: Body, input: &[u8]) -> Result<(), String> {
     catch_unwind(AssertUnwindSafe(|| run(input))).map_err(|panic| {
-        let said = panic.downcast_ref::<String>().cloned();
-        let said = said.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
+        let panic_message = panic.downcast_ref::<String>().cloned();
+        let panic_message =
+            panic_message.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
         let hex: String = input.iter().map(|byte| format!("{byte:02x}")).collect();
-        format!("{}\n{hex}", said.unwrap_or_default())
+        format!("{}\n{hex}", panic_message.unwrap_or_default())
     })
 }
 

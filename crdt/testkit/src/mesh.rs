@@ -32,7 +32,7 @@ struct Flight {
 pub type Answering = Box<dyn FnMut(Result<Request, MessageError>) -> Option<Vec<u8>>>;
 
 /// Timeout of an unanswered request in microseconds, as in the shell.
-pub const QUESTION_TIMEOUT: u64 = 10_000_000;
+pub const REQUEST_TIMEOUT: u64 = 10_000_000;
 
 pub struct Mesh {
     /// Scripted peers, by key.
@@ -236,21 +236,22 @@ impl Mesh {
                 }
             }
             Effect::Ask { peer, id, body } => {
-                let said = &mut self.nodes[index].exchanged;
-                (said.questions, said.bytes) = (said.questions + 1, said.bytes + body.len());
+                let traffic = &mut self.nodes[index].exchanged;
+                (traffic.requests_sent, traffic.bytes) =
+                    (traffic.requests_sent + 1, traffic.bytes + body.len());
                 self.ask(index, peer, id, &body);
             }
             Effect::Answer { peer, id, body } => {
-                let said = &mut self.nodes[index].exchanged;
-                (said.answers, said.bytes) = (said.answers + 1, said.bytes + body.len());
+                let traffic = &mut self.nodes[index].exchanged;
+                (traffic.answers, traffic.bytes) = (traffic.answers + 1, traffic.bytes + body.len());
                 if let Some(to) = self.index_of(peer).filter(|to| self.linked(index, *to)) {
                     let time = self.line.map_or(0, |line| body.len() as u64 * 1_000_000 / line);
-                    let answer = match time < QUESTION_TIMEOUT {
+                    let answer = match time < REQUEST_TIMEOUT {
                         true => Ok(self.nodes[to].replica.screener().screen_answer(&body)),
                         false => Err("no answer in time".to_owned()),
                     };
                     let peer = self.nodes[index].key;
-                    self.send_after(time.min(QUESTION_TIMEOUT), to, Input::Answered { peer, id, answer });
+                    self.send_after(time.min(REQUEST_TIMEOUT), to, Input::Answered { peer, id, answer });
                 }
             }
             Effect::Build { space, document } => {
@@ -318,7 +319,7 @@ impl Mesh {
                 Some(bytes) => {
                     (self.rogue_latency, Ok(self.nodes[index].replica.screener().screen_answer(&bytes)))
                 }
-                None => (QUESTION_TIMEOUT, Err("no answer in time".to_owned())),
+                None => (REQUEST_TIMEOUT, Err("no answer in time".to_owned())),
             };
             self.sequence += 1;
             let input = Input::Answered { peer, id, answer }.into();

@@ -49,19 +49,19 @@ impl StoreRead for Overtaken {
 
 /// Follows the changes of a space from its beginning, as a watcher does.
 fn followed(reader: &Reader, space: SpaceId, limit: usize) -> Vec<(String, u64)> {
-    let (mut told, mut since) = (Vec::new(), 0);
+    let (mut entries, mut since) = (Vec::new(), 0);
     loop {
         let page = reader.changed_since(space, since, limit).expect("the store is sound");
-        told.extend(page.documents.into_iter().map(|(name, known)| (name.to_string(), known.commit)));
+        entries.extend(page.documents.into_iter().map(|(name, known)| (name.to_string(), known.commit)));
         since = page.reached;
         if !page.more {
-            return told;
+            return entries;
         }
     }
 }
 
-fn names(told: &[(String, u64)]) -> Vec<&str> {
-    told.iter().map(|(name, _)| name.as_str()).collect()
+fn names(entries: &[(String, u64)]) -> Vec<&str> {
+    entries.iter().map(|(name, _)| name.as_str()).collect()
 }
 
 #[test]
@@ -76,9 +76,9 @@ fn a_document_that_changes_while_the_order_is_read_hides_no_other() {
     mesh.put(0, space, "c", r#"{"again": true}"#);
     let after = mesh.nodes[0].store().snapshot().expect("a memory store");
     let store = Overtaken { before, after, overtaken: AtomicBool::new(false) };
-    let told = followed(&Reader::new(Arc::new(store), 0), space, 3);
-    assert_eq!(names(&told), ["a", "b", "d", "new", "c"]);
-    assert!(told.is_sorted_by_key(|(_, commit)| *commit), "{told:?}");
+    let entries = followed(&Reader::new(Arc::new(store), 0), space, 3);
+    assert_eq!(names(&entries), ["a", "b", "d", "new", "c"]);
+    assert!(entries.is_sorted_by_key(|(_, commit)| *commit), "{entries:?}");
 }
 
 #[test]

@@ -91,7 +91,7 @@ fn request(invite: StatementId) -> JoinRequest {
     JoinRequest::new(&ticket(invite), &who(3), label("node-3"))
 }
 
-fn beacon(space: SpaceId) -> VerifiedBeacon {
+fn heartbeat(space: SpaceId) -> VerifiedBeacon {
     let facts = Facts {
         name: label("node-2"),
         version: label("0.1.0"),
@@ -102,7 +102,7 @@ fn beacon(space: SpaceId) -> VerifiedBeacon {
         change_count: 400,
         commit: 5_000,
     };
-    let beacon = Beacon {
+    let heartbeat = Beacon {
         space,
         author: who(2).key(),
         counter: 1_700_000_000_001,
@@ -113,7 +113,7 @@ fn beacon(space: SpaceId) -> VerifiedBeacon {
         time: TIME,
         signature: Signature([0; 64]),
     };
-    VerifiedBeacon::sign(beacon, &who(2))
+    VerifiedBeacon::sign(heartbeat, &who(2))
 }
 
 fn found() -> BTreeMap<String, String> {
@@ -138,8 +138,8 @@ fn found() -> BTreeMap<String, String> {
     put("ticket text", ticket(ids[1]).to_text().to_string());
     put("topic", topic(charter.space(), &epoch_key()).to_string());
     put("sealed", hex(&seal(&epoch_key(), b"starling")));
-    put("beacon signable", hex(beacon(charter.space()).signable().as_slice()));
-    put("beacon cbor", hex(&beacon(charter.space()).to_bytes()));
+    put("beacon signable", hex(heartbeat(charter.space()).signable().as_slice()));
+    put("beacon cbor", hex(&heartbeat(charter.space()).to_bytes()));
     let record = PeerRecord {
         addresses: vec![Address::new("/ip4/10.0.0.2/tcp/4710").unwrap()],
         last_contact: Some(TIME),
@@ -172,8 +172,8 @@ fn the_known_bytes_read_back() {
         charter.insert(statement).unwrap();
     }
     assert_eq!(hex(&charter.fingerprint()), vectors["fingerprint"]);
-    let beacon = VerifiedBeacon::from_bytes(&bytes("beacon cbor")).unwrap();
-    assert_eq!(beacon.lost.len(), 1);
+    let heartbeat = VerifiedBeacon::from_bytes(&bytes("beacon cbor")).unwrap();
+    assert_eq!(heartbeat.lost.len(), 1);
     let ticket = Ticket::parse(vectors["ticket text"]).unwrap();
     assert_eq!(ticket.genesis, genesis());
     assert_eq!(open(&epoch_key(), &bytes("sealed")), Ok(b"starling".to_vec()));

@@ -67,7 +67,7 @@ fn converged(mesh: &Mesh, nodes: &[usize]) -> bool {
 }
 
 #[test]
-fn a_node_that_joins_gets_a_charter_of_several_messages_in_its_first_dialogues() {
+fn a_joining_node_gets_a_multi_message_charter_in_its_first_syncs() {
     let mut mesh = Mesh::new(2, 1);
     let space = mesh.create_space(0);
     grow(&mut mesh, 0, space, 2);
@@ -106,7 +106,7 @@ fn what_each_side_of_a_partition_added_crosses_in_both_directions() {
 }
 
 #[test]
-fn a_member_whom_nobody_knows_yet_shows_a_charter_of_several_messages() {
+fn an_unknown_member_presents_a_multi_message_charter() {
     let mut mesh = Mesh::new(3, 3);
     let space = mesh.create_space(0);
     let ticket = mesh.invite(0, space, Role::Writer);

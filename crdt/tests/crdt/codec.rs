@@ -114,7 +114,7 @@ fn every_cut_message_is_refused() {
 }
 
 #[test]
-fn a_list_with_more_in_it_than_a_frame_has_room_for_is_refused() {
+fn a_list_longer_than_a_frame_can_hold_is_rejected() {
     let nothing = |count: usize| vec![ByteVec::from(Vec::<u8>::new()); count];
     for (count, is_refused) in [(8_192, false), (20_000, true)] {
         let answers = [
@@ -200,7 +200,7 @@ fn a_mutated_delta_or_incarnation_is_not_what_was_signed() {
 }
 
 #[test]
-fn a_screener_tells_apart_what_it_cannot_know() {
+fn a_screener_distinguishes_unknown_from_invalid_incarnations() {
     let (screener, key) = screener();
     let topic = topic(SPACE, &key);
     let honest = delta().delta().clone();

@@ -22,7 +22,7 @@ fn deltas(mesh: &Mesh, index: usize) -> Vec<DeltaRecord> {
 
 fn compact(mesh: &mut Mesh, index: usize) -> Compacted {
     match mesh.request_later(index, LocalRequest::Compact, seconds(5)) {
-        Ok(Reply::Compacted(told)) => told,
+        Ok(Reply::Compacted(compacted)) => compacted,
         other => panic!("{other:?}"),
     }
 }
@@ -77,15 +77,18 @@ fn any_history_compacted_builds_serves_and_verifies_the_same() {
         }
         mesh.run(seconds(60));
         let (before, contents) = (deltas(&mesh, 0).len(), mesh.contents(0, space));
-        let told = compact(&mut mesh, 0);
+        let compacted = compact(&mut mesh, 0);
         let after = deltas(&mesh, 0);
         assert_eq!(
-            (told.deltas_before, told.deltas_after),
+            (compacted.deltas_before, compacted.deltas_after),
             (before as u64, after.len() as u64),
             "seed {seed}"
         );
-        assert!(after.len() < before && told.bytes_after < told.bytes_before, "seed {seed}: {told:?}");
-        assert_eq!(told.refused, 0);
+        assert!(
+            after.len() < before && compacted.bytes_after < compacted.bytes_before,
+            "seed {seed}: {compacted:?}"
+        );
+        assert_eq!(compacted.refused, 0);
         for delta in &after {
             let bytes: usize = delta.changes.iter().map(|change| change.len()).sum();
             assert!(delta.changes.len() <= DELTA_CHANGES_MAX);
@@ -117,8 +120,8 @@ fn a_node_that_knows_nothing_catches_up_from_merged_deltas_alone() {
     for round in 0..200 {
         mesh.put(0, space, "d", &format!("{{\"n\": {round}}}"));
     }
-    let told = compact(&mut mesh, 0);
-    assert_eq!((told.documents, told.deltas_before, told.deltas_after), (1, 200, 4));
+    let compacted = compact(&mut mesh, 0);
+    assert_eq!((compacted.documents, compacted.deltas_before, compacted.deltas_after), (1, 200, 4));
     let ticket = mesh.invite(0, space, starling_crdt::charter::Role::Writer);
     mesh.connect_all();
     mesh.request(1, LocalRequest::Join { ticket: Box::new(ticket) }).unwrap();
@@ -128,7 +131,7 @@ fn a_node_that_knows_nothing_catches_up_from_merged_deltas_alone() {
 }
 
 #[test]
-fn an_idle_node_compacts_by_itself_and_then_rests() {
+fn an_idle_node_compacts_once_and_then_writes_nothing() {
     let mut mesh = Mesh::new(1, 51);
     let space = mesh.create_space(0);
     for round in 0..100 {
@@ -147,7 +150,7 @@ fn an_idle_node_compacts_by_itself_and_then_rests() {
 }
 
 #[test]
-fn a_node_that_never_rests_compacts_all_the_same() {
+fn a_busy_node_still_compacts() {
     let mut mesh = Mesh::new(1, 54);
     let space = mesh.create_space(0);
     mesh.run(seconds(590));
@@ -172,8 +175,8 @@ fn nothing_that_cannot_be_verified_is_merged() {
     let mut batch = WriteBatch::default();
     batch.put(Table::Deltas, key, starling_crdt::codec::encode(&last));
     mesh.nodes[0].commit(&batch);
-    let told = compact(&mut mesh, 0);
-    assert_eq!((told.refused, told.deltas_before, told.deltas_after), (1, 10, 10));
+    let compacted = compact(&mut mesh, 0);
+    assert_eq!((compacted.refused, compacted.deltas_before, compacted.deltas_after), (1, 10, 10));
     assert_eq!(deltas(&mesh, 0).len(), 10);
 }
 
@@ -188,8 +191,8 @@ fn a_damaged_delta_keeps_no_other_document_from_being_compacted() {
     let rows = |mesh: &Mesh| mesh.nodes[0].store().rows(Table::Deltas, KeyRange::ALL, usize::MAX).unwrap();
     let (first, _) = rows(&mesh).remove(0);
     mesh.nodes[0].damage(Table::Deltas, first);
-    let told = compact(&mut mesh, 0);
-    assert_eq!((told.documents, told.refused), (2, 1));
-    assert_eq!((told.deltas_before, told.deltas_after, rows(&mesh).len()), (10, 1, 11));
+    let compacted = compact(&mut mesh, 0);
+    assert_eq!((compacted.documents, compacted.refused), (2, 1));
+    assert_eq!((compacted.deltas_before, compacted.deltas_after, rows(&mesh).len()), (10, 1, 11));
     assert!(mesh.nodes[0].effects.iter().any(|effect| effect.contains("StoreFault")));
 }

@@ -35,7 +35,7 @@ fn with(mesh: &mut Mesh, from: usize, space: SpaceId, document: Option<&str>, to
 }
 
 /// Returns each differing item's document, with the local and remote change counts.
-fn told(found: &Comparison) -> Vec<(String, u64, u64)> {
+fn differing_items(found: &Comparison) -> Vec<(String, u64, u64)> {
     let name = |document: &Option<DocumentName>| document.as_ref().map_or("?".into(), ToString::to_string);
     found.differences.iter().map(|one| (name(&one.document), one.ours, one.theirs)).collect()
 }
@@ -48,13 +48,13 @@ fn unasked(mesh: &mut Mesh, space: SpaceId, peer: AuthorKey) -> Unasked {
 }
 
 #[test]
-fn nodes_that_hold_the_same_are_equal_after_one_question() {
+fn equal_nodes_compare_in_one_round_trip() {
     let mut mesh = Mesh::new(2, 1);
     let space = mesh.shared_space();
     mesh.put(0, space, "a", "{}");
     mesh.run(Duration::from_secs(1));
     let found = with(&mut mesh, 1, space, None, 0);
-    assert_eq!((told(&found), found.differing, found.complete), (vec![], 0, true));
+    assert_eq!((differing_items(&found), found.differing, found.complete), (vec![], 0, true));
     assert_eq!((found.round_trips, found.charters_equal), (1, true));
     assert!(found.sent + found.received < 300, "{found:?}");
     assert_eq!((found.ours, found.theirs), (found.ours_after, found.theirs_after));
@@ -86,7 +86,7 @@ fn what_either_side_lacks_is_named_with_both_numbers_and_not_fetched() {
     let mut expected: Vec<_> = (0..4).map(|number| (format!("d/{number}"), 2, 1)).collect();
     expected.push(("d/900".into(), 0, 1));
     expected.extend((0..5).map(|number| (format!("new/{number}"), 0, 1)));
-    assert_eq!(told(&found), expected);
+    assert_eq!(differing_items(&found), expected);
     assert_eq!((found.differing, found.complete), (10, true));
     // The node knows the author of its own changes, but has not seen the other node's incarnation.
     assert_eq!(found.differences[0].author, Some(mesh.nodes[0].key));
@@ -94,7 +94,7 @@ fn what_either_side_lacks_is_named_with_both_numbers_and_not_fetched() {
     assert!(found.round_trips <= 7 && found.sent + found.received <= 64 * 1024, "{found:?}");
     assert_eq!(held(&mut mesh), before, "nothing was fetched");
     mesh.run(Duration::from_secs(120));
-    assert_eq!(told(&with(&mut mesh, 0, space, None, 1)), vec![], "repair went on");
+    assert_eq!(differing_items(&with(&mut mesh, 0, space, None, 1)), vec![], "repair went on");
 }
 
 #[test]
@@ -106,9 +106,9 @@ fn one_document_is_compared_alone() {
         mesh.put(0, space, name, "{}");
     }
     let found = with(&mut mesh, 1, space, Some("b"), 0);
-    assert_eq!(told(&found), [("b".to_owned(), 0, 1)]);
-    assert_eq!(told(&with(&mut mesh, 0, space, Some("b"), 1)), [("b".to_owned(), 1, 0)]);
-    assert_eq!(told(&with(&mut mesh, 0, space, Some("nowhere"), 1)), vec![]);
+    assert_eq!(differing_items(&found), [("b".to_owned(), 0, 1)]);
+    assert_eq!(differing_items(&with(&mut mesh, 0, space, Some("b"), 1)), [("b".to_owned(), 1, 0)]);
+    assert_eq!(differing_items(&with(&mut mesh, 0, space, Some("nowhere"), 1)), vec![]);
 }
 
 #[test]
@@ -127,7 +127,7 @@ fn the_two_sides_of_a_fork_differ_though_their_numbers_do_not() {
     mesh.heal();
     mesh.run(Duration::from_secs(60));
     let found = with(&mut mesh, 0, space, None, 1);
-    assert_eq!(told(&found), [("doc".to_owned(), 1, 1)]);
+    assert_eq!(differing_items(&found), [("doc".to_owned(), 1, 1)]);
     assert!(found.differences[0].forked);
     assert_eq!(found.differences[0].author, Some(rogue.key()));
     (0..3).for_each(|node| mesh.nodes[node].store_now(How::Works));
@@ -136,7 +136,7 @@ fn the_two_sides_of_a_fork_differ_though_their_numbers_do_not() {
 }
 
 #[test]
-fn whoever_cannot_be_asked_is_told_of_as_such() {
+fn a_failed_comparison_reports_its_reason() {
     let mut mesh = Mesh::new(2, 5);
     let space = mesh.shared_space();
     let (own, other) = (mesh.nodes[0].key, mesh.nodes[1].key);
@@ -181,7 +181,7 @@ fn a_peer_that_goes_away_in_the_middle_ends_the_comparison() {
 }
 
 #[test]
-fn names_that_do_not_fit_their_items_are_not_believed() {
+fn names_that_do_not_match_their_items_are_ignored() {
     let mut mesh = Mesh::new(1, 7);
     let space = mesh.shared_space();
     mesh.put(0, space, "a", "{}");
@@ -207,9 +207,9 @@ fn names_that_do_not_fit_their_items_are_not_believed() {
     let Compared::With(found) = compared(&mut mesh, 0, wish(space, None, liar), SOON) else {
         panic!("it answers")
     };
-    let mut told = told(&found);
-    told.sort();
-    assert_eq!(told, [("?".to_owned(), 0, 3), ("a".to_owned(), 1, 0)]);
+    let mut differing_items = differing_items(&found);
+    differing_items.sort();
+    assert_eq!(differing_items, [("?".to_owned(), 0, 3), ("a".to_owned(), 1, 0)]);
     assert!(!found.charters_equal);
 }
 

@@ -56,12 +56,12 @@ fn waited(reply: Result<Reply, Refusal>) -> Waited {
 }
 
 #[test]
-fn writes_that_many_wait_for_at_once_are_confirmed_by_few_questions_and_at_once() {
+fn concurrent_waits_are_confirmed_quickly_with_few_requests() {
     const CLIENTS: usize = 64;
     const ROUNDS: usize = 20;
     let mut mesh = Mesh::new(2, 1);
     let space = mesh.shared_space();
-    let (begun, asked) = (mesh.now, mesh.nodes[0].exchanged.questions);
+    let (begun, asked) = (mesh.now, mesh.nodes[0].exchanged.requests_sent);
     for round in 0..ROUNDS {
         let names: Vec<String> = (0..CLIENTS).map(|client| format!("{client}/{round}")).collect();
         mesh.batch(0, names.iter().map(|name| write(space, name)).collect());
@@ -70,7 +70,7 @@ fn writes_that_many_wait_for_at_once_are_confirmed_by_few_questions_and_at_once(
         let replies = finish(&mut mesh, 0, &tickets);
         assert!(replies.into_iter().all(|reply| waited(reply).satisfied));
     }
-    let (took, asked) = (mesh.now - begun, mesh.nodes[0].exchanged.questions - asked);
+    let (took, asked) = (mesh.now - begun, mesh.nodes[0].exchanged.requests_sent - asked);
     println!("{} writes, {asked} questions, {} ms", CLIENTS * ROUNDS, took / 1_000);
     // All waits fit in one request. It may overtake the writes, and is then repeated.
     assert!(asked <= CLIENTS * ROUNDS / 16, "{asked} questions");
@@ -98,7 +98,7 @@ fn replaced(mesh: &mut Mesh, answers: Vec<Response>) -> Rc<Cell<usize>> {
 }
 
 #[test]
-fn a_member_that_does_not_answer_has_few_questions_however_many_wait() {
+fn a_silent_member_gets_few_requests_regardless_of_waiters() {
     let mut mesh = Mesh::new(3, 2);
     let space = mesh.shared_space();
     let asked = replaced(&mut mesh, vec![]);
@@ -110,7 +110,7 @@ fn a_member_that_does_not_answer_has_few_questions_however_many_wait() {
 }
 
 #[test]
-fn a_busy_member_is_left_alone_for_as_long_as_it_says() {
+fn a_busy_member_is_retried_after_its_stated_delay() {
     let mut mesh = Mesh::new(2, 3);
     let space = mesh.shared_space();
     let answers = vec![Response::Busy { retry_after_ms: 300 }, Response::Confirmed(vec![true, true, true])];
@@ -163,7 +163,7 @@ fn what_is_written_while_a_member_confirms_all_is_to_be_confirmed_before_this_no
 }
 
 #[test]
-fn nobody_vouches_for_what_a_failed_commit_left_in_doubt() {
+fn an_uncertain_commit_is_not_confirmed() {
     let mut mesh = Mesh::new(2, 6);
     let space = mesh.shared_space();
     mesh.nodes[1].store_now(How::Keeps);
@@ -179,7 +179,7 @@ fn nobody_vouches_for_what_a_failed_commit_left_in_doubt() {
 }
 
 #[test]
-fn a_store_in_doubt_is_tried_rarely_however_often_others_ask() {
+fn probe_commits_are_rate_limited_regardless_of_requests() {
     let mut mesh = Mesh::new(2, 7);
     let space = mesh.shared_space();
     let asker = mesh.nodes[0].key;

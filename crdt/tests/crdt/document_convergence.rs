@@ -184,7 +184,7 @@ impl Replica {
 
 proptest! {
     #[test]
-    fn replicas_that_heard_the_same_show_the_same(actions in proptest::collection::vec(action(), 1..40)) {
+    fn replicas_with_the_same_changes_show_the_same_document(actions in proptest::collection::vec(action(), 1..40)) {
         let mut replicas: Vec<Replica> = (0..REPLICAS).map(|_| Replica::new()).collect();
         for (who, action) in &actions {
             replicas[*who].remember();

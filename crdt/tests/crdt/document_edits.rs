@@ -103,7 +103,7 @@ fn a_put_on_a_base_keeps_what_others_did_since() {
 }
 
 #[test]
-fn a_member_removed_on_an_old_base_stays_if_somebody_wrote_it_since() {
+fn a_member_removed_on_an_old_base_stays_if_written_since() {
     let (mut a, mut b) = pair(r#"{"x": 1, "y": 1, "list": [1, 2, 3]}"#);
     let base = a.document.heads();
     a.receive(&b.set("/x", "2"));
@@ -154,7 +154,7 @@ fn set_needs_its_parent_and_appends_to_lists() {
 }
 
 #[test]
-fn increments_create_their_counter_and_say_so() {
+fn increments_create_their_counter_and_report_it() {
     let mut a = Replica::new(1);
     let edit = Edit::Increment { pointer: pointer("/n"), by: 2 };
     assert!(a.try_edit(&edit).expect("created").created);

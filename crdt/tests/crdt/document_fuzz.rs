@@ -4,7 +4,7 @@
 use starling_crdt::document::{Document, canonical};
 use starling_testkit::draws::Draws;
 use starling_testkit::fuzzed::choices::Choices;
-use starling_testkit::fuzzed::document::{Tally, honest_history, judged};
+use starling_testkit::fuzzed::document::{Tally, honest_history, run_and_tally};
 use starling_testkit::fuzzed::framed;
 
 /// Random input bytes per history.
@@ -21,7 +21,7 @@ fn accepted_changes_build_one_document_in_every_order() {
     let mut sum = Tally::default();
     for seed in first..first + runs {
         println!("seed {seed}");
-        let Tally { accepted, refused, forged } = judged(&Draws(seed).bytes(CHOICES));
+        let Tally { accepted, refused, forged } = run_and_tally(&Draws(seed).bytes(CHOICES));
         sum.accepted += accepted;
         sum.refused += refused;
         sum.forged += forged;

@@ -116,7 +116,7 @@ fn every_hostile_change_kept_in_a_file_is_left_out_for_its_reason() {
 }
 
 #[test]
-fn what_stands_on_poison_is_left_out_and_the_rest_stays() {
+fn dependents_of_poison_are_excluded_and_the_rest_stays() {
     let (mut document, _) = victim();
     let mut first = forge(&document, vec![put("x", 2, vec![id(99, HONEST)])]);
     let poisoned = bytes(first.clone());

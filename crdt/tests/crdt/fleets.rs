@@ -165,7 +165,7 @@ fn a_leaf_without_its_hub_suspects_everybody_and_learns_better_without_their_hea
 #[test]
 fn leaves_that_return_to_a_restarted_hub_one_by_one_see_each_other() {
     let (mut mesh, space) = star(6);
-    mesh.farewell(0);
+    mesh.announce_leave(0);
     mesh.restart(0);
     mesh.partition(&[0], &[1, 2, 3, 4, 5]);
     for leaf in 1..6 {
@@ -204,7 +204,7 @@ fn a_comparison_waits_for_a_connection_to_a_suspect() {
 #[test]
 fn a_restarted_leaf_and_the_others_see_each_other_at_once() {
     let (mut mesh, space) = star(8);
-    mesh.farewell(1);
+    mesh.announce_leave(1);
     mesh.restart(1);
     mesh.run(SECOND);
     mesh.connect(1, 0);
@@ -215,7 +215,7 @@ fn a_restarted_leaf_and_the_others_see_each_other_at_once() {
 #[test]
 fn a_leaf_that_failed_while_the_hub_was_down_is_reported() {
     let (mut mesh, space) = star(8);
-    mesh.farewell(0);
+    mesh.announce_leave(0);
     mesh.restart(0);
     mesh.partition(&[0], &[1]);
     mesh.connect_all();

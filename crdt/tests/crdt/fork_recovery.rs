@@ -202,7 +202,7 @@ fn a_cut_version_can_be_read_on_a_node_that_did_not_write_it() {
 }
 
 #[test]
-fn an_edit_is_written_again_once_a_full_space_has_room() {
+fn an_edit_is_reissued_once_the_quota_allows() {
     let mut scene = Scene::new(1);
     scene.feed(0, "a");
     scene.feed(1, "b");

@@ -72,7 +72,7 @@ fn a_heal_brings_only_what_is_missing_of_runs_that_were_merged_meanwhile() {
     // The two others lack the last change of each document.
     let missing = 2 * (held(&mesh, 0) - before);
     let merged = mesh.request_later(0, LocalRequest::Compact, Duration::from_secs(5));
-    assert!(matches!(merged, Ok(Reply::Compacted(told)) if told.deltas_after == 10), "{merged:?}");
+    assert!(matches!(merged, Ok(Reply::Compacted(compacted)) if compacted.deltas_after == 10), "{merged:?}");
     let before = exchanged(&mesh);
     // Node 2 gets the changes from node 1, which holds each merged delta's tail under the signature of the whole.
     mesh.cut.remove(&(0, 1));
@@ -209,11 +209,11 @@ fn what_one_node_lacks_of_another_comes_once_whoever_compares() {
             mesh.put(writer, space, &format!("d/{number}"), &format!("{{\"text\": \"{text}{number}\"}}"));
         }
         mesh.run(Duration::from_secs(1));
-        let said = exchanged(&mesh);
+        let traffic = exchanged(&mesh);
         mesh.heal();
         mesh.run(Duration::from_secs(60));
         mesh.assert_converged(space);
-        let (cost, missing) = (exchanged(&mesh) - said, held(&mesh, absent) - before);
+        let (cost, missing) = (exchanged(&mesh) - traffic, held(&mesh, absent) - before);
         assert!(cost * 10 <= missing * 11, "{cost} bytes for {missing} that node {absent} lacked");
     }
 }

@@ -35,7 +35,7 @@ fn scene(seed: u64) -> (Mesh, SpaceId, Rogue) {
     (mesh, space, rogue)
 }
 
-fn says(effects: &[String], what: &str) -> bool {
+fn has_effect(effects: &[String], what: &str) -> bool {
     effects.iter().any(|effect| effect.contains(what))
 }
 
@@ -46,8 +46,8 @@ fn rows(mesh: &Mesh, node: usize, table: Table) -> usize {
 /// Gossips `payload` and asserts the verdict, that `code` is counted, and that honest writes still replicate.
 fn expect(mesh: &mut Mesh, space: SpaceId, rogue: &Rogue, payload: &[u8], verdict: &str, code: &str) {
     let effects = mesh.gossip(0, rogue.key(), rogue.topic(), payload);
-    assert!(says(&effects, &format!("verdict: {verdict}")), "{code}: {effects:?}");
-    assert!(says(&effects, &format!("Refused(\"{code}\")")), "{code}: {effects:?}");
+    assert!(has_effect(&effects, &format!("verdict: {verdict}")), "{code}: {effects:?}");
+    assert!(has_effect(&effects, &format!("Refused(\"{code}\")")), "{code}: {effects:?}");
     let number = mesh.nodes[0].effects.len();
     mesh.put(1, space, "good", &format!(r#"{{"a": {number}}}"#));
     mesh.run(seconds(1));
@@ -132,45 +132,48 @@ fn an_announcement_travels_only_if_its_delta_may_and_is_news() {
         Frame::Announcement { incarnation, announcement }.seal(&author.epoch)
     };
     let honest = announcement(&rogue, &delta);
-    let told = |mesh: &mut Mesh, payload: &[u8]| mesh.gossip(0, rogue.key(), rogue.topic(), payload);
+    let deliver = |mesh: &mut Mesh, payload: &[u8]| mesh.gossip(0, rogue.key(), rogue.topic(), payload);
     // The incarnation is unknown here, so the announcement is not forwarded and the delta is requested.
-    let unknown = told(&mut mesh, &sealed(&rogue, honest.clone(), false));
-    assert!(says(&unknown, "verdict: Ignore") && !says(&unknown, "Offence"), "{unknown:?}");
+    let unknown = deliver(&mut mesh, &sealed(&rogue, honest.clone(), false));
+    assert!(has_effect(&unknown, "verdict: Ignore") && !has_effect(&unknown, "Offence"), "{unknown:?}");
     let forged = Announcement { seq: 2, ..honest.clone() };
-    let forged = told(&mut mesh, &sealed(&rogue, forged, true));
-    assert!(says(&forged, "verdict: Reject") && says(&forged, "offence: BadSignature"), "{forged:?}");
+    let forged = deliver(&mut mesh, &sealed(&rogue, forged, true));
+    assert!(
+        has_effect(&forged, "verdict: Reject") && has_effect(&forged, "offence: BadSignature"),
+        "{forged:?}"
+    );
     let nowhere = Announcement { seq: 0, ..honest.clone() };
-    let nowhere = told(&mut mesh, &sealed(&rogue, nowhere, true));
-    assert!(says(&nowhere, "verdict: Reject") && says(&nowhere, "broken_chain"), "{nowhere:?}");
+    let nowhere = deliver(&mut mesh, &sealed(&rogue, nowhere, true));
+    assert!(has_effect(&nowhere, "verdict: Reject") && has_effect(&nowhere, "broken_chain"), "{nowhere:?}");
     let stranger = Rogue::new(Identity::from_seed(&[99; 32]), space, epoch(), 1, statements(&mesh.nodes[0]));
     let theirs = announcement(&stranger, &stranger.delta("doc", &[&change]));
-    let theirs = told(&mut mesh, &sealed(&stranger, theirs, true));
-    assert!(says(&theirs, "verdict: Reject") && says(&theirs, "not_allowed"), "{theirs:?}");
-    let news = told(&mut mesh, &sealed(&rogue, honest.clone(), true));
-    assert!(says(&news, "verdict: Accept"), "{news:?}");
+    let theirs = deliver(&mut mesh, &sealed(&stranger, theirs, true));
+    assert!(has_effect(&theirs, "verdict: Reject") && has_effect(&theirs, "not_allowed"), "{theirs:?}");
+    let news = deliver(&mut mesh, &sealed(&rogue, honest.clone(), true));
+    assert!(has_effect(&news, "verdict: Accept"), "{news:?}");
     let known_by_now = Announcement { seq: 1, ..honest.clone() };
     mesh.gossip(0, rogue.key(), rogue.topic(), &rogue.frame(delta));
-    let again = told(&mut mesh, &sealed(&rogue, known_by_now, true));
-    assert!(says(&again, "verdict: Ignore") && !says(&again, "Offence"), "{again:?}");
+    let again = deliver(&mut mesh, &sealed(&rogue, known_by_now, true));
+    assert!(has_effect(&again, "verdict: Ignore") && !has_effect(&again, "Offence"), "{again:?}");
 }
 
 #[test]
-fn what_somebody_recorded_is_passed_on_only_while_it_is_young() {
+fn replayed_gossip_is_forwarded_only_while_recent() {
     let (mut mesh, _, rogue) = scene(23);
     let change = rogue.change(1, 1, &[], vec![put("x", 1)]);
     let statement = mesh.nodes[0].store().rows(Table::Statements, KeyRange::ALL, 1).unwrap().remove(0).1;
     let recorded = [rogue.payload("doc", &[&change]), Frame::Statement(statement.into()).seal(&rogue.epoch)];
-    let mut told = |verdict: &str, pause: u64| {
+    let mut deliver = |verdict: &str, pause: u64| {
         for payload in &recorded {
             let effects = mesh.gossip(0, rogue.key(), rogue.topic(), payload);
-            assert!(says(&effects, &format!("verdict: {verdict}")), "{effects:?}");
+            assert!(has_effect(&effects, &format!("verdict: {verdict}")), "{effects:?}");
         }
         mesh.run(seconds(pause));
     };
-    told("Accept", 1);
+    deliver("Accept", 1);
     // A duplicate is still forwarded while it is recent: anti-entropy may have delivered it first.
-    told("Accept", 11 * 60);
-    told("Ignore", 1);
+    deliver("Accept", 11 * 60);
+    deliver("Ignore", 1);
 }
 
 #[test]
@@ -181,15 +184,15 @@ fn changes_out_of_line_are_refused_and_their_sender_pays() {
     let gap = rogue.change(5, 1, &[], vec![put("x", 1)]);
     for (change, code) in [(&counter, "start_op"), (&gap, "sequence")] {
         let effects = mesh.gossip(0, rogue.key(), rogue.topic(), &rogue.payload("doc", &[change]));
-        assert!(says(&effects, "verdict: Reject") && says(&effects, code), "{effects:?}");
-        assert!(says(&effects, "Offence"), "{effects:?}");
+        assert!(has_effect(&effects, "verdict: Reject") && has_effect(&effects, code), "{effects:?}");
+        assert!(has_effect(&effects, "Offence"), "{effects:?}");
     }
     let effects = mesh.gossip(0, rogue.key(), rogue.topic(), &rogue.payload("doc", &[&first]));
-    assert!(says(&effects, "verdict: Accept"), "{effects:?}");
+    assert!(has_effect(&effects, "verdict: Accept"), "{effects:?}");
     // This change does not depend on its actor's previous change.
     let forgetful = rogue.change(2, 1, &[], vec![put("x", 2)]);
     let effects = mesh.gossip(0, rogue.key(), rogue.topic(), &rogue.payload("doc", &[&forgetful]));
-    assert!(says(&effects, "Refused(\"sequence\")"), "{effects:?}");
+    assert!(has_effect(&effects, "Refused(\"sequence\")"), "{effects:?}");
     mesh.put(0, space, "doc", r#"{"y": 1}"#);
     mesh.run(seconds(60));
     mesh.assert_converged(space);
@@ -200,7 +203,7 @@ fn an_unknown_topic_is_nobodys_offence() {
     let (mut mesh, space, rogue) = scene(3);
     let topic = seal::topic(space, &EpochKey::from_bytes([1; 32]));
     let effects = mesh.gossip(0, rogue.key(), topic, b"anything");
-    assert!(says(&effects, "verdict: Ignore") && !says(&effects, "Offence"), "{effects:?}");
+    assert!(has_effect(&effects, "verdict: Ignore") && !has_effect(&effects, "Offence"), "{effects:?}");
 }
 
 #[test]
@@ -213,7 +216,7 @@ fn a_flood_of_what_does_not_open_is_its_senders_fault_and_a_newer_version_is_nob
         for number in 0..300_u32 {
             payload[50..54].copy_from_slice(&number.to_be_bytes());
             let effects = mesh.gossip(0, rogue.key(), rogue.topic(), payload);
-            floods += usize::from(says(&effects, "Flood"));
+            floods += usize::from(has_effect(&effects, "Flood"));
         }
         floods
     };
@@ -227,7 +230,7 @@ fn a_stranger_and_a_reader_store_nothing() {
     let stranger = Rogue::new(Identity::from_seed(&[99; 32]), space, epoch(), 1, statements(&mesh.nodes[0]));
     let change = stranger.change(1, 1, &[], vec![put("x", 1)]);
     let effects = mesh.gossip(0, stranger.key(), stranger.topic(), &stranger.payload("doc", &[&change]));
-    assert!(says(&effects, "verdict: Reject") && says(&effects, "not_allowed"), "{effects:?}");
+    assert!(has_effect(&effects, "verdict: Reject") && has_effect(&effects, "not_allowed"), "{effects:?}");
     assert_eq!(rows(&mesh, 0, Table::Incarnations), before);
     // A reader joins and tries to write.
     let ticket = mesh.invite(0, space, Role::Reader);
@@ -236,11 +239,11 @@ fn a_stranger_and_a_reader_store_nothing() {
     let request = starling_crdt::charter::JoinRequest::new(&ticket, &reader, label);
     let asked = starling_crdt::exchange::Request::Join(starling_crdt::codec::encode(&request).into());
     let effects = mesh.ask_node(0, reader.key(), 1, asked);
-    assert!(says(&effects, "Answer"), "{effects:?}");
+    assert!(has_effect(&effects, "Answer"), "{effects:?}");
     let reader = Rogue::new(reader, space, epoch(), 1, statements(&mesh.nodes[0]));
     let change = reader.change(1, 1, &[], vec![put("x", 1)]);
     let effects = mesh.gossip(0, reader.key(), reader.topic(), &reader.payload("doc", &[&change]));
-    assert!(says(&effects, "verdict: Reject") && says(&effects, "not_allowed"), "{effects:?}");
+    assert!(has_effect(&effects, "verdict: Reject") && has_effect(&effects, "not_allowed"), "{effects:?}");
     assert_eq!(mesh.document(0, space, "doc"), None);
 }
 
@@ -253,10 +256,10 @@ fn a_second_change_with_a_known_number_is_proven_and_both_are_cut() {
     let relay = mesh.nodes[1].key;
     let effects = mesh.gossip(0, relay, rogue.topic(), &rogue.payload("doc", &[&two]));
     // An honest relay may have seen the second change first, so only the author is penalised.
-    assert!(says(&effects, "verdict: Ignore"), "{effects:?}");
-    assert!(says(&effects, "Fork {") && says(&effects, "Forks"), "{effects:?}");
-    assert!(says(&effects, &format!("Offence {{ peer: {:?}, offence: Equivocation", rogue.key())));
-    assert!(!says(&effects, &format!("Offence {{ peer: {relay:?}")), "{effects:?}");
+    assert!(has_effect(&effects, "verdict: Ignore"), "{effects:?}");
+    assert!(has_effect(&effects, "Fork {") && has_effect(&effects, "Forks"), "{effects:?}");
+    assert!(has_effect(&effects, &format!("Offence {{ peer: {:?}, offence: Equivocation", rogue.key())));
+    assert!(!has_effect(&effects, &format!("Offence {{ peer: {relay:?}")), "{effects:?}");
     assert_eq!(rows(&mesh, 0, Table::Forks), 1);
     assert_eq!(mesh.document(0, space, "doc"), None);
     // The same again stores nothing more.
@@ -289,7 +292,7 @@ fn fetches(mesh: &Mesh, node: usize) -> usize {
 }
 
 #[test]
-fn the_two_sides_of_a_proven_fork_do_not_fetch_each_others_runs_for_ever() {
+fn the_two_sides_of_a_proven_fork_stop_fetching_from_each_other() {
     let (mut mesh, space, rogue) = scene(61);
     mesh.partition(&[0], &[1, 2]);
     mesh.run(seconds(1));
@@ -348,11 +351,11 @@ fn a_dependency_that_never_comes_waits_within_bounds_and_is_asked_for() {
     let lost = rogue.change(1, 1, &[], vec![put("x", 1)]);
     let waits = rogue.change(2, 2, &[lost.hash], vec![put("x", 2)]);
     let effects = mesh.gossip(0, rogue.key(), rogue.topic(), &rogue.payload("doc", &[&waits]));
-    assert!(says(&effects, "verdict: Ignore") && says(&effects, "Orphaned"), "{effects:?}");
-    assert!(!says(&effects, "Offence"), "{effects:?}");
+    assert!(has_effect(&effects, "verdict: Ignore") && has_effect(&effects, "Orphaned"), "{effects:?}");
+    assert!(!has_effect(&effects, "Offence"), "{effects:?}");
     let before = mesh.nodes[0].effects.len();
     mesh.run(seconds(1));
-    assert!(says(&mesh.nodes[0].effects[before..], "Exchanges"), "the sender is asked");
+    assert!(has_effect(&mesh.nodes[0].effects[before..], "Exchanges"), "the sender is asked");
     assert_eq!((mesh.orphans(0), mesh.document(0, space, "doc")), (1, None));
     mesh.gossip(0, rogue.key(), rogue.topic(), &rogue.payload("doc", &[&lost]));
     assert_eq!(mesh.orphans(0), 0);
@@ -360,7 +363,7 @@ fn a_dependency_that_never_comes_waits_within_bounds_and_is_asked_for() {
 }
 
 #[test]
-fn a_flood_of_orphans_from_one_peer_makes_room_among_its_own() {
+fn a_flood_of_orphans_evicts_only_that_peers_orphans() {
     let (mut mesh, space, rogue) = scene(8);
     let other = Rogue::of(&mesh.nodes[1], space, 78);
     let kept = other.change(2, 2, &[ChangeHash([1; 32])], vec![put("x", 1)]);
@@ -372,7 +375,7 @@ fn a_flood_of_orphans_from_one_peer_makes_room_among_its_own() {
         let change = rogue.change(2, 2, &[missing], vec![put("x", text.as_str())]);
         let effects =
             mesh.gossip(0, rogue.key(), rogue.topic(), &rogue.payload(&format!("d{number}"), &[&change]));
-        dropped |= says(&effects, "OrphansDropped");
+        dropped |= has_effect(&effects, "OrphansDropped");
     }
     assert!(dropped);
     assert!(mesh.orphans(0) < 60, "{}", mesh.orphans(0));
@@ -406,7 +409,7 @@ fn the_rest_of_a_delta_follows_when_what_it_rests_on_comes() {
         mesh.run(seconds(1));
         let payload = rogue.payload("doc", &[&one, &two, &three]);
         let effects = mesh.gossip(0, rogue.key(), rogue.topic(), &payload);
-        assert!(says(&effects, "verdict: Ignore") && !says(&effects, "Offence"), "{effects:?}");
+        assert!(has_effect(&effects, "verdict: Ignore") && !has_effect(&effects, "Offence"), "{effects:?}");
         assert_eq!(mesh.document(0, space, "doc").unwrap().0, r#"{"a":1,"b":2}"#);
         if restart {
             mesh.restart(0);
@@ -437,7 +440,7 @@ fn an_author_that_contradicts_the_waiting_end_of_its_delta_harms_nobody_else() {
     mesh.gossip(0, rogue.key(), rogue.topic(), &rogue.payload("doc", &[&one, &two, &three]));
     let instead = rogue.change(3, 3, &[two.hash], vec![put("c", "instead")]);
     let effects = mesh.gossip(0, rogue.key(), rogue.topic(), &rogue.payload("doc", &[&instead]));
-    assert!(says(&effects, "verdict: Accept"), "{effects:?}");
+    assert!(has_effect(&effects, "verdict: Accept"), "{effects:?}");
     let shown = r#"{"a":1,"b":2,"c":"instead"}"#;
     assert_eq!(mesh.document(0, space, "doc").unwrap().0, shown);
     mesh.restart(0);
@@ -466,7 +469,7 @@ fn honest_nodes_do_not_blame_each_other_for_a_delta_with_a_bad_end() {
     mesh.run(seconds(90));
     assert_eq!(mesh.document(1, space, "doc0"), mesh.document(0, space, "doc0"));
     let blamed = format!("Offence {{ peer: {:?}", mesh.nodes[0].key);
-    assert!(!says(&mesh.nodes[1].effects, &blamed), "node 1 blames node 0 for what the author did");
+    assert!(!has_effect(&mesh.nodes[1].effects, &blamed), "node 1 blames node 0 for what the author did");
     assert!(mesh.linked(0, 1));
 }
 
@@ -482,7 +485,7 @@ fn an_incarnation_that_cites_an_unknown_statement_waits_for_it() {
     let rogue = Rogue::of(&mesh.nodes[0], space, 81);
     let change = rogue.change(1, 1, &[], vec![put("x", 1)]);
     let effects = mesh.gossip(1, rogue.key(), rogue.topic(), &rogue.payload("doc", &[&change]));
-    assert!(says(&effects, "verdict: Ignore") && !says(&effects, "Offence"), "{effects:?}");
+    assert!(has_effect(&effects, "verdict: Ignore") && !has_effect(&effects, "Offence"), "{effects:?}");
     assert_eq!((mesh.orphans(1), mesh.document(1, space, "doc")), (1, None));
     mesh.heal();
     mesh.run(seconds(30));
@@ -505,7 +508,7 @@ fn quarantine(mesh: &Mesh, node: usize) -> Vec<(Vec<u8>, Vec<u8>)> {
 }
 
 #[test]
-fn poison_is_kept_out_with_the_same_reason_everywhere_and_the_rest_lives() {
+fn poison_is_quarantined_with_the_same_reason_everywhere() {
     let (mut mesh, space, rogue) = scene(13);
     let other = Rogue::of(&mesh.nodes[1], space, 83);
     let one = rogue.change(1, 1, &[], vec![put("a", 1)]);
@@ -559,7 +562,7 @@ fn poison_is_kept_out_with_the_same_reason_everywhere_and_the_rest_lives() {
 }
 
 #[test]
-fn poison_leaves_the_heads_of_a_node_that_nobody_reads_at_once_it_rests() {
+fn an_idle_node_quarantines_poison_without_a_read() {
     let (mut mesh, space, rogue) = scene(16);
     let one = rogue.change(1, 1, &[], vec![put("a", 1)]);
     let bad = rogue.change(2, 2, &[one.hash], vec![poison(rogue.actor())]);
@@ -596,14 +599,14 @@ fn poison_leaves_the_heads_of_a_document_that_takes_long_to_build_too() {
     mesh.gossip(0, rogue.key(), rogue.topic(), &rogue.payload("doc", &[&one, &bad]));
     mesh.run(seconds(10));
     for (index, node) in mesh.nodes.iter().enumerate() {
-        assert!(says(&node.effects, "Build {"), "the writer of node {index} has built it");
+        assert!(has_effect(&node.effects, "Build {"), "the writer of node {index} has built it");
         let known = node.reader.document(space, &"doc".parse().unwrap()).unwrap();
         assert_eq!(known.heads, vec![one.hash], "node {index}");
     }
 }
 
 #[test]
-fn poison_of_others_makes_no_honest_writer_begin_anew() {
+fn poison_of_others_causes_no_new_incarnation() {
     let (mut mesh, space, rogue) = scene(17);
     let one = rogue.change(1, 1, &[], vec![put("a", 1)]);
     mesh.gossip(0, rogue.key(), rogue.topic(), &rogue.payload("doc", &[&one]));

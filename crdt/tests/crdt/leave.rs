@@ -148,7 +148,7 @@ fn what_is_written_in_the_step_that_leaves_is_announced_and_harms_nothing() {
 }
 
 #[test]
-fn who_left_a_space_and_runs_on_has_left_it_until_it_joins_again() {
+fn a_running_node_that_left_stays_left_until_it_rejoins() {
     let mut mesh = Mesh::new(3, 5);
     let space = mesh.shared_space();
     mesh.request(1, LocalRequest::LeaveSpace { space, confirm: None }).unwrap();
@@ -173,10 +173,10 @@ fn who_left_a_space_and_runs_on_has_left_it_until_it_joins_again() {
 }
 
 #[test]
-fn who_stopped_in_order_is_back_as_soon_as_it_greets() {
+fn a_cleanly_stopped_node_is_alive_as_soon_as_it_reconnects() {
     let mut mesh = Mesh::new(2, 6);
     let space = mesh.shared_space();
-    mesh.farewell(1);
+    mesh.announce_leave(1);
     assert_eq!(mesh.sighting(0, space, 1).state, Some(State::Left));
     mesh.restart(1);
     mesh.run(Duration::from_millis(100));
@@ -199,15 +199,15 @@ fn a_leave_that_was_not_durable_loses_sight_of_nobody() {
     assert_eq!((seen.state, seen.reason), (Some(State::Alive), Some(Reason::Connected)));
     let before = mesh.nodes[0].effects.len();
     mesh.run(Duration::from_secs(120));
-    let told = mesh.nodes[0].effects[before..].iter().find(|effect| effect.contains("MemberChanged"));
-    assert_eq!(told, None);
+    let reported = mesh.nodes[0].effects[before..].iter().find(|effect| effect.contains("MemberChanged"));
+    assert_eq!(reported, None);
     mesh.put(0, space, "after", "{}");
     mesh.run(Duration::from_secs(5));
     assert!(mesh.document(1, space, "after").is_some(), "it is still in the space");
 }
 
 #[test]
-fn how_members_stand_is_stored_although_a_commit_failed() {
+fn member_states_are_stored_after_a_failed_commit() {
     let mut mesh = Mesh::new(2, 8);
     let space = mesh.shared_space();
     mesh.partition(&[0], &[1]);
@@ -222,14 +222,14 @@ fn how_members_stand_is_stored_although_a_commit_failed() {
 }
 
 #[test]
-fn whoever_left_or_is_away_vouches_for_no_copy() {
-    for farewell in [true, false] {
+fn a_left_or_away_member_counts_as_no_copy() {
+    for announce_leave in [true, false] {
         let mut mesh = Mesh::new(2, 20);
         let space = mesh.shared_space();
         mesh.put(0, space, "a", "{}");
         // Run until the latest heartbeats show that both nodes are in sync.
         mesh.run(Duration::from_secs(120));
-        let state = if farewell {
+        let state = if announce_leave {
             mesh.request(1, LocalRequest::LeaveSpace { space, confirm: None }).unwrap();
             State::Left
         } else {
@@ -246,7 +246,7 @@ fn whoever_left_or_is_away_vouches_for_no_copy() {
 }
 
 #[test]
-fn of_two_that_leave_at_once_none_takes_the_word_of_the_other() {
+fn two_nodes_leaving_at_once_do_not_confirm_each_other() {
     const TICKET: u64 = 1_000_000;
     let mut mesh = Mesh::new(2, 21);
     let space = mesh.shared_space();
@@ -267,7 +267,7 @@ fn of_two_that_leave_at_once_none_takes_the_word_of_the_other() {
 }
 
 #[test]
-fn who_joins_again_has_all_although_comparing_had_brought_nothing_for_long() {
+fn a_rejoining_node_catches_up_despite_a_stalled_sync() {
     let mut mesh = Mesh::new(2, 22);
     let space = mesh.shared_space();
     mesh.put(0, space, "a", "{}");

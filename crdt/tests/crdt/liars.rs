@@ -18,7 +18,7 @@ use starling_crdt::replica::{Input, LocalRequest, Reply};
 use starling_crdt::store::tables::{FrontierRecord, SpaceIndex, frontier_key, record, walk_prefix};
 use starling_crdt::store::{KeyRange, Table};
 use starling_testkit::mesh::rogue::{Rogue, put};
-use starling_testkit::mesh::{Mesh, QUESTION_TIMEOUT};
+use starling_testkit::mesh::{Mesh, REQUEST_TIMEOUT};
 
 fn seconds(count: u64) -> Duration {
     Duration::from_secs(count)
@@ -52,11 +52,7 @@ fn greeting(asker: AuthorKey, asked: AuthorKey, space: SpaceId) -> Greeting {
 
 /// Lets the rogue respond with `lie`, and asserts that node 0 sends it a bounded number of requests and that the honest
 /// nodes converge.
-fn lies(
-    seed: u64,
-    most_questions: usize,
-    mut lie: impl FnMut(&Request, &Rogue) -> Option<Response> + 'static,
-) {
+fn lies(seed: u64, requests_max: usize, mut lie: impl FnMut(&Request, &Rogue) -> Option<Response> + 'static) {
     let (mut mesh, space, rogue) = scene(seed);
     let (key, honest) = (rogue.key(), mesh.nodes[0].key);
     mesh.rogue_up(
@@ -78,7 +74,7 @@ fn lies(
     }
     mesh.run(seconds(30));
     let asked = mesh.asked_rogues[&key];
-    assert!(asked >= 1 && asked <= most_questions, "asked {asked} times");
+    assert!(asked >= 1 && asked <= requests_max, "asked {asked} times");
     assert_eq!(mesh.contents(0, space), mesh.contents(1, space));
     assert_eq!(mesh.contents(0, space).len(), 40);
     match mesh.request(0, LocalRequest::Status) {
@@ -88,7 +84,7 @@ fn lies(
 }
 
 #[test]
-fn a_peer_that_never_answers_costs_its_own_dialogue() {
+fn a_silent_peer_stalls_only_its_own_sync_session() {
     lies(1, 60, |_, _| None);
 }
 
@@ -99,7 +95,7 @@ fn a_peer_that_is_always_busy_is_asked_seldom() {
 }
 
 #[test]
-fn a_peer_that_promises_more_for_ever_is_not_believed() {
+fn a_peer_that_always_promises_more_gets_bounded_requests() {
     lies(4, 200, |request, _| match request {
         Request::Statements { .. } => {
             Some(Response::Statements { statements: vec![], lacking: vec![], more: true, tips: vec![] })
@@ -116,7 +112,7 @@ fn a_peer_that_promises_more_for_ever_is_not_believed() {
 }
 
 #[test]
-fn a_join_is_not_refused_by_who_is_no_member() {
+fn a_non_member_cannot_refuse_a_join() {
     let mut mesh = Mesh::new(2, 31);
     let space = mesh.create_space(0);
     let ticket = mesh.invite(0, space, Role::Writer);
@@ -184,7 +180,7 @@ fn parts_that_always_differ_end_after_bounded_rounds() {
 }
 
 #[test]
-fn answers_of_another_question_are_an_offence() {
+fn a_response_of_the_wrong_kind_is_an_offence() {
     let (mut mesh, _, rogue) = scene(7);
     mesh.rogue_up(0, rogue.key(), Box::new(|_| Some(encode_message(&Response::Done))));
     mesh.run(seconds(5));
@@ -250,7 +246,7 @@ fn requests_that_cannot_be_read_get_a_reason() {
 }
 
 #[test]
-fn a_flood_of_questions_is_refused_and_only_what_no_honest_node_asks_is_an_offence() {
+fn a_request_flood_is_refused_and_only_its_excess_is_an_offence() {
     let (mut mesh, _, rogue) = scene(14);
     mesh.rogue_up(0, rogue.key(), Box::new(|_| None));
     let screener = mesh.nodes[0].replica.screener();
@@ -272,7 +268,7 @@ fn a_flood_of_questions_is_refused_and_only_what_no_honest_node_asks_is_an_offen
 }
 
 #[test]
-fn who_has_no_share_left_has_nothing_more_counted_until_he_may_ask_again() {
+fn a_peer_over_budget_gets_no_ranges_until_its_retry_time() {
     let (mut mesh, space, rogue) = scene(19);
     mesh.rogue_up(0, rogue.key(), Box::new(|_| None));
     let answered = |mesh: &mut Mesh, ranges: &Tiles| {
@@ -294,7 +290,7 @@ fn who_has_no_share_left_has_nothing_more_counted_until_he_may_ask_again() {
 }
 
 #[test]
-fn who_has_no_share_left_has_nothing_more_read_until_he_may_ask_again() {
+fn a_peer_over_budget_causes_no_reads_until_its_retry_time() {
     let (mut mesh, space, rogue) = scene(21);
     mesh.rogue_up(0, rogue.key(), Box::new(|_| None));
     let items = vec![ItemKey::LOWEST; usize::try_from(BYTES_SERVED.burst / 72).unwrap()];
@@ -315,7 +311,7 @@ fn who_has_no_share_left_has_nothing_more_read_until_he_may_ask_again() {
 }
 
 #[test]
-fn an_outsider_learns_nothing_and_cannot_tell_spaces_apart() {
+fn an_outsider_learns_nothing_and_cannot_distinguish_spaces() {
     let (mut mesh, space, _) = scene(11);
     let outsider = AuthorKey([7; 32]);
     let mut ask = |request: Request| mesh.ask_node(0, outsider, 1, request).join("\n");
@@ -517,7 +513,7 @@ fn slow_peers_do_not_keep_others_from_being_repaired() {
     mesh.partition(&[0, 1], &[2, 3, 4, 5]);
     mesh.run(seconds(1));
     mesh.gossip_loss = 100;
-    mesh.rogue_latency = QUESTION_TIMEOUT - 500_000;
+    mesh.rogue_latency = REQUEST_TIMEOUT - 500_000;
     let honest = mesh.nodes[0].key;
     let rows = mesh.nodes[0].store().rows(Table::Statements, KeyRange::ALL, 1).unwrap();
     for index in 2..6 {
@@ -544,7 +540,7 @@ fn slow_peers_do_not_keep_others_from_being_repaired() {
 }
 
 #[test]
-fn who_asks_about_old_changes_of_many_documents_pays_for_their_history() {
+fn confirming_old_changes_is_charged_for_the_history_read() {
     const DOCUMENTS: u64 = 4;
     let (mut mesh, space, rogue) = scene(17);
     mesh.partition(&[0], &[1]);
@@ -570,8 +566,9 @@ fn who_asks_about_old_changes_of_many_documents_pays_for_their_history() {
         effects.contains(&format!("body: {confirmed:?}"))
     };
     assert!(asked.iter().all(|(document, _, now)| ask(&mut mesh, document, now)), "that is at hand");
-    let told = asked.iter().filter(|(document, old, _)| ask(&mut mesh, document, old)).count() as u64;
-    assert_eq!(told, HISTORY_READ.burst / 9_000_000, "the history of each is 9 MB");
+    let confirmed_count =
+        asked.iter().filter(|(document, old, _)| ask(&mut mesh, document, old)).count() as u64;
+    assert_eq!(confirmed_count, HISTORY_READ.burst / 9_000_000, "the history of each is 9 MB");
     mesh.run(seconds(10));
     let (document, old, _) = &asked[asked.len() - 1];
     assert!(ask(&mut mesh, document, old), "later there is room again");

@@ -83,7 +83,7 @@ fn a_change_stored_before_times_were_bounded_takes_nothing_with_it() {
 }
 
 #[test]
-fn what_other_rules_kept_out_is_judged_anew_after_a_start() {
+fn changes_quarantined_under_other_rules_are_revalidated_at_startup() {
     let mut mesh = Mesh::new(1, 6);
     let space = mesh.create_space(0);
     let before = mesh.put(0, space, "d", r#"{"a": 1}"#).heads;
@@ -111,7 +111,7 @@ fn what_other_rules_kept_out_is_judged_anew_after_a_start() {
 }
 
 #[test]
-fn what_is_kept_out_again_is_told_with_the_time_of_the_first() {
+fn a_change_quarantined_again_keeps_its_first_time() {
     let mut mesh = Mesh::new(2, 7);
     let space = mesh.shared_space();
     let rogue = Rogue::of(&mesh.nodes[1], space, 77);

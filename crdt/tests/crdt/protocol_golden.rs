@@ -219,7 +219,7 @@ fn what_is_signed_is_what_the_document_says() {
 
 /// A second implementation rejects the same changes only if every rule is documented.
 #[test]
-fn every_code_of_a_refused_change_stands_in_the_document() {
+fn every_rejection_code_is_documented() {
     let sources = [
         include_str!("../../src/chunk/error.rs"),
         include_str!("../../src/document/canonical.rs"),

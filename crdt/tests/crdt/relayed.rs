@@ -51,7 +51,9 @@ fn what_a_merged_run_waited_for_is_handed_on_after_its_beginning() {
     meet(&mut mesh, 0, 1);
     mesh.set(0, space, "a/doc", "/last", "1");
     match mesh.request_later(0, LocalRequest::Compact, seconds(5)) {
-        Ok(Reply::Compacted(told)) => assert!(told.deltas_after < told.deltas_before, "{told:?}"),
+        Ok(Reply::Compacted(compacted)) => {
+            assert!(compacted.deltas_after < compacted.deltas_before, "{compacted:?}")
+        }
         other => panic!("{other:?}"),
     }
     mesh.put(0, space, "z/other", "{}");

@@ -45,7 +45,7 @@ fn partitioned_replicas_converge_after_heal() {
 }
 
 #[test]
-fn what_gossip_loses_repair_brings() {
+fn anti_entropy_delivers_lost_gossip() {
     let mut mesh = Mesh::new(4, 3);
     let space = mesh.shared_space();
     mesh.gossip_loss = 100;
@@ -92,7 +92,7 @@ fn a_wait_ends_when_all_hold_it() {
 }
 
 #[test]
-fn a_document_of_many_objects_is_told_of_by_whoever_built_it() {
+fn a_document_of_many_objects_is_reported_once_built() {
     let mut mesh = Mesh::new(2, 7);
     let space = mesh.shared_space();
     let items = vec!["{}"; DOCUMENT_OBJECTS_ADVISED].join(",");
@@ -105,11 +105,11 @@ fn a_document_of_many_objects_is_told_of_by_whoever_built_it() {
         let found = status.spaces[0].large.iter().map(|(name, objects)| (name.to_string(), *objects));
         found.collect::<Vec<_>>()
     };
-    let told = [("wide".to_owned(), DOCUMENT_OBJECTS_ADVISED + 2)];
-    assert_eq!(large(&mut mesh, 0), told);
+    let reported = [("wide".to_owned(), DOCUMENT_OBJECTS_ADVISED + 2)];
+    assert_eq!(large(&mut mesh, 0), reported);
     assert_eq!(large(&mut mesh, 1), [], "nothing is built when it arrives");
     mesh.run(seconds(30));
-    assert_eq!(large(&mut mesh, 1), told, "and everything once the node rests");
+    assert_eq!(large(&mut mesh, 1), reported, "and everything once the node rests");
 }
 
 #[test]

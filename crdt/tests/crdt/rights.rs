@@ -21,7 +21,7 @@ fn seconds(count: u64) -> Duration {
     Duration::from_secs(count)
 }
 
-fn says(effects: &[String], what: &str) -> bool {
+fn has_effect(effects: &[String], what: &str) -> bool {
     effects.iter().any(|effect| effect.contains(what))
 }
 
@@ -77,9 +77,9 @@ fn a_writer_of_a_prefix_writes_there_and_nowhere_else() {
     let rogue = Rogue::of(&mesh.nodes[1], space, 60);
     let change = rogue.change(1, 1, &[], vec![put("x", 1)]);
     let effects = mesh.gossip(0, rogue.key(), rogue.topic(), &rogue.payload("other", &[&change]));
-    assert!(says(&effects, "verdict: Reject") && says(&effects, "not_allowed"), "{effects:?}");
+    assert!(has_effect(&effects, "verdict: Reject") && has_effect(&effects, "not_allowed"), "{effects:?}");
     let effects = mesh.gossip(0, rogue.key(), rogue.topic(), &rogue.payload("config/x", &[&change]));
-    assert!(says(&effects, "verdict: Accept"), "{effects:?}");
+    assert!(has_effect(&effects, "verdict: Accept"), "{effects:?}");
     mesh.run(seconds(5));
     assert_eq!(mesh.contents(0, space).len(), 2);
 }
@@ -101,11 +101,14 @@ fn a_statement_of_a_newer_kind_is_counted_and_nobodys_offence() {
     let rogue = Rogue::of(&mesh.nodes[1], space, 61);
     let payload = Frame::Statement(bytes.clone().into()).seal(&rogue.epoch);
     let effects = mesh.gossip(0, rogue.key(), rogue.topic(), &payload);
-    assert!(says(&effects, "verdict: Ignore") && !says(&effects, "Offence"), "{kind}: {effects:?}");
+    assert!(
+        has_effect(&effects, "verdict: Ignore") && !has_effect(&effects, "Offence"),
+        "{kind}: {effects:?}"
+    );
     let brought = Request::TakeStatements { space, statements: vec![bytes.into(), vec![9].into()] };
     let effects = mesh.ask_node(0, rogue.key(), 1, brought);
-    assert!(says(&effects, "Refused(\"unknown_kind\")"), "{effects:?}");
-    assert!(says(&effects, "Offence"), "the garbage beside it is one: {effects:?}");
+    assert!(has_effect(&effects, "Refused(\"unknown_kind\")"), "{effects:?}");
+    assert!(has_effect(&effects, "Offence"), "the garbage beside it is one: {effects:?}");
 }
 
 /// Admits a member that differs for each number.
@@ -136,7 +139,7 @@ fn thousands_of_members_that_come_at_once_take_little_more_than_their_signatures
 }
 
 #[test]
-fn who_is_no_member_pushes_out_nothing_that_waits() {
+fn a_non_member_cannot_evict_waiting_statements() {
     let mut mesh = Mesh::new(2, 9);
     let space = mesh.shared_space();
     let founder = mesh.nodes[0].identity();
@@ -155,7 +158,7 @@ fn who_is_no_member_pushes_out_nothing_that_waits() {
         .map(|number| grant(&stranger, space, vec![StatementId([9; 32])], number))
         .collect();
     let effects = mesh.ask_node(1, stranger.key(), 2, bring(&flood));
-    assert!(says(&effects, "Refused(\"cites_unknown\")"), "{effects:?}");
+    assert!(has_effect(&effects, "Refused(\"cites_unknown\")"), "{effects:?}");
     assert_eq!(held(&mesh), before);
     mesh.ask_node(1, founder.key(), 3, bring(&[first]));
     assert_eq!(held(&mesh), before + 2, "what waited was pushed out");
@@ -172,12 +175,12 @@ fn what_is_known_to_be_without_effect_is_passed_on_to_nobody() {
     let void = Statement::sign(&stranger, space, vec![], WallTime(1), StatementBody::Grant(grant)).to_bytes();
     let brought = Request::TakeStatements { space, statements: vec![void.clone().into()] };
     let effects = mesh.ask_node(0, stranger.key(), 1, brought);
-    assert!(says(&effects, "VoidStatement"), "{effects:?}");
+    assert!(has_effect(&effects, "VoidStatement"), "{effects:?}");
     let payload = Frame::Statement(void.into()).seal(&rogue.epoch);
     let effects = mesh.gossip(0, stranger.key(), rogue.topic(), &payload);
-    assert!(says(&effects, "verdict: Ignore"), "{effects:?}");
+    assert!(has_effect(&effects, "verdict: Ignore"), "{effects:?}");
     mesh.run(seconds(1));
-    assert!(!says(&mesh.nodes[1].effects, "Offence"), "an honest node is blamed for it");
+    assert!(!has_effect(&mesh.nodes[1].effects, "Offence"), "an honest node is blamed for it");
 }
 
 /// The key of a stored delta of the document.
@@ -209,7 +212,7 @@ fn one_unreadable_document_blocks_no_other_from_coming_in() {
     }
     mesh.connect_all();
     mesh.run(seconds(120));
-    assert!(says(&mesh.nodes[1].effects, "StoreFault"));
+    assert!(has_effect(&mesh.nodes[1].effects, "StoreFault"));
     for number in 0..20 {
         assert!(mesh.document(1, space, &format!("d/{number}")).is_some(), "{number}");
     }
@@ -252,7 +255,7 @@ fn one_unreadable_document_blocks_no_other_from_being_served() {
 }
 
 #[test]
-fn a_damaged_record_of_a_document_is_told_of_and_written_anew_by_the_next_change() {
+fn a_damaged_document_record_is_reported_and_rewritten_by_the_next_change() {
     for (restart, local) in [(true, true), (true, false), (false, true), (false, false)] {
         let mut mesh = Mesh::new(2, 5);
         let space = mesh.shared_space();
@@ -263,8 +266,8 @@ fn a_damaged_record_of_a_document_is_told_of_and_written_anew_by_the_next_change
         mesh.nodes[1].damage(Table::Documents, SpaceIndex(0).document("broken"));
         if restart {
             mesh.restart(1);
-            let told = format!("{:?}", mesh.nodes[1].replica.standing_effects());
-            assert!(told.contains("StoreFault") && told.contains("broken"), "{told}");
+            let reported = format!("{:?}", mesh.nodes[1].replica.standing_effects());
+            assert!(reported.contains("StoreFault") && reported.contains("broken"), "{reported}");
             mesh.connect_all();
             mesh.run(seconds(2));
         }
@@ -288,7 +291,7 @@ fn a_damaged_record_of_a_document_is_told_of_and_written_anew_by_the_next_change
             mesh.put(0, space, "whole", r#"{"a": 2}"#);
         }
         mesh.run(seconds(60));
-        assert!(says(&mesh.nodes[1].effects, "StoreFault"));
+        assert!(has_effect(&mesh.nodes[1].effects, "StoreFault"));
         mesh.assert_converged(space);
         assert_eq!(mesh.document(1, space, "broken").unwrap().0, r#"{"a":2}"#);
         mesh.restart(1);

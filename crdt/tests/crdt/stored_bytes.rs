@@ -46,7 +46,7 @@ fn assert_sound(mesh: &Mesh) {
 }
 
 #[test]
-fn what_waits_for_ever_uses_a_space_up_as_well() {
+fn permanent_orphans_count_against_the_quota() {
     const QUOTA: u64 = 200_000;
     let (mut mesh, space, rogue) = start(21, Some(QUOTA));
     let small = rogue.change(1, 1, &[], vec![put("x", 1)]);
@@ -83,16 +83,16 @@ fn what_waits_is_counted_once_whatever_becomes_of_it() {
     batch.put(Table::Documents, documents[0].0.clone(), encode(&DocumentRecord { pending: None, ..known }));
     mesh.nodes[0].commit(&batch);
     assert_sound(&mesh);
-    let (snapshot, mut mends) = (mesh.nodes[0].store().snapshot().unwrap(), Vec::new());
+    let (snapshot, mut repairs) = (mesh.nodes[0].store().snapshot().unwrap(), Vec::new());
     let report = verify(
         snapshot.as_ref(),
         Some(&mut |wrong| {
-            mends.push(wrong.mend.batch.clone());
+            repairs.push(wrong.mend.batch.clone());
             Ok(())
         }),
     );
     assert!(report.unwrap().is_sound());
-    mends.iter().for_each(|mend| mesh.nodes[0].commit(mend));
+    repairs.iter().for_each(|mend| mesh.nodes[0].commit(mend));
     assert_eq!(rows(&mesh, Table::Documents), documents);
     mesh.restart(0);
     assert_eq!(counted_and_stored(&mut mesh, space), (half, half));

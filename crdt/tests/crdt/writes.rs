@@ -202,7 +202,7 @@ fn create() -> LocalRequest {
 }
 
 #[test]
-fn after_a_failed_commit_nothing_was_said_and_nothing_forks() {
+fn a_failed_commit_publishes_nothing_and_causes_no_fork() {
     for how in [How::Loses, How::Keeps] {
         let mut alone = Alone::new();
         let space = alone.create();
@@ -628,7 +628,7 @@ fn an_increment_never_passes_another_write_to_its_document() {
 }
 
 #[test]
-fn of_increments_whose_sum_is_too_much_each_is_judged_alone() {
+fn increments_whose_sum_overflows_are_applied_separately() {
     let mut mesh = Mesh::new(1, 1);
     let space = mesh.create_space(0);
     let most = 1_i64 << 40;
@@ -664,7 +664,7 @@ fn a_damaged_row_of_a_remembered_request_keeps_no_other_from_being_forgotten() {
 }
 
 #[test]
-fn a_node_whose_store_takes_nothing_tells_how_it_is() {
+fn a_node_with_a_failing_store_still_reports_its_status() {
     let mut mesh = Mesh::new(1, 22);
     let space = mesh.create_space(0);
     mesh.put(0, space, "kept", "{}");
@@ -681,7 +681,7 @@ fn a_node_whose_store_takes_nothing_tells_how_it_is() {
 }
 
 #[test]
-fn a_step_that_loads_more_than_memory_is_to_hold_puts_documents_away_in_between() {
+fn a_step_over_the_cache_limit_evicts_documents_midway() {
     const DOCUMENTS: usize = 20;
     let mut mesh = Mesh::new(2, 23);
     let space = mesh.shared_space();

@@ -30,9 +30,9 @@ pub async fn held_by(
     client: &Client,
     space: &str,
     name: &str,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Waited, ClientError> {
-    let timeout_ms = u64::try_from(patience.as_millis()).unwrap_or(u64::MAX);
+    let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
     client.wait(space, &Wait { doc: Some(name.to_owned()), nodes: Nodes::All, timeout_ms }).await
 }
 

@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_address_says_why() {
+    fn invalid_addresses_report_the_cause() {
         let cases = [
             ("https://x:1", AddressError::UnknownScheme("https://x:1".into())),
             ("unix:", AddressError::NoPath),

@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_may_name_so_many_heads_and_a_node_tells_all() {
+    fn heads_are_limited_in_requests_but_not_in_responses() {
         let many: Vec<String> = (0..=HEADS_MAX).map(|number| format!("{number:064x}")).collect();
         assert_eq!(many.join(",").parse::<Heads>(), Err(HeadsError::TooMany(HEADS_MAX + 1)));
         assert_eq!(Heads::try_from(many.clone()).expect("heads").hashes(), many);

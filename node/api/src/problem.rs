@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_code_of_a_newer_node_is_judged_by_its_status() {
+    fn an_unknown_code_falls_back_on_its_status() {
         let problem: Problem =
             serde_json::from_str(r#"{"title":"t","status":412,"detail":"d","code":"made-next-year"}"#)
                 .expect("a problem");
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn a_problem_says_only_what_it_has() {
+    fn a_problem_omits_absent_fields() {
         let problem = Problem::new(Code::UnknownSpace, "no space matches \"x\"");
         let json = serde_json::to_value(&problem).expect("json");
         assert_eq!(

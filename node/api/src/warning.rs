@@ -211,7 +211,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_code_is_one_word_of_its_own_and_says_all_of_it() {
+    fn each_kind_has_a_unique_code_and_complete_texts() {
         let codes: BTreeSet<&str> = ALL.iter().map(|kind| kind.code).collect();
         assert_eq!(codes.len(), ALL.len());
         for kind in ALL {

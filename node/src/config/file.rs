@@ -39,7 +39,7 @@ const KEYS: [&str; 14] = [
 ];
 
 /// Maximum edit distance at which an unknown key is treated as a typo.
-const SLIP_EDITS_MAX: usize = 3;
+const TYPO_EDITS_MAX: usize = 3;
 
 /// The parsed configuration file. Keys are the flag names with `_` for `-`.
 #[derive(Debug, Default, Deserialize)]
@@ -115,7 +115,7 @@ impl ConfigFile {
 fn unknown(name: &str) -> String {
     let nearest = keys().map(|key| (edits(name, key), key)).min();
     match nearest {
-        Some((distance, key)) if distance <= SLIP_EDITS_MAX && distance < name.chars().count() => {
+        Some((distance, key)) if distance <= TYPO_EDITS_MAX && distance < name.chars().count() => {
             format!("unknown key `{name}`; did you mean `{key}`?")
         }
         _ => format!("unknown key `{name}`; the keys are {}", Vec::from_iter(keys()).join(", ")),
@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn edits_count_what_tells_two_words_apart() {
+    fn edit_distance_matches_known_values() {
         for (from, to, count) in
             [("name", "name", 0), ("nmae", "name", 2), ("", "abc", 3), ("kitten", "sitting", 3)]
         {
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slip_is_told_from_a_key_of_another_program() {
+    fn only_a_typo_gets_a_suggestion() {
         assert_eq!(unknown("log_levle"), "unknown key `log_levle`; did you mean `log_level`?");
         assert_eq!(unknown("lisen"), "unknown key `lisen`; did you mean `listen`?");
         assert!(unknown("replication_factor").contains("the keys are data_dir, name"));
@@ -169,7 +169,8 @@ mod tests {
                 toml::from_str::<ConfigFile>(&format!("{key} = 1979-05-27")).expect_err("no date is a value");
             assert!(!wrong.message().contains("unknown field"), "{key}: {wrong}");
         }
-        let said = toml::from_str::<ConfigFile>("nothing = 1").expect_err("no such key").message().to_owned();
-        assert_eq!(said.matches('`').count() / 2, KEYS.len() + 1, "{said}");
+        let error_text =
+            toml::from_str::<ConfigFile>("nothing = 1").expect_err("no such key").message().to_owned();
+        assert_eq!(error_text.matches('`').count() / 2, KEYS.len() + 1, "{error_text}");
     }
 }

@@ -76,7 +76,7 @@ pub struct Explained {
 }
 
 impl ConfigOverrides {
-    fn says(&self, key: &str) -> bool {
+    fn is_set(&self, key: &str) -> bool {
         match key {
             "data_dir" => self.data_dir.is_some(),
             "name" => self.name.is_some(),
@@ -98,21 +98,21 @@ impl ConfigOverrides {
 }
 
 impl Explained {
-    /// Like [`Config::load`], but records the origin of each value. `said` returns the origin of a key that is set in
+    /// Like [`Config::load`], but records the origin of each value. `override_origin` returns the origin of a key that is set in
     /// `overrides`.
     ///
     /// # Errors
     /// The same as [`Config::load`].
     pub fn load(
         overrides: ConfigOverrides,
-        said: impl Fn(&str) -> Origin,
+        override_origin: impl Fn(&str) -> Origin,
         environment: impl Fn(&str) -> Option<OsString>,
     ) -> Result<Self, ConfigError> {
         let (file, data_dir) = file_and_directory(&overrides, &environment)?;
         let path = overrides.config.clone().unwrap_or_else(|| data_dir.join(CONFIG_FILE));
         let origin = |key: &'static str| {
-            if overrides.says(key) {
-                return said(key);
+            if overrides.is_set(key) {
+                return override_origin(key);
             }
             let line = file.lines.get(key);
             line.map_or(Origin::Default, |line| Origin::File { path: path.clone(), line: *line })
@@ -204,16 +204,16 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         fs::write(directory.path().join(CONFIG_FILE), text).expect("a file");
         let overrides = ConfigOverrides { data_dir: Some(directory.path().to_owned()), ..overrides };
-        let said = |key: &str| match flags.contains(&key) {
+        let override_origin = |key: &str| match flags.contains(&key) {
             true => Origin::Flag(format!("--{key}")),
             false => Origin::Environment(format!("STARLING_{}", key.to_uppercase())),
         };
-        let explained = Explained::load(overrides, said, |_| None).expect("a configuration");
+        let explained = Explained::load(overrides, override_origin, |_| None).expect("a configuration");
         (directory, explained)
     }
 
     #[test]
-    fn every_value_says_where_it_came_from() {
+    fn every_value_records_its_origin() {
         let overrides = ConfigOverrides {
             name: "n".parse().ok(),
             log_level: Some("debug".into()),
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_work_is_named_with_its_place() {
+    fn invalid_values_are_reported_with_their_origin() {
         let text = "listen = [\"nowhere\"]\nadvertise = [\"/ip4/x\"]\njoin = [\"starling-ticket-x\"]\n\
                     api_socket_group = \"no such group\"\nlog_level = \"a=b=c\"\n";
         let (directory, explained) = explained(text, ConfigOverrides::default(), &[]);

@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_size_is_refused_with_an_example() {
+    fn an_invalid_size_is_refused_with_an_example() {
         for text in ["", "0", "MiB", "5 MB", "1.5GiB", "-1", "99999999TiB", "5 MiB of it"] {
             let error = text.parse::<ByteSize>().expect_err(text);
             assert!(error.to_string().contains("such as 500MiB"), "{error}");

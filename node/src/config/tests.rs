@@ -18,7 +18,7 @@ fn with_file(text: &str) -> (tempfile::TempDir, Result<Config, ConfigError>) {
 }
 
 #[test]
-fn a_node_told_nothing_has_the_documented_defaults() {
+fn an_empty_configuration_has_the_documented_defaults() {
     let directory = tempfile::tempdir().expect("a directory");
     let config = Config::load(in_directory(directory.path()), nothing_set).expect("a configuration");
     assert_eq!(config.listen, LISTEN_DEFAULT);
@@ -31,7 +31,7 @@ fn a_node_told_nothing_has_the_documented_defaults() {
 }
 
 #[test]
-fn a_file_may_say_everything_and_flags_win_over_it() {
+fn a_file_can_set_every_key_and_flags_override_it() {
     let text = r#"
         name = "from-file"
         listen = ["/ip4/127.0.0.1/tcp/0"]
@@ -71,7 +71,7 @@ fn a_file_may_say_everything_and_flags_win_over_it() {
 }
 
 #[test]
-fn what_is_wrong_in_a_file_is_named_with_file_and_line() {
+fn file_errors_name_the_file_and_line() {
     let cases = [
         ("name = \"a\"\nnmae = \"b\"\n", 2, "unknown key `nmae`; did you mean `name`?"),
         ("\n\nmdns = \"yes\"\n", 3, "invalid type"),
@@ -142,7 +142,7 @@ fn the_api_on_tcp_is_loopback_or_refused_with_the_reason() {
 }
 
 #[test]
-fn the_environment_says_the_same_as_flags() {
+fn environment_variables_are_equivalent_to_flags() {
     let set = BTreeMap::from([
         ("STARLING_NAME", "n"),
         ("STARLING_DATA_DIR", "/d"),

@@ -12,8 +12,8 @@ use starling_crdt::connect::{AddressSource, DialTarget};
 use starling_crdt::id::{AuthorKey, DocumentName, SpaceId};
 use starling_crdt::replica::{Action, Effect, Input, Load, MessageToken, Note, Verdict};
 
+use super::report::report;
 use super::screening::Raw;
-use super::tell::tell;
 use super::{Inbox, Screening};
 use crate::handle::NodeHandle;
 use crate::metrics::{Metrics, Traffic};
@@ -86,7 +86,7 @@ impl Outlet {
     /// Otherwise they would see the later changes and skip the unreported ones.
     pub(crate) fn release(&self, effects: Vec<Effect>) {
         let (mut replies, mut others, mut changes) = (Vec::new(), Vec::new(), Vec::new());
-        let in_doubt = effects.iter().any(leaves_doubt);
+        let must_reread = effects.iter().any(may_hide_changes);
         for effect in effects {
             match effect {
                 Effect::Reply { ticket, reply } => replies.push((ticket, reply)),
@@ -99,7 +99,7 @@ impl Outlet {
             self.shared.names().changed.extend(changes.iter().map(|change| (change.space, now)));
         }
         self.inbox.reply(replies);
-        if in_doubt {
+        if must_reread {
             self.handle.announce_changes(Vec::new());
         }
         if !changes.is_empty() {
@@ -121,7 +121,7 @@ impl Outlet {
                 self.metrics().gossip_message(Traffic::Out);
                 self.send(Command::Publish { topic, payload });
             }
-            Effect::Verdict { token, verdict } => self.judge(token, verdict),
+            Effect::Verdict { token, verdict } => self.send_verdict(token, verdict),
             Effect::Ask { peer, id, body } => {
                 self.metrics().exchange_bytes(Traffic::Out, body.len() as u64);
                 if let Err(error) = self.network.send(Command::Request { peer, id, body }) {
@@ -146,7 +146,7 @@ impl Outlet {
             | Effect::MemberChanged { .. }
             | Effect::Count { .. }
             | Effect::Note(_) => {
-                tell(self.metrics(), &effect);
+                report(self.metrics(), &effect);
             }
         }
     }
@@ -158,7 +158,7 @@ impl Outlet {
         }
     }
 
-    fn judge(&self, token: MessageToken, verdict: Verdict) {
+    fn send_verdict(&self, token: MessageToken, verdict: Verdict) {
         let Some(message) = self.shared.names().messages.remove(&token.0) else { return };
         let verdict = match verdict {
             Verdict::Accept => network::Verdict::Accept,
@@ -212,7 +212,7 @@ impl Outlet {
 ///
 /// A failed commit may still have become durable. That may show only when the replica reloads the store, at which point
 /// it resubscribes to all topics. Leaving a space also changes the store in this way.
-fn leaves_doubt(effect: &Effect) -> bool {
+fn may_hide_changes(effect: &Effect) -> bool {
     matches!(effect, Effect::Note(Note::StoreFault { .. }) | Effect::Subscribe(_) | Effect::Unsubscribe(_))
 }
 
@@ -235,7 +235,7 @@ impl Intake {
             Event::Gossip { .. } | Event::Request { .. } | Event::Response { result: Ok(_), .. } => {
                 self.check(event)
             }
-            _ if !self.inbox.has_room() => Err(Box::new(event)),
+            _ if !self.inbox.has_capacity() => Err(Box::new(event)),
             _ => {
                 if let Some(input) = self.input(&event) {
                     self.inbox.put(input);
@@ -453,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_dial_tells_whom_a_seed_led_to() {
+    fn a_failed_dial_reports_the_peer_behind_a_seed() {
         let (own, peer) = (AuthorKey([1; 32]), AuthorKey([2; 32]));
         let mut intake = intake(own, &Metrics::new());
         let seed = DialTarget::Seed(Address::new("fleet:1").expect("an address"));
@@ -476,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn dials_to_members_with_the_same_private_address_are_told_apart() {
+    fn dials_to_members_with_the_same_private_address_are_distinguished() {
         let (mut names, addresses) = (Names::default(), vec!["192.168.1.10".to_owned()]);
         let peers = [2, 1].map(|n| AuthorKey([n; 32]));
         names.dials.extend(peers.map(|peer| (DialTarget::Peer(peer), addresses.clone())));

@@ -14,7 +14,7 @@ use starling_crdt::replica::{Command, Event, Input, LocalRequest, Refusal, Reply
 use tokio::sync::oneshot;
 
 use super::lanes::Lanes;
-use super::precedence::{Precedence, Restraint};
+use super::precedence::{Precedence, Throttle};
 use crate::handle::AskError;
 
 type ReplySender = oneshot::Sender<Result<Reply, Refusal>>;
@@ -37,9 +37,9 @@ struct State {
     single_writes: BTreeMap<RequestTicket, SpaceId>,
     tickets: u64,
     /// Number of producers blocked on a full queue.
-    crowd: usize,
+    blocked_producers: usize,
     /// Set while the replica waits for input. Avoids a system call to wake a running thread.
-    rests: bool,
+    replica_waiting: bool,
     closed: bool,
 }
 
@@ -93,8 +93,8 @@ impl State {
         let Self { local, remote, precedence, .. } = self;
         precedence.advance(now);
         let (mut inputs, mut taken) = (Vec::new(), 0);
-        let mut local_round = local.round(now, Restraint::Rests);
-        let mut remote_round = remote.round(now, Restraint::ShortSteps);
+        let mut local_round = local.round(now, Throttle::Pauses);
+        let mut remote_round = remote.round(now, Throttle::ShortSteps);
         while inputs.len() < most && taken < STEP_BYTES_MAX {
             let next = [local.pop(&mut local_round, precedence), remote.pop(&mut remote_round, precedence)];
             let before = inputs.len();
@@ -123,7 +123,7 @@ impl Inbox {
             return Err(AskError::Stopped);
         }
         let bytes = request.weight();
-        if !state.local.has_room(request.space(), bytes) {
+        if !state.local.has_capacity(request.space(), bytes) {
             return Err(AskError::Busy);
         }
         let ticket = state.push(request, bytes, reply, Instant::now());
@@ -142,7 +142,7 @@ impl Inbox {
         if state.closed {
             return Err(AskError::Stopped);
         }
-        if !state.local.has_room(Some(space), 0) {
+        if !state.local.has_capacity(Some(space), 0) {
             return Err(AskError::Busy);
         }
         let ticket = state.register(reply);
@@ -155,21 +155,21 @@ impl Inbox {
     pub(crate) fn give_up(&self, ticket: RequestTicket, space: Option<SpaceId>) {
         let mut state = self.state();
         // If the queue is full, the request runs until it times out.
-        if state.replies.remove(&ticket).is_some() && !state.closed && state.local.has_room(space, 0) {
+        if state.replies.remove(&ticket).is_some() && !state.closed && state.local.has_capacity(space, 0) {
             state.local.push(space, Input::GivenUp { ticket, space }, 0, Instant::now());
             self.wake(state);
         }
     }
 
     /// Queues a remote input, blocking while the queue is full. Drops the input if the inbox is closed.
-    pub(crate) fn bring(&self, input: impl Into<Event>, bytes: usize) {
+    pub(crate) fn push_remote(&self, input: impl Into<Event>, bytes: usize) {
         let input = input.into();
         let mut state = self.state();
         let space = input.space();
-        while !state.closed && !state.remote.has_room(space, bytes) {
-            state.crowd += 1;
+        while !state.closed && !state.remote.has_capacity(space, bytes) {
+            state.blocked_producers += 1;
             state = self.drained.wait(state).unwrap_or_else(PoisonError::into_inner);
-            state.crowd -= 1;
+            state.blocked_producers -= 1;
         }
         if !state.closed {
             state.remote.push(space, input, bytes, Instant::now());
@@ -179,19 +179,19 @@ impl Inbox {
 
     /// Wakes the replica if it is waiting. Unlocks first, so that it does not immediately block on the lock.
     fn wake(&self, mut state: MutexGuard<'_, State>) {
-        let rests = std::mem::take(&mut state.rests);
+        let replica_waiting = std::mem::take(&mut state.replica_waiting);
         drop(state);
-        if rests {
+        if replica_waiting {
             self.filled.notify_one();
         }
     }
 
     /// Returns true if a small remote input fits.
-    pub(crate) fn has_room(&self) -> bool {
-        self.state().remote.has_room(None, 0)
+    pub(crate) fn has_capacity(&self) -> bool {
+        self.state().remote.has_capacity(None, 0)
     }
 
-    /// Queues a small input without a capacity check. Use it for network events after [`Inbox::has_room`], and for
+    /// Queues a small input without a capacity check. Use it for network events after [`Inbox::has_capacity`], and for
     /// results of effects, which produce at most one input each.
     pub(crate) fn put(&self, input: impl Into<Event>) {
         let input = input.into();
@@ -212,14 +212,14 @@ impl Inbox {
             if !inputs.is_empty() || state.closed || now >= until {
                 break inputs;
             }
-            let left = state.precedence.rest_ends().map_or(until, |end| end.min(until)) - now;
-            state.rests = true;
+            let left = state.precedence.pause_ends().map_or(until, |end| end.min(until)) - now;
+            state.replica_waiting = true;
             state = self.filled.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0;
-            state.rests = false;
+            state.replica_waiting = false;
         };
-        let (crowd, closed) = (state.crowd, state.closed);
+        let (blocked_producers, closed) = (state.blocked_producers, state.closed);
         drop(state);
-        if crowd > 0 {
+        if blocked_producers > 0 {
             self.drained.notify_all();
         }
         (inputs, closed)
@@ -284,7 +284,7 @@ mod tests {
 
     use super::*;
     use crate::driver::lanes::SHARE;
-    use crate::driver::precedence::{ACTIVE, REST_MAX};
+    use crate::driver::precedence::{ACTIVE, PAUSE_MAX};
 
     const FLOODED: SpaceId = SpaceId([1; 32]);
     const OTHER: SpaceId = SpaceId([2; 32]);
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_of_clients_rests_while_a_client_writes_to_another_space() {
+    fn a_client_flood_pauses_while_a_client_writes_to_another_space() {
         let (mut state, now) = (State::default(), Instant::now());
         (0..FLOOD).for_each(|_| write(&mut state, FLOODED, now));
         write(&mut state, OTHER, now);
@@ -326,12 +326,12 @@ mod tests {
         assert_eq!(step(&mut state, now + 4 * STEP), [SHARE, 0], "nor makes it longer");
         let hung = now + ACTIVE / 2;
         assert_eq!(step(&mut state, hung), [0, 0]);
-        assert_eq!(step(&mut state, hung + REST_MAX), [SHARE, 0]);
+        assert_eq!(step(&mut state, hung + PAUSE_MAX), [SHARE, 0]);
         assert_eq!(step(&mut state, now + 2 * ACTIVE), [FLOOD - 3 * SHARE, 0], "alone it takes all");
     }
 
     #[test]
-    fn a_flood_of_gossip_has_short_steps_and_no_rest_while_a_client_writes_to_another_space() {
+    fn a_gossip_flood_gets_short_steps_without_pauses_while_another_space_is_written() {
         let (mut state, now) = (State::default(), Instant::now());
         (0..FLOOD).for_each(|_| gossip(&mut state, FLOODED, now));
         write(&mut state, OTHER, now);
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_rests_in_a_closed_inbox() {
+    fn a_closed_inbox_does_not_pause_floods() {
         let (inbox, now) = (Inbox::default(), Instant::now());
         (0..FLOOD).for_each(|_| write(&mut inbox.state(), FLOODED, now));
         write(&mut inbox.state(), OTHER, now);
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_rests_neither_for_another_flood_nor_for_its_own_space() {
+    fn a_flood_pauses_neither_for_another_flood_nor_for_its_own_space() {
         let (mut state, now) = (State::default(), Instant::now());
         (0..FLOOD).for_each(|_| gossip(&mut state, FLOODED, now));
         write(&mut state, FLOODED, now);
@@ -391,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_gives_up_is_heard_behind_the_request_and_only_without_a_reply() {
+    fn cancellation_is_queued_after_the_request_and_only_if_unanswered() {
         let inbox = Inbox::default();
         let space = Some(SpaceId([1; 32]));
         let ask = || {
@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn a_closed_inbox_wakes_everybody_and_takes_nothing() {
+    fn closing_the_inbox_wakes_waiters_and_rejects_requests() {
         let inbox = Inbox::default();
         let (reply, mut replied) = oneshot::channel();
         inbox.ask(LocalRequest::Status, reply).unwrap();

@@ -15,7 +15,7 @@ use starling_crdt::id::SpaceId;
 use starling_crdt::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};
 use starling_crdt::replica::Event;
 
-use super::precedence::{ACTIVE, Precedence, Restraint};
+use super::precedence::{ACTIVE, Precedence, Throttle};
 
 /// Maximum inputs per space in a step while other spaces are active. Such a step takes about as long as two or three
 /// single writes, and a flood still benefits from group commit.
@@ -27,8 +27,8 @@ const COMMON_BYTES: usize = 64 * 1024;
 const RESERVED_INPUTS: usize = INBOX_INPUTS_MAX / 8;
 const RESERVED_BYTES: usize = INBOX_BYTES_MAX / 8;
 /// Thresholds for a short queue.
-const LITTLE_INPUTS: usize = 64;
-const LITTLE_BYTES: usize = 1024 * 1024;
+const SHORT_LANE_INPUTS: usize = 64;
+const SHORT_LANE_BYTES: usize = 1024 * 1024;
 
 #[derive(Default)]
 struct Lane {
@@ -62,12 +62,11 @@ impl Lanes {
     }
 
     /// Returns true if an input of `bytes` fits.
-    pub(super) fn has_room(&self, space: Option<SpaceId>, bytes: usize) -> bool {
+    pub(super) fn has_capacity(&self, space: Option<SpaceId>, bytes: usize) -> bool {
         let fits = |inputs: usize, all: usize| self.inputs < inputs && self.bytes + bytes <= all;
-        let little = self
-            .lanes
-            .get(&space)
-            .is_none_or(|lane| lane.waiting.len() < LITTLE_INPUTS && lane.bytes + bytes <= LITTLE_BYTES);
+        let little = self.lanes.get(&space).is_none_or(|lane| {
+            lane.waiting.len() < SHORT_LANE_INPUTS && lane.bytes + bytes <= SHORT_LANE_BYTES
+        });
         if little {
             fits(INBOX_INPUTS_MAX, INBOX_BYTES_MAX)
         } else {
@@ -107,19 +106,19 @@ impl Lanes {
     }
 
     /// Begins a step at `now`.
-    pub(super) fn round(&mut self, now: Instant, restraint: Restraint) -> Round {
+    pub(super) fn round(&mut self, now: Instant, throttle: Throttle) -> Round {
         self.active.retain(|space, last| {
             now.saturating_duration_since(*last) < ACTIVE || self.lanes.contains_key(&Some(*space))
         });
         let share = if self.active.len() > 1 { SHARE } else { usize::MAX };
-        Round { now, restraint, share, taken: BTreeMap::new(), common: 0 }
+        Round { now, throttle, share, taken: BTreeMap::new(), common: 0 }
     }
 
     /// Pops the next input and its size. Returns `None` if every lane is empty or has used its share.
     pub(super) fn pop(&mut self, round: &mut Round, precedence: &mut Precedence) -> Option<(Event, usize)> {
         let is_held_back = |space| self.floods(space) && precedence.holds_back(space);
-        let may_rest = round.restraint == Restraint::Rests;
-        let held_share = if may_rest && precedence.rest_ends().is_some() { 0 } else { SHARE };
+        let may_pause = round.throttle == Throttle::Pauses;
+        let held_share = if may_pause && precedence.pause_ends().is_some() { 0 } else { SHARE };
         let share = |space| if is_held_back(space) { held_share } else { round.share };
         let open = |space: &Option<SpaceId>| match space {
             Some(space) => round.taken.get(space).copied().unwrap_or(0) < share(*space),
@@ -129,7 +128,7 @@ impl Lanes {
         let after = self.lanes.range((std::ops::Bound::Excluded(self.served), std::ops::Bound::Unbounded));
         let mut in_turn = common.chain(after).chain(self.lanes.iter()).map(|(space, _)| *space);
         let space = in_turn.find(open)?;
-        if may_rest && space.is_some_and(is_held_back) {
+        if may_pause && space.is_some_and(is_held_back) {
             precedence.serves_flood(round.now);
         }
         let lane = self.lanes.get_mut(&space)?;
@@ -154,7 +153,7 @@ impl Lanes {
 /// Accounting for one step.
 pub(super) struct Round {
     now: Instant,
-    restraint: Restraint,
+    throttle: Throttle,
     share: usize,
     taken: BTreeMap<SpaceId, usize>,
     /// Bytes taken of inputs without a space.
@@ -171,16 +170,16 @@ mod tests {
     const QUIET: Option<SpaceId> = Some(SpaceId([2; 32]));
 
     fn push(lanes: &mut Lanes, space: Option<SpaceId>, number: u64, now: Instant) -> bool {
-        let room = lanes.has_room(space, 256);
-        if room {
+        let accepted = lanes.has_capacity(space, 256);
+        if accepted {
             let input = Input::Local { ticket: RequestTicket(number), request: LocalRequest::Status };
             lanes.push(space, input, 256, now);
         }
-        room
+        accepted
     }
 
     fn step(lanes: &mut Lanes, most: usize, now: Instant) -> Vec<u64> {
-        let mut round = lanes.round(now, Restraint::Rests);
+        let mut round = lanes.round(now, Throttle::Pauses);
         let mut numbers = Vec::new();
         while numbers.len() < most
             && let Some((Event::Input(Input::Local { ticket, .. }), _)) =
@@ -232,17 +231,17 @@ mod tests {
     }
 
     #[test]
-    fn all_floods_together_stay_within_the_room() {
+    fn combined_floods_stay_within_capacity() {
         let (mut lanes, now) = (Lanes::default(), Instant::now());
         for number in 0..20 * INBOX_INPUTS_MAX as u64 {
             push(&mut lanes, Some(SpaceId([(number % 90) as u8; 32])), number, now);
         }
         assert!(lanes.len() <= INBOX_INPUTS_MAX);
-        assert!(!lanes.has_room(FLOODED, INBOX_BYTES_MAX));
+        assert!(!lanes.has_capacity(FLOODED, INBOX_BYTES_MAX));
     }
 
     #[test]
-    fn what_belongs_to_no_space_comes_first() {
+    fn inputs_without_a_space_come_first() {
         let (mut lanes, now) = (Lanes::default(), Instant::now());
         push(&mut lanes, FLOODED, 1, now);
         push(&mut lanes, None, 2, now);

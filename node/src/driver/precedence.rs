@@ -14,18 +14,18 @@ use starling_crdt::id::SpaceId;
 pub(super) const ACTIVE: Duration = Duration::from_secs(1);
 /// Ratio of a flood's pause to its step time. A larger value lowers the flood's throughput; a smaller one delays more
 /// writes.
-const REST_PER_STEP: u32 = 3;
+const PAUSE_PER_STEP: u32 = 3;
 /// Maximum pause, so that one disk stall does not cause a long pause as well.
-pub(super) const REST_MAX: Duration = Duration::from_millis(10);
+pub(super) const PAUSE_MAX: Duration = Duration::from_millis(10);
 
 /// The method of throttling a flood.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Restraint {
+pub(super) enum Throttle {
     /// Short steps only. Used for peers: they do not slow down, and their heartbeats and requests queue behind their
     /// deltas.
     ShortSteps,
     /// Short steps with a pause after each. Used for clients, which wait for their responses.
-    Rests,
+    Pauses,
 }
 
 /// Tracks occasional writers and the pauses of floods.
@@ -35,7 +35,7 @@ pub(super) struct Precedence {
     quiet: BTreeMap<SpaceId, Instant>,
     /// Start of the current step, if it serves a flood that must pause afterwards.
     flood_step: Option<Instant>,
-    rest_ends: Option<Instant>,
+    pause_ends: Option<Instant>,
 }
 
 impl Precedence {
@@ -53,9 +53,10 @@ impl Precedence {
     pub(super) fn advance(&mut self, now: Instant) {
         self.quiet.retain(|_, last| now.saturating_duration_since(*last) < ACTIVE);
         if let Some(began) = self.flood_step.take() {
-            self.rest_ends = Some(now + (now.saturating_duration_since(began) * REST_PER_STEP).min(REST_MAX));
+            self.pause_ends =
+                Some(now + (now.saturating_duration_since(began) * PAUSE_PER_STEP).min(PAUSE_MAX));
         }
-        self.rest_ends.take_if(|end| *end <= now);
+        self.pause_ends.take_if(|end| *end <= now);
     }
 
     /// Returns true if another space has priority over a flood in `space`.
@@ -69,7 +70,7 @@ impl Precedence {
     }
 
     /// The end of the current pause, if any.
-    pub(super) fn rest_ends(&self) -> Option<Instant> {
-        self.rest_ends
+    pub(super) fn pause_ends(&self) -> Option<Instant> {
+        self.pause_ends
     }
 }

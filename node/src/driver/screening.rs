@@ -128,7 +128,7 @@ impl<C: Fn(Raw) -> Option<replica::Event>> Screen<C> {
         for raw in queued {
             let bytes = raw.origin().map_or(0, |(_, bytes)| bytes);
             if let Some(input) = self.one(raw) {
-                self.inbox.bring(input, bytes);
+                self.inbox.push_remote(input, bytes);
             }
             self.waiting.fetch_sub(bytes, Ordering::Relaxed);
         }
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn all_that_one_peer_may_have_waiting_finds_room_in_its_queue() {
+    fn a_queue_holds_the_full_quota_of_one_peer() {
         let (release, held) = channel::<()>();
         let held = Arc::new(Mutex::new(held));
         // Blocks until the test releases it.
@@ -242,12 +242,16 @@ mod tests {
         drop(screening);
         threads.into_iter().for_each(|thread| thread.join().expect("it ended in order"));
         let (inputs, _) = inbox.take(10, Duration::ZERO);
-        let told: Vec<String> = inputs.iter().map(|input| format!("{input:?}")).collect();
-        assert_eq!(told.len(), 4, "{told:?}");
-        assert!(told[0].contains("MessageToken(1)") && told[0].contains("Crash"), "{}", told[0]);
-        assert!(told[1].contains("id: 2") && told[1].contains("Err("), "{}", told[1]);
-        assert!(told[2].contains("MessageToken(3)") && told[2].contains("UnknownTopic"), "{}", told[2]);
-        assert!(told[3].contains("id: 4") && told[3].contains("Malformed"), "{}", told[3]);
+        let reported: Vec<String> = inputs.iter().map(|input| format!("{input:?}")).collect();
+        assert_eq!(reported.len(), 4, "{reported:?}");
+        assert!(reported[0].contains("MessageToken(1)") && reported[0].contains("Crash"), "{}", reported[0]);
+        assert!(reported[1].contains("id: 2") && reported[1].contains("Err("), "{}", reported[1]);
+        assert!(
+            reported[2].contains("MessageToken(3)") && reported[2].contains("UnknownTopic"),
+            "{}",
+            reported[2]
+        );
+        assert!(reported[3].contains("id: 4") && reported[3].contains("Malformed"), "{}", reported[3]);
         assert!(metrics.render().contains("starling_screening_panics_total 2"), "{}", metrics.render());
     }
 }

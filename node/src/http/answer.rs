@@ -105,9 +105,9 @@ impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Names<T
 }
 
 /// The query parameters. Unknown parameters are rejected.
-pub(super) struct Asked<T>(pub(super) T);
+pub(super) struct QueryParams<T>(pub(super) T);
 
-impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Asked<T> {
+impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for QueryParams<T> {
     type Rejection = ServiceError;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ServiceError> {
@@ -119,9 +119,9 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Asked<T> {
 }
 
 /// A complete request body, read within the size limit and timeout.
-pub(super) struct Whole(pub(super) Bytes);
+pub(super) struct BufferedBody(pub(super) Bytes);
 
-impl<S: Send + Sync> FromRequest<S> for Whole {
+impl<S: Send + Sync> FromRequest<S> for BufferedBody {
     type Rejection = ServiceError;
 
     async fn from_request(request: Request, _: &S) -> Result<Self, ServiceError> {
@@ -199,19 +199,19 @@ async fn read_whole(request: Request, bytes_max: usize, time_max: Duration) -> R
 }
 
 /// A JSON body, deserialised as `T`.
-pub(super) struct Shaped<T>(pub(super) T);
+pub(super) struct JsonBody<T>(pub(super) T);
 
-impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Shaped<T> {
+impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonBody<T> {
     type Rejection = ServiceError;
 
     async fn from_request(request: Request, state: &S) -> Result<Self, ServiceError> {
-        let Whole(bytes) = Whole::from_request(request, state).await?;
-        shaped(&bytes).map(Self)
+        let BufferedBody(bytes) = BufferedBody::from_request(request, state).await?;
+        parse_json(&bytes).map(Self)
     }
 }
 
 /// Deserialises JSON. An empty body counts as an empty object.
-fn shaped<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ServiceError> {
+fn parse_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ServiceError> {
     let text = if bytes.is_empty() { b"{}" } else { bytes };
     serde_json::from_slice(text).map_err(|error| {
         let code = if error.is_data() { Code::BadRequest } else { Code::BadJson };
@@ -273,8 +273,8 @@ mod tests {
     }
 
     #[test]
-    fn wrong_json_and_a_wrong_shape_are_told_apart() {
-        let code = |text: &str| shaped::<CreateSpace>(text.as_bytes()).map_err(|refused| refused.0.code);
+    fn invalid_json_and_a_wrong_shape_have_different_codes() {
+        let code = |text: &str| parse_json::<CreateSpace>(text.as_bytes()).map_err(|refused| refused.0.code);
         assert_eq!(code(r#"{"name":"a"}"#), Ok(CreateSpace { name: "a".into() }));
         assert_eq!(code(r#"{"name":"a""#), Err(Code::BadJson));
         assert_eq!(code("{nope}"), Err(Code::BadJson));
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_busy_node_and_a_full_one_say_when_to_come_back() {
+    fn busy_and_full_responses_have_retry_after() {
         let response = refused(Code::Busy, "many requests").into_response();
         assert_eq!(response.status(), StatusCode::SERVICE_UNAVAILABLE);
         assert_eq!(response.headers()[header::RETRY_AFTER], "1");

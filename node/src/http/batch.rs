@@ -16,7 +16,7 @@ use starling_crdt::document::body;
 
 use self::lines::Lines;
 use super::{
-    answer::{Asked, Names},
+    answer::{Names, QueryParams},
     input,
 };
 use crate::service::{BatchItem, BatchOptions, Service, ServiceError};
@@ -24,7 +24,7 @@ use crate::service::{BatchItem, BatchOptions, Service, ServiceError};
 pub(super) async fn run(
     service: Service,
     Names(space): Names<String>,
-    Asked(query): Asked<BatchQuery>,
+    QueryParams(query): QueryParams<BatchQuery>,
     request: Request,
 ) -> Result<Response, ServiceError> {
     let (parts, body) = request.into_parts();

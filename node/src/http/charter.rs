@@ -5,13 +5,13 @@ use starling_api::charter::{
     Readmit, Revoke, Statements, Submitted,
 };
 
-use super::answer::{Answered, Asked, Names, Shaped, ok};
+use super::answer::{Answered, JsonBody, Names, QueryParams, ok};
 use crate::service::Service;
 
 pub(super) async fn log(
     service: Service,
     Names(space): Names<String>,
-    Asked(query): Asked<CharterQuery>,
+    QueryParams(query): QueryParams<CharterQuery>,
 ) -> Answered<CharterPage> {
     service.charter(&space, query).await.map(ok)
 }
@@ -23,7 +23,7 @@ pub(super) async fn invites(service: Service, Names(space): Names<String>) -> An
 pub(super) async fn revoke(
     service: Service,
     Names(space): Names<String>,
-    Shaped(asked): Shaped<Revoke>,
+    JsonBody(asked): JsonBody<Revoke>,
 ) -> Answered<CharterChange> {
     service.revoke(&space, asked).await.map(ok)
 }
@@ -31,7 +31,7 @@ pub(super) async fn revoke(
 pub(super) async fn grant(
     service: Service,
     Names(space): Names<String>,
-    Shaped(asked): Shaped<Grant>,
+    JsonBody(asked): JsonBody<Grant>,
 ) -> Answered<CharterChange> {
     service.grant(&space, asked).await.map(ok)
 }
@@ -39,7 +39,7 @@ pub(super) async fn grant(
 pub(super) async fn submit(
     service: Service,
     Names(space): Names<String>,
-    Shaped(asked): Shaped<Statements>,
+    JsonBody(asked): JsonBody<Statements>,
 ) -> Answered<Submitted> {
     service.submit_statements(&space, asked).await.map(ok)
 }
@@ -47,7 +47,7 @@ pub(super) async fn submit(
 pub(super) async fn late_changes(
     service: Service,
     Names(space): Names<String>,
-    Asked(query): Asked<LateQuery>,
+    QueryParams(query): QueryParams<LateQuery>,
 ) -> Answered<LateChanges> {
     service.late_changes(&space, query).await.map(ok)
 }
@@ -55,7 +55,7 @@ pub(super) async fn late_changes(
 pub(super) async fn readmit(
     service: Service,
     Names(space): Names<String>,
-    Shaped(asked): Shaped<Readmit>,
+    JsonBody(asked): JsonBody<Readmit>,
 ) -> Answered<Readmit> {
     service.readmit(&space, asked).await.map(ok)
 }

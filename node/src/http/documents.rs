@@ -12,7 +12,7 @@ use starling_api::{
 use starling_crdt::{id::ChangeHash, replica::EntityTag};
 
 use super::{
-    answer::{Answered, Asked, Names, json, ok},
+    answer::{Answered, Names, QueryParams, json, ok},
     input,
     limits::HEADS_HEADER_BYTES_MAX,
 };
@@ -21,7 +21,7 @@ use crate::service::{Service, ServiceError, read::Selection, refused, report};
 pub(super) async fn list(
     service: Service,
     Names(space): Names<String>,
-    Asked(query): Asked<ListingQuery>,
+    QueryParams(query): QueryParams<ListingQuery>,
 ) -> Answered<Listing> {
     service.list(&space, query).await.map(ok)
 }
@@ -29,7 +29,7 @@ pub(super) async fn list(
 pub(super) async fn read(
     service: Service,
     Names((space, name)): Names<(String, String)>,
-    Asked(query): Asked<ReadQuery>,
+    QueryParams(query): QueryParams<ReadQuery>,
     parts: Parts,
 ) -> Result<Response, ServiceError> {
     let selection = Selection::parse(query.at.as_deref(), query.pointer.as_deref())?;
@@ -43,7 +43,7 @@ pub(super) async fn read(
     if is_whole {
         // The heads are known without building the document, and there is no version or pointer that could be missing.
         let heads = service.heads(&space, &name)?;
-        if let Some(answer) = judged_by_tag(&parts, &heads)? {
+        if let Some(answer) = evaluate_preconditions(&parts, &heads)? {
             return Ok(answer);
         }
     }
@@ -57,7 +57,7 @@ pub(super) async fn read(
         return Ok((kind, heads_headers(&found.heads), found.bytes).into_response());
     }
     let found = service.get(&space, &name, selection).await?;
-    if let Some(answer) = judged_by_tag(&parts, &found.heads)? {
+    if let Some(answer) = evaluate_preconditions(&parts, &found.heads)? {
         return Ok(answer);
     }
     let mut response = json(StatusCode::OK, found.value.to_text());
@@ -66,15 +66,15 @@ pub(super) async fn read(
 }
 
 /// Evaluates If-Match and If-None-Match (RFC 9110, section 13.2). Returns the 304 response if it replaces the value.
-fn judged_by_tag(parts: &Parts, heads: &[ChangeHash]) -> Result<Option<Response>, ServiceError> {
+fn evaluate_preconditions(parts: &Parts, heads: &[ChangeHash]) -> Result<Option<Response>, ServiceError> {
     let tag = EntityTag::of(heads);
-    if !input::lets_pass(parts, tag)? {
+    if !input::if_match_passes(parts, tag)? {
         return Err(refused(
             Code::PreconditionFailed,
             "the document has none of the entity tags in If-Match",
         ));
     }
-    let is_known = input::names_tag(parts, tag)?;
+    let is_known = input::if_none_match_matches(parts, tag)?;
     Ok(is_known.then(|| (StatusCode::NOT_MODIFIED, heads_headers(heads)).into_response()))
 }
 
@@ -83,8 +83,8 @@ pub(super) fn heads_headers(heads: &[ChangeHash]) -> HeaderMap {
     let tag = format!("\"{}\"", EntityTag::of(heads));
     let heads = report::heads(heads).to_string();
     let fits = heads.len() <= HEADS_HEADER_BYTES_MAX;
-    let told = fits.then_some((HeaderName::from_static(HEADS_HEADER), heads));
-    let texts = [(header::ETAG, tag)].into_iter().chain(told);
+    let heads_header = fits.then_some((HeaderName::from_static(HEADS_HEADER), heads));
+    let texts = [(header::ETAG, tag)].into_iter().chain(heads_header);
     texts.filter_map(|(name, text)| Some((name, HeaderValue::try_from(text).ok()?))).collect()
 }
 

@@ -31,8 +31,8 @@ impl Guard {
     }
 
     /// Acquires a request slot, which is held until the permit is dropped.
-    fn room(&self, request: &Request) -> Result<OwnedSemaphorePermit, ServiceError> {
-        if request.extensions().get::<Crowded>().is_some() {
+    fn slot(&self, request: &Request) -> Result<OwnedSemaphorePermit, ServiceError> {
+        if request.extensions().get::<ExcessConnection>().is_some() {
             return Err(refused(
                 Code::Busy,
                 format!("the limit of {CONNECTIONS_MAX} connections is reached"),
@@ -46,19 +46,19 @@ impl Guard {
 
 /// Marks requests on a connection that exceeds the connection limit.
 #[derive(Clone, Copy)]
-pub(super) struct Crowded;
+pub(super) struct ExcessConnection;
 
 /// Limits, counts and logs one request. A panic in the handler becomes a problem response and fails only that request.
-pub(super) async fn watch_over(State(guard): State<Guard>, request: Request, next: Next) -> Response {
+pub(super) async fn limit_and_log(State(guard): State<Guard>, request: Request, next: Next) -> Response {
     let started = Instant::now();
     let matched = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
     let route = known_route(matched);
     let method = request.method().clone();
     let bounded = ![route::HEALTH, route::READY, route::METRICS].contains(&route);
-    let room = bounded.then(|| guard.room(&request)).transpose();
-    let response = match room {
+    let slot = bounded.then(|| guard.slot(&request)).transpose();
+    let response = match slot {
         Err(refused) => refused.into_response(),
-        Ok(_room) => {
+        Ok(_slot) => {
             let answered = AssertUnwindSafe(next.run(request)).catch_unwind().await;
             let failed = |_| refused(Code::Internal, "the handler of this request failed").into_response();
             answered.unwrap_or_else(failed)
@@ -98,8 +98,8 @@ fn known_route(matched: Option<&str>) -> &'static str {
 
 /// Rejects cross-origin requests from web pages. A browser can reach loopback TCP, and no page of another origin may
 /// use the API, even one served from another local port.
-pub(super) async fn keep_web_pages_out(request: Request, next: Next) -> Response {
-    match judge_origin(request.uri(), request.headers()) {
+pub(super) async fn reject_cross_origin(request: Request, next: Next) -> Response {
+    match check_origin(request.uri(), request.headers()) {
         Ok(()) => next.run(request).await,
         Err(refused) => refused.into_response(),
     }
@@ -108,13 +108,13 @@ pub(super) async fn keep_web_pages_out(request: Request, next: Next) -> Response
 /// The relation between the requesting page's origin and the target (W3C Fetch Metadata).
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
-fn judge_origin(uri: &Uri, headers: &HeaderMap) -> Result<(), ServiceError> {
+fn check_origin(uri: &Uri, headers: &HeaderMap) -> Result<(), ServiceError> {
     let text = |name| headers.get(name).map(|value: &header::HeaderValue| value.to_str().unwrap_or_default());
     // Checking the host defeats DNS rebinding, in which a page's own name resolves to loopback.
     let host = uri.authority().map(axum::http::uri::Authority::as_str).or_else(|| text(header::HOST));
     if !host.is_some_and(is_loopback) {
-        let said = host.unwrap_or("nothing");
-        let detail = format!("the Host header is {said:?}, but this listener only serves loopback names");
+        let given = host.unwrap_or("nothing");
+        let detail = format!("the Host header is {given:?}, but this listener only serves loopback names");
         return Err(Problem::new(Code::ForeignHost, detail).with_hint("use http://127.0.0.1:PORT").into());
     }
     if let Some(origin) = text(header::ORIGIN) {
@@ -173,20 +173,20 @@ mod tests {
         }
     }
 
-    fn judge(uri: &str, headers: &[(&'static str, &str)]) -> Result<(), Code> {
+    fn check(uri: &str, headers: &[(&'static str, &str)]) -> Result<(), Code> {
         let mut map = HeaderMap::new();
         for (name, value) in headers {
             map.insert(*name, value.parse().expect("a value"));
         }
-        judge_origin(&uri.parse().expect("a path"), &map).map_err(|refused| refused.0.code)
+        check_origin(&uri.parse().expect("a path"), &map).map_err(|refused| refused.0.code)
     }
 
     #[test]
     fn a_web_page_of_another_origin_is_refused() {
         let host = ("host", "127.0.0.1:4711");
-        assert_eq!(judge("/", &[host]), Ok(()));
-        assert_eq!(judge("/", &[host, ("origin", "http://127.0.0.1:4711")]), Ok(()));
-        assert_eq!(judge("http://localhost/", &[]), Ok(()));
+        assert_eq!(check("/", &[host]), Ok(()));
+        assert_eq!(check("/", &[host, ("origin", "http://127.0.0.1:4711")]), Ok(()));
+        assert_eq!(check("http://localhost/", &[]), Ok(()));
         for origin in [
             "https://example.org",
             "null",
@@ -194,19 +194,19 @@ mod tests {
             "file://",
             "http://127.0.0.1:3000",
         ] {
-            assert_eq!(judge("/", &[host, ("origin", origin)]), Err(Code::ForeignOrigin), "{origin}");
+            assert_eq!(check("/", &[host, ("origin", origin)]), Err(Code::ForeignOrigin), "{origin}");
         }
-        for (site, judged) in [
+        for (site, expected) in [
             ("none", Ok(())),
             ("same-origin", Ok(())),
             ("same-site", Err(Code::ForeignOrigin)),
             ("cross-site", Err(Code::ForeignOrigin)),
         ] {
-            assert_eq!(judge("/", &[host, ("sec-fetch-site", site)]), judged, "{site}");
+            assert_eq!(check("/", &[host, ("sec-fetch-site", site)]), expected, "{site}");
         }
-        assert_eq!(judge("/", &[]), Err(Code::ForeignHost));
-        assert_eq!(judge("/", &[("host", "evil.example:4711")]), Err(Code::ForeignHost));
-        assert_eq!(judge("http://evil.example/", &[host]), Err(Code::ForeignHost));
+        assert_eq!(check("/", &[]), Err(Code::ForeignHost));
+        assert_eq!(check("/", &[("host", "evil.example:4711")]), Err(Code::ForeignHost));
+        assert_eq!(check("http://evil.example/", &[host]), Err(Code::ForeignHost));
     }
 
     #[test]

@@ -100,13 +100,13 @@ fn strong_tags(text: &str) -> Vec<EntityTag> {
 }
 
 /// Returns true if If-Match is absent or matches `tag`, by strong comparison (RFC 9110, 13.1.1).
-pub(super) fn lets_pass(parts: &Parts, tag: EntityTag) -> Result<bool, ServiceError> {
+pub(super) fn if_match_passes(parts: &Parts, tag: EntityTag) -> Result<bool, ServiceError> {
     let Some(text) = header_list(parts, &header::IF_MATCH)? else { return Ok(true) };
     Ok(text.trim() == "*" || strong_tags(&text).contains(&tag))
 }
 
 /// Returns true if If-None-Match is `*` or contains `tag`, by weak comparison (RFC 9110, 13.1.2).
-pub(super) fn names_tag(parts: &Parts, tag: EntityTag) -> Result<bool, ServiceError> {
+pub(super) fn if_none_match_matches(parts: &Parts, tag: EntityTag) -> Result<bool, ServiceError> {
     let Some(text) = header_list(parts, &header::IF_NONE_MATCH)? else { return Ok(false) };
     let names = |part: &str| tag_of(part.strip_prefix("W/").unwrap_or(part)) == Some(tag);
     Ok(text.trim() == "*" || text.split(',').map(str::trim).any(names))
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_document_says_so_with_a_stable_code() {
+    fn invalid_documents_have_stable_codes() {
         let put = |body: &[u8]| code(body::whole_document(body).map_err(wrong_body));
         let cases: [(&str, Option<Code>); 9] = [
             ("{\"a\": 1}", None),
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_line_or_an_operation_says_wrong_has_a_stable_code() {
+    fn invalid_lines_and_operations_have_stable_codes() {
         for (members, expected) in [
             (r#""op":"delete""#, None),
             (r#""pointer":"/n""#, Some(Code::BadRequest)),
@@ -226,14 +226,15 @@ mod tests {
     #[test]
     fn a_tag_is_found_among_those_of_if_none_match() {
         let tag = EntityTag([7; 16]);
-        let named = |text: &str| names_tag(&parts(&[("if-none-match", text)]), tag).expect("readable");
+        let named =
+            |text: &str| if_none_match_matches(&parts(&[("if-none-match", text)]), tag).expect("readable");
         assert!(named(&format!("\"x\", W/\"{tag}\"")) && named(&format!("\"{tag}\"")) && named("*"));
         assert!(!named("\"x\"") && !named(&tag.to_string()) && !named(""));
-        assert!(!names_tag(&parts(&[]), tag).expect("readable"));
-        let passes = |text: &str| lets_pass(&parts(&[("if-match", text)]), tag).expect("readable");
+        assert!(!if_none_match_matches(&parts(&[]), tag).expect("readable"));
+        let passes = |text: &str| if_match_passes(&parts(&[("if-match", text)]), tag).expect("readable");
         assert!(passes(&format!("\"x\", \"{tag}\"")) && passes("*"));
         assert!(!passes(&format!("W/\"{tag}\"")) && !passes("\"x\""));
-        assert!(lets_pass(&parts(&[]), tag).expect("readable"));
+        assert!(if_match_passes(&parts(&[]), tag).expect("readable"));
     }
 
     #[test]

@@ -15,11 +15,11 @@ pub(crate) const CONNECTIONS_MAX: usize = 1_024;
 
 /// Maximum number of excess connections that are accepted in order to be rejected. Further clients wait until one of
 /// these ends.
-pub(crate) const CROWDED_MAX: usize = 64;
+pub(crate) const EXCESS_CONNECTIONS_MAX: usize = 64;
 
 /// Total lifetime of an excess connection, including its request. If too short, a slow client gets no error response;
 /// if too long, idle clients keep others waiting.
-pub(crate) const CROWDED_TIME_MAX: Duration = Duration::from_secs(2);
+pub(crate) const EXCESS_CONNECTION_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// Maximum concurrent requests. Further requests get 503 with Retry-After. Accepted watches and batches do not count;
 /// they have their own limits.

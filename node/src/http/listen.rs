@@ -109,7 +109,7 @@ pub(super) async fn unix(path: &Path, group: Option<&str>) -> Result<OwnSocket, 
 
 /// Lets a group traverse the data directory to reach the socket. The group cannot list the directory, and its files
 /// stay private to their owner.
-pub(super) fn let_through(directory: &Path, group: &str) -> Result<(), ListenError> {
+pub(super) fn allow_group_traversal(directory: &Path, group: &str) -> Result<(), ListenError> {
     let group = group_number(group)?;
     let failed = |source| ListenError::Directory { path: directory.to_owned(), source };
     let found = fs::metadata(directory).map_err(failed)?;
@@ -233,13 +233,13 @@ mod tests {
         {
             set(&file, 0o644).expect("a mode");
             set(directory.path(), before).expect("a mode");
-            let_through(directory.path(), &gid).expect("it is ours");
+            allow_group_traversal(directory.path(), &gid).expect("it is ours");
             assert_eq!((mode(directory.path()), mode(&file)), (after, file_after), "{before:o}");
         }
     }
 
     #[tokio::test]
-    async fn a_socket_somebody_listens_on_stays_and_a_stale_one_goes() {
+    async fn a_live_socket_is_kept_and_a_stale_one_is_replaced() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("api.sock");
         let first = unix(&path, None).await.expect("a socket");
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_port_in_use_says_so() {
+    async fn a_port_in_use_is_reported() {
         let first = tcp("127.0.0.1:0".parse().expect("an address")).await.expect("a port");
         let address = first.local_addr().expect("an address");
         let error = tcp(address).await.expect_err("in use");

@@ -10,7 +10,7 @@ use starling_api::{
     status::LogLevel,
 };
 
-use super::answer::{Answered, Shaped, ok};
+use super::answer::{Answered, JsonBody, ok};
 use crate::service::{Service, ServiceError};
 
 pub(super) async fn compact(service: Service) -> Answered<Compacted> {
@@ -22,7 +22,7 @@ pub(super) async fn backup(service: Service) -> Result<Response, ServiceError> {
     Ok(([(header::CONTENT_TYPE, BACKUP_MEDIA_TYPE)], body).into_response())
 }
 
-pub(super) async fn verify(service: Service, Shaped(asked): Shaped<Verify>) -> Answered<Verification> {
+pub(super) async fn verify(service: Service, JsonBody(asked): JsonBody<Verify>) -> Answered<Verification> {
     service.verify(asked).await.map(ok)
 }
 
@@ -30,6 +30,9 @@ pub(super) async fn log_level(service: Service) -> Answered<LogLevel> {
     service.log_level().map(ok)
 }
 
-pub(super) async fn set_log_level(service: Service, Shaped(asked): Shaped<LogLevel>) -> Answered<LogLevel> {
+pub(super) async fn set_log_level(
+    service: Service,
+    JsonBody(asked): JsonBody<LogLevel>,
+) -> Answered<LogLevel> {
     service.set_log_level(&asked).map(ok)
 }

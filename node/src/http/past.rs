@@ -8,13 +8,13 @@ use starling_api::{
     },
 };
 
-use super::answer::{Answered, Asked, Names, ok};
+use super::answer::{Answered, Names, QueryParams, ok};
 use crate::service::Service;
 
 pub(super) async fn history(
     service: Service,
     Names((space, name)): Names<(String, String)>,
-    Asked(query): Asked<HistoryQuery>,
+    QueryParams(query): QueryParams<HistoryQuery>,
 ) -> Answered<HistoryPage> {
     service.history(&space, &name, query).await.map(ok)
 }
@@ -22,7 +22,7 @@ pub(super) async fn history(
 pub(super) async fn blame(
     service: Service,
     Names((space, name)): Names<(String, String)>,
-    Asked(query): Asked<BlameQuery>,
+    QueryParams(query): QueryParams<BlameQuery>,
 ) -> Answered<BlamePage> {
     service.blame(&space, &name, query).await.map(ok)
 }
@@ -30,7 +30,7 @@ pub(super) async fn blame(
 pub(super) async fn diff(
     service: Service,
     Names((space, name)): Names<(String, String)>,
-    Asked(query): Asked<DiffQuery>,
+    QueryParams(query): QueryParams<DiffQuery>,
 ) -> Answered<Diff> {
     service.diff(&space, &name, query).await.map(ok)
 }
@@ -45,7 +45,7 @@ pub(super) async fn conflicts(
 pub(super) async fn space_history(
     service: Service,
     Names(space): Names<String>,
-    Asked(query): Asked<HistoryQuery>,
+    QueryParams(query): QueryParams<HistoryQuery>,
 ) -> Answered<HistoryPage> {
     service.space_history(&space, query).await.map(ok)
 }
@@ -53,7 +53,7 @@ pub(super) async fn space_history(
 pub(super) async fn space_conflicts(
     service: Service,
     Names(space): Names<String>,
-    Asked(query): Asked<ConflictsQuery>,
+    QueryParams(query): QueryParams<ConflictsQuery>,
 ) -> Answered<ConflictsPage> {
     service.space_conflicts(&space, query).await.map(ok)
 }
@@ -61,7 +61,7 @@ pub(super) async fn space_conflicts(
 pub(super) async fn quarantine(
     service: Service,
     Names(space): Names<String>,
-    Asked(query): Asked<QuarantineQuery>,
+    QueryParams(query): QueryParams<QuarantineQuery>,
 ) -> Answered<QuarantinePage> {
     service.quarantine(&space, query).await.map(ok)
 }
@@ -69,7 +69,7 @@ pub(super) async fn quarantine(
 pub(super) async fn forks(
     service: Service,
     Names(space): Names<String>,
-    Asked(query): Asked<ForksQuery>,
+    QueryParams(query): QueryParams<ForksQuery>,
 ) -> Answered<ForksPage> {
     service.forks(&space, query).await.map(ok)
 }

@@ -3,20 +3,20 @@
 use axum::http::StatusCode;
 use starling_api::peer::{AddPeer, BlockPeer, PeerAdded, PeerList, RemovePeer};
 
-use super::answer::{Answer, Answered, Asked, Names, Shaped, ok};
+use super::answer::{Answer, Answered, JsonBody, Names, QueryParams, ok};
 use crate::service::{Service, ServiceError};
 
 pub(super) async fn list(service: Service) -> Answered<PeerList> {
     service.peers().await.map(ok)
 }
 
-pub(super) async fn add(service: Service, Shaped(asked): Shaped<AddPeer>) -> Answered<PeerAdded> {
+pub(super) async fn add(service: Service, JsonBody(asked): JsonBody<AddPeer>) -> Answered<PeerAdded> {
     Ok(Answer(StatusCode::ACCEPTED, service.add_peer(asked).await?))
 }
 
 pub(super) async fn remove(
     service: Service,
-    Asked(query): Asked<RemovePeer>,
+    QueryParams(query): QueryParams<RemovePeer>,
 ) -> Result<StatusCode, ServiceError> {
     service.remove_peer(query).await.map(|()| StatusCode::NO_CONTENT)
 }
@@ -24,7 +24,7 @@ pub(super) async fn remove(
 pub(super) async fn block(
     service: Service,
     Names(peer): Names<String>,
-    Shaped(asked): Shaped<BlockPeer>,
+    JsonBody(asked): JsonBody<BlockPeer>,
 ) -> Result<StatusCode, ServiceError> {
     service.block_peer(&peer, asked).await.map(|()| StatusCode::NO_CONTENT)
 }

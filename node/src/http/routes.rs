@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_routed_is_what_the_client_knows() {
+    fn router_and_client_have_the_same_routes() {
         let routed: BTreeSet<&str> = table().iter().map(|(path, _)| *path).collect();
         assert_eq!(routed, route::ALL.iter().copied().collect());
     }

@@ -21,10 +21,10 @@ use tokio::{
 };
 
 use super::{
-    guard::Crowded,
+    guard::ExcessConnection,
     limits::{
-        ACCEPT_PAUSE, CONNECTIONS_MAX, CROWDED_MAX, CROWDED_TIME_MAX, HANDSHAKE_TIME_MAX, HEADER_TIME_MAX,
-        STOP_TIME_MAX,
+        ACCEPT_PAUSE, CONNECTIONS_MAX, EXCESS_CONNECTION_TIME_MAX, EXCESS_CONNECTIONS_MAX,
+        HANDSHAKE_TIME_MAX, HEADER_TIME_MAX, STOP_TIME_MAX,
     },
 };
 use crate::shutdown::Shutdown;
@@ -61,9 +61,9 @@ impl Listener for TcpListener {
 /// Serves until shutdown is requested, then gives requests in progress a grace period. A connection above the limit
 /// gets one request, which the guard rejects unless it is for health or metrics.
 pub(super) async fn serve<L: Listener>(listener: &L, router: Router, mut shutdown: Shutdown) {
-    let (places, crowded) =
-        (Arc::new(Semaphore::new(CONNECTIONS_MAX)), Arc::new(Semaphore::new(CROWDED_MAX)));
-    let refusing = router.clone().layer(Extension(Crowded));
+    let (places, excess) =
+        (Arc::new(Semaphore::new(CONNECTIONS_MAX)), Arc::new(Semaphore::new(EXCESS_CONNECTIONS_MAX)));
+    let refusing = router.clone().layer(Extension(ExcessConnection));
     let mut protocol = http1::Builder::new();
     protocol.timer(TokioTimer::new()).header_read_timeout(HEADER_TIME_MAX);
     let mut one_request = protocol.clone();
@@ -72,7 +72,7 @@ pub(super) async fn serve<L: Listener>(listener: &L, router: Router, mut shutdow
     loop {
         let next = async {
             // Acquire the permit before accepting: cancellation during this wait must not drop an accepted client.
-            let spare = crowded.clone().acquire_owned().await;
+            let spare = excess.clone().acquire_owned().await;
             (listener.accept().await, spare)
         };
         let (accepted, spare) = tokio::select! {
@@ -93,7 +93,7 @@ pub(super) async fn serve<L: Listener>(listener: &L, router: Router, mut shutdow
                         connection(one_request.clone(), stream, refusing.clone(), shutdown.clone());
                     tasks.spawn(async move {
                         // A client that has sent no request by then gets no response.
-                        timeout(CROWDED_TIME_MAX, connection).await.ok();
+                        timeout(EXCESS_CONNECTION_TIME_MAX, connection).await.ok();
                         drop(spare);
                     });
                 }

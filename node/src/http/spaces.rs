@@ -11,7 +11,7 @@ use starling_api::{
 };
 
 use super::{
-    answer::{Answer, Answered, Asked, Names, Shaped, ok},
+    answer::{Answer, Answered, JsonBody, Names, QueryParams, ok},
     input,
 };
 use crate::service::Service;
@@ -27,7 +27,7 @@ pub(super) async fn show(service: Service, Names(space): Names<String>) -> Answe
 pub(super) async fn create(
     service: Service,
     parts: Parts,
-    Shaped(asked): Shaped<CreateSpace>,
+    JsonBody(asked): JsonBody<CreateSpace>,
 ) -> Answered<Space> {
     if input::request_id(&parts)?.is_some() {
         let problem = Problem::new(Code::BadRequest, "creating a space does not support Idempotency-Key");
@@ -41,7 +41,7 @@ pub(super) async fn create(
 pub(super) async fn leave(
     service: Service,
     Names(space): Names<String>,
-    Asked(query): Asked<LeaveQuery>,
+    QueryParams(query): QueryParams<LeaveQuery>,
 ) -> Answered<SpaceLeft> {
     service.leave_space(&space, query).await.map(ok)
 }
@@ -49,12 +49,12 @@ pub(super) async fn leave(
 pub(super) async fn invite(
     service: Service,
     Names(space): Names<String>,
-    Shaped(asked): Shaped<CreateInvite>,
+    JsonBody(asked): JsonBody<CreateInvite>,
 ) -> Answered<Invite> {
     Ok(Answer(StatusCode::CREATED, service.invite(&space, asked).await?))
 }
 
-pub(super) async fn join(service: Service, Shaped(asked): Shaped<Join>) -> Answered<Joined> {
+pub(super) async fn join(service: Service, JsonBody(asked): JsonBody<Join>) -> Answered<Joined> {
     let joined = service.join(asked).await?;
     Ok(Answer(if joined.state == JoinState::Joined { StatusCode::OK } else { StatusCode::ACCEPTED }, joined))
 }
@@ -66,7 +66,7 @@ pub(super) async fn members(service: Service, Names(space): Names<String>) -> An
 pub(super) async fn wait(
     service: Service,
     Names(space): Names<String>,
-    Shaped(asked): Shaped<Wait>,
+    JsonBody(asked): JsonBody<Wait>,
 ) -> Answered<Waited> {
     let waited = service.wait(&space, asked).await?;
     Ok(Answer(if waited.satisfied { StatusCode::OK } else { StatusCode::ACCEPTED }, waited))
@@ -75,7 +75,7 @@ pub(super) async fn wait(
 pub(super) async fn compare(
     service: Service,
     Names(space): Names<String>,
-    Shaped(asked): Shaped<Compare>,
+    JsonBody(asked): JsonBody<Compare>,
 ) -> Answered<ComparedList> {
     service.compare(&space, asked).await.map(ok)
 }

@@ -11,7 +11,7 @@ use tokio::{
 };
 
 use super::{
-    answer::{Answer, Whole},
+    answer::{Answer, BufferedBody},
     *,
 };
 use crate::{
@@ -126,7 +126,7 @@ async fn a_web_page_cannot_use_the_tcp_socket() {
 }
 
 #[tokio::test]
-async fn what_is_answered_and_refused_is_counted_by_route() {
+async fn responses_are_counted_by_route() {
     let running = run(healthy()).await;
     let client = running.client();
     client.ready().await.expect("an answer");
@@ -169,7 +169,7 @@ async fn a_handler_that_panics_costs_one_request() {
 
 #[tokio::test]
 async fn a_body_over_the_limit_is_refused() {
-    async fn swallow(Whole(bytes): Whole) -> Answer<usize> {
+    async fn swallow(BufferedBody(bytes): BufferedBody) -> Answer<usize> {
         Answer(axum::http::StatusCode::OK, bytes.len())
     }
     let running = run(Router::new().route("/swallow", post(swallow))).await;
@@ -188,8 +188,8 @@ async fn a_body_over_the_limit_is_refused() {
 }
 
 #[tokio::test]
-async fn whoever_sends_all_of_a_body_over_the_limit_before_reading_is_told_why() {
-    async fn swallow(Whole(bytes): Whole) -> Answer<usize> {
+async fn a_client_that_sends_a_whole_oversized_body_receives_the_error() {
+    async fn swallow(BufferedBody(bytes): BufferedBody) -> Answer<usize> {
         Answer(axum::http::StatusCode::OK, bytes.len())
     }
     let running = run(Router::new().route("/swallow", post(swallow))).await;
@@ -218,7 +218,7 @@ async fn whoever_sends_all_of_a_body_over_the_limit_before_reading_is_told_why()
 }
 
 #[tokio::test]
-async fn requests_above_the_bound_are_told_to_come_back_and_health_still_answers() {
+async fn excess_requests_get_busy_and_health_still_responds() {
     let arrived = std::sync::Arc::new(tokio::sync::Semaphore::new(0));
     let go = std::sync::Arc::new(Notify::new());
     let (count, gate) = (arrived.clone(), go.clone());
@@ -283,7 +283,7 @@ async fn a_second_server_on_one_socket_is_refused() {
 }
 
 #[test]
-fn a_document_without_a_name_is_told_from_a_wrong_path() {
+fn an_empty_document_name_is_distinguished_from_an_unknown_route() {
     for path in ["/v1/spaces/shop/docs/", "/v1/spaces/shop/ops/", "/v1/spaces/a%2Fb/history/"] {
         assert_eq!(no_route(path).0.code, Code::BadDocumentName, "{path}");
     }

@@ -8,7 +8,7 @@ use axum::{
 };
 use starling_api::token::{CreateToken, Token, TokenList};
 
-use super::answer::{Answer, Answered, Names, Shaped, ok};
+use super::answer::{Answer, Answered, JsonBody, Names, ok};
 use crate::service::{Service, ServiceError, unauthenticated};
 
 /// Gives the request a service that is limited to its token's scope.
@@ -27,7 +27,7 @@ pub(super) async fn authenticate(
     Ok(next.run(request).await)
 }
 
-pub(super) async fn create(service: Service, Shaped(asked): Shaped<CreateToken>) -> Answered<Token> {
+pub(super) async fn create(service: Service, JsonBody(asked): JsonBody<CreateToken>) -> Answered<Token> {
     Ok(Answer(StatusCode::CREATED, service.create_token(asked).await?))
 }
 

@@ -17,7 +17,7 @@ use starling_crdt::id::Position;
 use tokio::time::timeout;
 
 use super::{
-    answer::{Asked, Names, header_text},
+    answer::{Names, QueryParams, header_text},
     limits::COMMENT_PERIOD,
 };
 use crate::service::{Service, ServiceError, refused};
@@ -29,7 +29,7 @@ const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 pub(super) async fn watch(
     service: Service,
     Names(space): Names<String>,
-    Asked(mut query): Asked<FeedQuery>,
+    QueryParams(mut query): QueryParams<FeedQuery>,
     parts: Parts,
 ) -> Result<Response, ServiceError> {
     query.since = header_text(&parts, &LAST_EVENT_ID)?.or(query.since);

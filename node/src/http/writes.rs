@@ -18,7 +18,7 @@ use starling_crdt::{
 };
 
 use super::{
-    answer::{Answer, Asked, Names, Whole, header_text},
+    answer::{Answer, BufferedBody, Names, QueryParams, header_text},
     documents::heads_headers,
     input,
 };
@@ -38,9 +38,9 @@ pub(super) struct PutQuery {
 pub(super) async fn put(
     service: Service,
     Names(place): Names<(String, String)>,
-    Asked(PutQuery { base, if_heads, confirm, timeout, ttl }): Asked<PutQuery>,
+    QueryParams(PutQuery { base, if_heads, confirm, timeout, ttl }): QueryParams<PutQuery>,
     parts: Parts,
-    Whole(sent): Whole,
+    BufferedBody(sent): BufferedBody,
 ) -> Result<Response, ServiceError> {
     let value = body::whole_document(&sent).map_err(input::wrong_body)?;
     let query = WriteQuery { base, if_heads, confirm, timeout };
@@ -63,9 +63,9 @@ pub(super) async fn put(
 pub(super) async fn patch(
     service: Service,
     Names(place): Names<(String, String)>,
-    Asked(query): Asked<WriteQuery>,
+    QueryParams(query): QueryParams<WriteQuery>,
     parts: Parts,
-    Whole(sent): Whole,
+    BufferedBody(sent): BufferedBody,
 ) -> Result<Response, ServiceError> {
     input::without_base(&query)?;
     let edit = match PatchKind::of(&parts)? {
@@ -79,7 +79,7 @@ pub(super) async fn patch(
 pub(super) async fn delete(
     service: Service,
     Names(place): Names<(String, String)>,
-    Asked(query): Asked<WriteQuery>,
+    QueryParams(query): QueryParams<WriteQuery>,
     parts: Parts,
 ) -> Result<Response, ServiceError> {
     input::without_base(&query)?;
@@ -94,9 +94,9 @@ pub(super) async fn delete(
 pub(super) async fn operate(
     service: Service,
     Names(place): Names<(String, String)>,
-    Asked(query): Asked<WriteQuery>,
+    QueryParams(query): QueryParams<WriteQuery>,
     parts: Parts,
-    Whole(sent): Whole,
+    BufferedBody(sent): BufferedBody,
 ) -> Result<Response, ServiceError> {
     input::without_base(&query)?;
     let edit = match body::operation(&sent).map_err(input::wrong_body)? {
@@ -153,16 +153,16 @@ enum PatchKind {
 
 impl PatchKind {
     fn of(parts: &Parts) -> Result<Self, ServiceError> {
-        let said = header_text(parts, &header::CONTENT_TYPE)?.unwrap_or_default();
-        let essence = said.split(';').next().unwrap_or_default().trim();
+        let given = header_text(parts, &header::CONTENT_TYPE)?.unwrap_or_default();
+        let essence = given.split(';').next().unwrap_or_default().trim();
         if essence.eq_ignore_ascii_case(MERGE_PATCH_MEDIA_TYPE) {
             Ok(Self::Merge)
         } else if essence.eq_ignore_ascii_case(JSON_PATCH_MEDIA_TYPE) {
             Ok(Self::Json)
         } else {
-            let said = if essence.is_empty() { "nothing".to_owned() } else { format!("{essence:?}") };
+            let given = if essence.is_empty() { "nothing".to_owned() } else { format!("{essence:?}") };
             let detail = format!(
-                "Content-Type must be {MERGE_PATCH_MEDIA_TYPE} or {JSON_PATCH_MEDIA_TYPE}; got {said}"
+                "Content-Type must be {MERGE_PATCH_MEDIA_TYPE} or {JSON_PATCH_MEDIA_TYPE}; got {given}"
             );
             Err(refused(Code::UnsupportedMediaType, detail))
         }
@@ -176,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_media_type_says_which_patch_it_is() {
+    fn the_media_type_selects_the_patch_format() {
         let kind = |text: &str| {
             let request = Request::patch("/").header("content-type", text).body(()).expect("a request");
             PatchKind::of(&request.into_parts().0).map_err(|refused| refused.0.code)

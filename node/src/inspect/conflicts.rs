@@ -23,7 +23,7 @@ impl Inspector<'_> {
     /// # Errors
     /// A problem if the document is unknown.
     pub fn conflicts(&mut self, name: &DocumentName) -> Inspected<(Vec<Conflict>, Vec<ChangeHash>)> {
-        let seen = self.look(name, |document, _| {
+        let seen = self.with_document(name, |document, _| {
             let found = document.conflicts().map_err(|error| unreadable(&error))?;
             let values = found.iter().flat_map(|conflict| &conflict.values);
             let changes: Vec<_> = values.filter_map(|value| document.change(&value.change)).collect();
@@ -36,8 +36,8 @@ impl Inspector<'_> {
         let mut witness = self.reader.witness(self.space).map_err(|fault| unread(&fault))?;
         // Check that the reported authors signed these changes.
         witness.authors(name, changes).map_err(|error| broken(&error))?;
-        let told = found.iter().map(|conflict| self.conflict(conflict, &mut witness));
-        Ok((told.collect::<Inspected<_>>()?, heads))
+        let reported = found.iter().map(|conflict| self.conflict(conflict, &mut witness));
+        Ok((reported.collect::<Inspected<_>>()?, heads))
     }
 
     /// Returns one page of the conflicts in a space, sorted by document name.

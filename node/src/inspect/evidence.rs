@@ -39,7 +39,7 @@ impl Inspector<'_> {
             let found = self.reader.kept_out(self.space, doc.as_ref(), after.as_ref());
             let Some(found) = found.map_err(|fault| unread(&fault))? else {
                 if after.is_none() {
-                    self.is_there(doc.as_ref())?;
+                    self.check_exists(doc.as_ref())?;
                 }
                 page.next = None;
                 return Ok(page);
@@ -56,7 +56,7 @@ impl Inspector<'_> {
     }
 
     /// Checks that the document exists, so that an unknown name gives an error instead of an empty page.
-    fn is_there(&self, document: Option<&DocumentName>) -> Inspected<()> {
+    fn check_exists(&self, document: Option<&DocumentName>) -> Inspected<()> {
         let known = document.map(|name| self.reader.document(self.space, name)).transpose();
         known.map(drop).map_err(|fault| unread(&fault))
     }
@@ -113,7 +113,7 @@ impl Inspector<'_> {
             after = next;
             if after.is_none() {
                 if items.is_empty() && query.after.is_none() {
-                    self.is_there(doc.as_ref())?;
+                    self.check_exists(doc.as_ref())?;
                 }
                 return Ok(ForksPage { items, next: None });
             }

@@ -21,7 +21,7 @@ use super::{
 const CURSOR_SEPARATOR: char = '\n';
 
 /// Number of changes read at once, each up to 1 MiB. A smaller value rechecks shared signatures more often.
-const TOLD_AT_ONCE: usize = 128;
+const CHANGES_PER_READ: usize = 128;
 
 /// The filter and page size of a history query.
 struct Wanted {
@@ -149,15 +149,15 @@ impl Inspector<'_> {
         chosen.truncate(wanted.limit);
         let mut part = Part { items: Vec::with_capacity(chosen.len()), rest_after: None, bytes: 0, is_short };
         while part.items.len() < chosen.len() && part.bytes < bytes_max {
-            let next = chosen[part.items.len()..].chunks(TOLD_AT_ONCE).next().unwrap_or_default();
+            let next = chosen[part.items.len()..].chunks(CHANGES_PER_READ).next().unwrap_or_default();
             let signed = witness.signed(name, next.iter().copied()).map_err(|error| broken(&error))?;
             let bytes: Vec<&[u8]> =
                 next.iter().filter_map(|change| Some(signed.get(&change.hash)?.bytes.as_slice())).collect();
-            let tellings = document.tell(&bytes).map_err(|error| unreadable(&error))?;
-            for (change, telling) in next.iter().zip(tellings) {
+            let descriptions = document.tell(&bytes).map_err(|error| unreadable(&error))?;
+            for (change, description) in next.iter().zip(descriptions) {
                 let signed =
                     signed.get(&change.hash).ok_or_else(|| problem(Code::Internal, "a change was lost"))?;
-                let item = self.item(name, change, signed, telling)?;
+                let item = self.item(name, change, signed, description)?;
                 part.bytes +=
                     signed.bytes.len() + item.did.iter().map(|deed| deed.pointer.len()).sum::<usize>();
                 part.items.push(item);
@@ -177,7 +177,7 @@ impl Inspector<'_> {
         name: &DocumentName,
         change: &PastChange,
         signed: &SignedChange,
-        telling: Telling,
+        description: Telling,
     ) -> Inspected<ChangeItem> {
         Ok(ChangeItem {
             doc: name.to_string(),
@@ -186,8 +186,8 @@ impl Inspector<'_> {
             rests_on: signed.chunk.dependencies.iter().map(ToString::to_string).collect(),
             deletes: change.deletes,
             bytes: signed.bytes.len() as u64,
-            did: telling.told.iter().map(deed).collect::<Inspected<_>>()?,
-            more: telling.omitted as u64,
+            did: description.told.iter().map(deed).collect::<Inspected<_>>()?,
+            more: description.omitted as u64,
             delta: SignedBy {
                 first_seq: signed.delta_first,
                 last_seq: signed.delta_last,

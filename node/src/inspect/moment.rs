@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_before_the_first_change_says_when_the_document_was_created() {
+    fn a_time_before_the_first_change_reports_the_creation_time() {
         let mut document = Document::new();
         for (time_seconds, value) in [(86_400, "{}"), (5, r#"{"a":1}"#)] {
             let edit = Edit::Put { value: Json::parse(value).expect("JSON"), base: None };

@@ -77,7 +77,7 @@ fn written<'a>(texts: impl IntoIterator<Item = (&'a str, String)>) -> (Arc<Count
 }
 
 #[test]
-fn a_page_of_long_changes_reads_few_of_those_that_have_no_room_in_it() {
+fn a_page_of_large_changes_reads_few_beyond_its_size_limit() {
     const CHANGES: usize = 140;
     let (store, space) = written((0..CHANGES).map(|n| ("doc", format!("{n} {}", "x".repeat(45_000)))));
     let reader = Reader::new(store.clone(), 1 << 30);
@@ -86,10 +86,10 @@ fn a_page_of_long_changes_reads_few_of_those_that_have_no_room_in_it() {
     inspector.heads(&name, "now").expect("it is built");
     reader.view(space, &name, |_, _| ()).expect("its past is built too");
     store.deltas.store(0, Ordering::Relaxed);
-    let (mut query, mut told) = (HistoryQuery::default(), Vec::new());
+    let (mut query, mut seqs) = (HistoryQuery::default(), Vec::new());
     loop {
         let page = inspector.history(&name, &query).expect("sound");
-        told.extend(page.items.into_iter().map(|item| item.seq));
+        seqs.extend(page.items.into_iter().map(|item| item.seq));
         let read = store.deltas.swap(0, Ordering::Relaxed);
         assert!(read < CHANGES, "{read} deltas are read");
         query.after = page.next;
@@ -97,7 +97,7 @@ fn a_page_of_long_changes_reads_few_of_those_that_have_no_room_in_it() {
             break;
         }
     }
-    assert_eq!(told, (1..=CHANGES as u64).rev().collect::<Vec<_>>());
+    assert_eq!(seqs, (1..=CHANGES as u64).rev().collect::<Vec<_>>());
 }
 
 #[test]

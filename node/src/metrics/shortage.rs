@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 /// Number of evicted documents rebuilt within [`SPAN`] at which the cache counts as too small. A few rebuilds are
 /// normal when a long scan wraps around.
-const AGAIN_MANY: u64 = 16;
+const REBUILDS_THRESHOLD: u64 = 16;
 
-/// The window for [`AGAIN_MANY`].
+/// The window for [`REBUILDS_THRESHOLD`].
 const SPAN: Duration = Duration::from_secs(60);
 
 /// The cache thrashing detector. Clones share it.
@@ -23,14 +23,14 @@ struct Seen {
 
 impl Shortage {
     /// Samples the total number of rebuilds.
-    pub(super) fn look(&self, again: u64) {
-        self.look_at(again, Instant::now());
+    pub(super) fn sample(&self, again: u64) {
+        self.sample_at(again, Instant::now());
     }
 
-    fn look_at(&self, again: u64, now: Instant) {
+    fn sample_at(&self, again: u64, now: Instant) {
         let mut seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (since, before) = *seen.span.get_or_insert((now, 0));
-        let many = again.saturating_sub(before) >= AGAIN_MANY;
+        let many = again.saturating_sub(before) >= REBUILDS_THRESHOLD;
         if many {
             seen.last = Some(now);
         }
@@ -53,14 +53,14 @@ mod tests {
     fn memory_is_too_small_where_many_are_built_again_within_a_minute_and_not_where_few_are() {
         let start = Instant::now();
         let shortage = Shortage::default();
-        let look = |seconds, again| {
-            shortage.look_at(again, start + Duration::from_secs(seconds));
+        let sample = |seconds, again| {
+            shortage.sample_at(again, start + Duration::from_secs(seconds));
             shortage.last().is_some()
         };
         for minute in 0..20 {
-            assert!(!look(60 * minute, minute * (AGAIN_MANY - 1)), "a few in minute {minute}");
+            assert!(!sample(60 * minute, minute * (REBUILDS_THRESHOLD - 1)), "a few in minute {minute}");
         }
-        assert!(!look(1_150, 19 * (AGAIN_MANY - 1) + 1));
-        assert!(look(1_151, 19 * (AGAIN_MANY - 1) + AGAIN_MANY));
+        assert!(!sample(1_150, 19 * (REBUILDS_THRESHOLD - 1) + 1));
+        assert!(sample(1_151, 19 * (REBUILDS_THRESHOLD - 1) + REBUILDS_THRESHOLD));
     }
 }

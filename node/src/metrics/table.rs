@@ -44,7 +44,7 @@ pub struct Figure {
     pub worry: &'static str,
 }
 
-macro_rules! figures {
+macro_rules! metric_table {
     ($( $name:literal $kind:ident $unit:literal [$($label:literal),*] $meaning:literal, $worry:literal; )+) => {
         /// All metrics, in documentation order.
         #[doc(alias = "METRICS")]
@@ -61,7 +61,7 @@ macro_rules! figures {
     };
 }
 
-figures! {
+metric_table! {
     "starling_steps" Counter "steps" []
         "Replica steps (batches of inputs) processed",
         "flat while requests are queued: the disk is stalled";
@@ -194,8 +194,8 @@ figures! {
 #[doc(alias = "help")]
 #[must_use]
 pub fn meaning(name: &str) -> &'static str {
-    let figure = FIGURES.iter().find(|figure| figure.name.strip_prefix("starling_") == Some(name));
-    figure.expect("every figure that is registered stands in the table").meaning
+    let metric = FIGURES.iter().find(|metric| metric.name.strip_prefix("starling_") == Some(name));
+    metric.expect("every figure that is registered stands in the table").meaning
 }
 
 /// Generates `docs/metrics.md`.

@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn every_figure_that_moved_shows_and_nothing_else_does() {
+fn updated_metrics_are_rendered() {
     let metrics = Metrics::new();
     metrics.step(Duration::from_millis(1));
     metrics.inputs("request", 3);
@@ -88,7 +88,7 @@ fn families(text: &str) -> std::collections::BTreeSet<(String, String)> {
 }
 
 #[test]
-fn every_figure_stands_in_the_table_and_the_other_way_round() {
+fn the_table_lists_exactly_the_registered_metrics() {
     let metrics = Metrics::new();
     // Families without a label value yet are not shown.
     metrics.inputs("request", 1);
@@ -100,9 +100,9 @@ fn every_figure_stands_in_the_table_and_the_other_way_round() {
     metrics.warning("no-peers", 0);
     metrics.members(&[]);
     // The network (`network/counters.rs`) and libp2p register their own metrics.
-    let own = table::FIGURES.iter().filter(|figure| figure.name.starts_with("starling_"));
-    let own = own.filter(|figure| figure.name != "starling_network_events");
-    let listed = own.map(|figure| (figure.name.to_owned(), figure.kind.name().to_owned()));
+    let own = table::FIGURES.iter().filter(|metric| metric.name.starts_with("starling_"));
+    let own = own.filter(|metric| metric.name != "starling_network_events");
+    let listed = own.map(|metric| (metric.name.to_owned(), metric.kind.name().to_owned()));
     assert_eq!(families(&metrics.render()), listed.collect());
 }
 

@@ -311,7 +311,7 @@ mod tests {
     const PEER: &str = "12D3KooWEyoppNCUx8Yx66oV9fJnriXwCcXwDDUA2kj6vnc6iDEp";
 
     #[test]
-    fn what_people_write_becomes_multiaddrs() {
+    fn user_addresses_become_multiaddrs() {
         let rows: &[(&str, &[&str])] = &[
             ("/ip4/192.0.2.7/tcp/4710", &["/ip4/192.0.2.7/tcp/4710"]),
             ("/dns4/host/udp/1/quic-v1", &["/dns4/host/udp/1/quic-v1"]),
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_dialled_says_why() {
+    fn invalid_addresses_give_specific_errors() {
         use AddressError as E;
         type Matches = fn(&AddressError) -> bool;
         let rows: &[(&str, Matches)] = &[
@@ -408,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_a_peer_tells_are_sifted() {
+    fn unusable_announced_addresses_are_filtered() {
         let usable = |text: &str| usable(&text.parse().expect("a multiaddr"));
         assert!(usable("/ip4/192.0.2.7/tcp/1").is_some());
         assert!(usable("/dns/host/tcp/1").is_some());

@@ -88,8 +88,8 @@ pub(super) type SharedCounters = Arc<Counters>;
 /// Creates the counters and registers them with the node's metrics.
 pub(super) fn counted(registry: &mut Registry) -> SharedCounters {
     let counters = SharedCounters::default();
-    let told = counters.clone();
-    register_network_events(registry, move || told.named().collect());
+    let collected = counters.clone();
+    register_network_events(registry, move || collected.named().collect());
     counters
 }
 
@@ -99,7 +99,7 @@ mod tests {
     use crate::metrics::Metrics;
 
     #[test]
-    fn every_count_is_told_under_one_figure() {
+    fn all_counters_are_exported_as_one_metric() {
         let metrics = Metrics::new();
         let counters = metrics.register(counted);
         counters.connections_refused.increment();

@@ -103,7 +103,7 @@ impl Dials {
         error: DialError,
     ) -> Option<Event> {
         let mut attempt = self.attempts.remove(&connection)?;
-        match judge(&mut attempt, swarm, error) {
+        match classify_error(&mut attempt, swarm, error) {
             Some(reason) => attempt.failed(reason),
             None => self.advance(swarm, attempt),
         }
@@ -126,7 +126,7 @@ impl Dials {
                 self.attempts.insert(connection, attempt);
                 return None;
             };
-            if let Some(reason) = judge(&mut attempt, swarm, error) {
+            if let Some(reason) = classify_error(&mut attempt, swarm, error) {
                 return attempt.failed(reason);
             }
         }
@@ -191,7 +191,7 @@ fn next(attempt: &mut Attempt) -> Option<DialOpts> {
 }
 
 /// Classifies `error`. Returns the dial's final failure, or `None` if other addresses should be tried.
-fn judge(attempt: &mut Attempt, swarm: &Swarm<Protocols>, error: DialError) -> Option<DialFailure> {
+fn classify_error(attempt: &mut Attempt, swarm: &Swarm<Protocols>, error: DialError) -> Option<DialFailure> {
     match error {
         // The swarm removes its own listen addresses, so `NoAddresses` means that all given addresses were local.
         DialError::LocalPeerId { .. } | DialError::NoAddresses => Some(DialFailure::ToSelf),

@@ -22,7 +22,7 @@ use super::limits::{
     REGISTRATION_LIFETIME,
 };
 
-pub(super) use agenda::{Agenda, Errand};
+pub(super) use agenda::{Agenda, DirectoryTask};
 pub(super) use asking::{Asking, Found};
 use registrations::Registrations;
 
@@ -61,7 +61,7 @@ pub(super) fn place(topic: &Topic) -> RecordKey {
 }
 
 /// Truncates a peer's addresses to fit in a response. `more` is the extra bytes that each address takes on the wire.
-fn keep_what_fits(addresses: &mut Vec<Multiaddr>, more: usize) {
+fn truncate_to_fit(addresses: &mut Vec<Multiaddr>, more: usize) {
     addresses.truncate(ADDRESSES_MAX);
     let mut bytes = 0;
     addresses.retain(|address| {

@@ -35,7 +35,7 @@ pub(super) enum Frame {
     /// The announced length exceeds the frame size limit.
     Oversized(usize),
     /// The receive budget is exhausted.
-    NoRoom,
+    OverBudget,
 }
 
 impl Frame {
@@ -72,11 +72,11 @@ impl Budget {
         if taken.is_err() {
             return false;
         }
-        let has_room = self.whole.as_ref().is_none_or(|whole| whole.take(more));
-        if !has_room {
+        let has_capacity = self.whole.as_ref().is_none_or(|whole| whole.take(more));
+        if !has_capacity {
             self.used.fetch_sub(more, Ordering::Relaxed);
         }
-        has_room
+        has_capacity
     }
 
     fn give_back(&self, bytes: usize) {
@@ -162,7 +162,7 @@ where
         // Reserve at most as much as has already arrived, so that a stalled frame holds little budget.
         let step = (length - start).min(start.clamp(FREE_BYTES, READ_STEP_BYTES));
         if start > 0 && !share.grow(step) {
-            return Ok(Frame::NoRoom);
+            return Ok(Frame::OverBudget);
         }
         body.resize(start + step, 0);
         io.read_exact(&mut body[start..]).await?;
@@ -262,20 +262,20 @@ mod tests {
     }
 
     #[test]
-    fn the_budget_bounds_what_is_held_and_is_given_back() {
+    fn the_budget_bounds_buffered_bytes_and_is_released() {
         let budget = Budget::new(150_000);
         let wire = sent(vec![7; 100_000]);
         let held = block_on(read_frame(&budget, &mut &wire[..])).expect("read");
         assert!(matches!(held, Frame::Whole(..)));
         let second = block_on(read_frame(&budget, &mut &wire[..])).expect("read");
-        assert!(matches!(second, Frame::NoRoom));
+        assert!(matches!(second, Frame::OverBudget));
         drop((held, second));
         let third = block_on(read_frame(&budget, &mut &wire[..])).expect("read");
         assert!(matches!(third, Frame::Whole(..)));
     }
 
     #[test]
-    fn a_frame_that_stalls_holds_of_the_budget_what_its_sender_spent() {
+    fn a_stalled_frame_holds_budget_in_proportion_to_bytes_received() {
         let budget = Budget::new(REQUEST_BYTES_MAX);
         for arrived in [0, 1, FREE_BYTES, 10_000, 1_000_000] {
             let mut wire = sent(vec![7; EXCHANGE_FRAME_BYTES_MAX]);
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_over_one_connection_leave_room_for_those_over_others() {
+    fn one_connection_cannot_exhaust_the_request_budget() {
         let behaviour = FrameCodec::default();
         let (one, two) = (behaviour.clone(), behaviour.clone());
         let wire = sent(vec![7; EXCHANGE_FRAME_BYTES_MAX]);
@@ -300,7 +300,7 @@ mod tests {
             block_on(read_frame(&stream.requests, &mut &wire[..])).expect("read")
         };
         let held: Vec<Frame> = (0..3).map(|_| read(&one)).collect();
-        assert!(matches!(held[..], [Frame::Whole(..), Frame::Whole(..), Frame::NoRoom]), "two fit");
+        assert!(matches!(held[..], [Frame::Whole(..), Frame::Whole(..), Frame::OverBudget]), "two fit");
         assert!(matches!(read(&two), Frame::Whole(..)));
         drop(held);
         assert!(matches!(read(&one), Frame::Whole(..)));

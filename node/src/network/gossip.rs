@@ -29,10 +29,10 @@ const TRANSMIT_BYTES_MAX: usize = GOSSIP_BYTES_MAX + 16 * 1024;
 /// Minimum message size for which IDONTWANT is sent to the other mesh peers on arrival, before validation. IDONTWANT
 /// takes about 45 bytes, and the smallest message, a heartbeat, over 300. Without it, each node in a small fleet
 /// receives every message from every neighbour.
-const DECLINED_BYTES_MIN: usize = 128;
+const IDONTWANT_BYTES_MIN: usize = 128;
 /// Lifetime of the duplicate cache, which stops a message from being delivered or sent twice. It is ten times the
 /// period for which a message is advertised (three gossipsub heartbeats). A longer time only costs memory.
-const REMEMBERED: Duration = Duration::from_secs(30);
+const DUPLICATE_CACHE_TIME: Duration = Duration::from_secs(30);
 
 /// gossipsub with the filters below.
 pub(super) type Gossip = Behaviour<FollowedOnly, MaxCountSubscriptionFilter<AllowAllSubscriptionFilter>>;
@@ -108,14 +108,14 @@ impl DataTransform for FollowedOnly {
 /// The mesh size is 6 (5 to 12), so two to seven nodes form a full mesh and 500 nodes are four hops apart. A mesh below
 /// its lower bound grafts a new subscriber immediately, so two new nodes need not wait for a gossipsub heartbeat. A
 /// publisher sends to every subscribed neighbour, in the mesh or not. No timer delays a publish or a forward.
-pub(super) fn gossip(followed: Followed, patience: Patience) -> Result<Gossip, NetworkError> {
+pub(super) fn gossip(followed: Followed, timeouts: Patience) -> Result<Gossip, NetworkError> {
     let fail = |reason: String| NetworkError::Build { part: "gossipsub", reason };
     let config = ConfigBuilder::default()
         .validation_mode(ValidationMode::Anonymous)
         .validate_messages()
         .message_id_fn(message_id)
         .max_transmit_size(TRANSMIT_BYTES_MAX)
-        .duplicate_cache_time(REMEMBERED)
+        .duplicate_cache_time(DUPLICATE_CACHE_TIME)
         .heartbeat_initial_delay(Duration::from_millis(100))
         .heartbeat_interval(Duration::from_secs(1))
         .mesh_n(6)
@@ -124,9 +124,9 @@ pub(super) fn gossip(followed: Followed, patience: Patience) -> Result<Gossip, N
         .mesh_outbound_min(2)
         .flood_publish(true)
         // A message stays queued for a slow peer for as long as the connection timeout.
-        .forward_queue_duration(patience.silence_max)
-        .publish_queue_duration(patience.silence_max)
-        .idontwant_message_size_threshold(DECLINED_BYTES_MIN)
+        .forward_queue_duration(timeouts.silence_max)
+        .publish_queue_duration(timeouts.silence_max)
+        .idontwant_message_size_threshold(IDONTWANT_BYTES_MIN)
         .connection_handler_queue_len(GOSSIP_QUEUE_MESSAGES_MAX)
         .max_control_messages_sent(GOSSIP_CONTROL_IDS_MAX)
         .max_control_message_size(GOSSIP_CONTROL_BYTES_MAX)
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn the_gate_drops_what_is_not_followed_or_too_long() {
+    fn the_filter_drops_unsubscribed_and_oversized_messages() {
         let followed = Followed::default();
         let gate = FollowedOnly(followed.clone());
         let topic = topic_hash(&Topic([1; 32]));

@@ -39,8 +39,8 @@ pub enum SendError {
 pub struct NetworkHandle {
     local: AuthorKey,
     commands: mpsc::UnboundedSender<Queued>,
-    data: Arc<Room>,
-    control: Arc<Room>,
+    data: Arc<Quota>,
+    control: Arc<Quota>,
     stop: watch::Sender<bool>,
     stopped: watch::Receiver<bool>,
     counters: SharedCounters,
@@ -67,7 +67,7 @@ pub(super) enum Order {
 #[derive(Debug)]
 pub(super) struct Queued {
     pub(super) order: Order,
-    _place: Option<Place>,
+    _place: Option<Reservation>,
 }
 
 impl NetworkHandle {
@@ -75,8 +75,8 @@ impl NetworkHandle {
         let (commands, commands_out) = mpsc::unbounded_channel();
         let (stop, stop_out) = watch::channel(false);
         let (stopped_in, stopped) = watch::channel(false);
-        let data = Arc::new(Room::new(DATA_COMMANDS_MAX, DATA_COMMANDS_BYTES_MAX));
-        let control = Arc::new(Room::new(CONTROL_COMMANDS_MAX, usize::MAX));
+        let data = Arc::new(Quota::new(DATA_COMMANDS_MAX, DATA_COMMANDS_BYTES_MAX));
+        let control = Arc::new(Quota::new(CONTROL_COMMANDS_MAX, usize::MAX));
         let handle =
             Self { local, commands, data, control, stop, stopped, counters, members: Members::default() };
         let queue = CommandQueue {
@@ -101,10 +101,10 @@ impl NetworkHandle {
     pub fn send(&self, command: Command) -> Result<(), SendError> {
         let place = match &command {
             Command::Publish { payload, .. } => {
-                Some(Room::enter(&self.data, within(payload.len(), GOSSIP_BYTES_MAX)?)?)
+                Some(Quota::enter(&self.data, within(payload.len(), GOSSIP_BYTES_MAX)?)?)
             }
             Command::Request { body, .. } => {
-                Some(Room::enter(&self.data, within(body.len(), EXCHANGE_FRAME_BYTES_MAX)?)?)
+                Some(Quota::enter(&self.data, within(body.len(), EXCHANGE_FRAME_BYTES_MAX)?)?)
             }
             Command::Respond { body, .. } => {
                 within(body.len(), EXCHANGE_FRAME_BYTES_MAX)?;
@@ -116,7 +116,7 @@ impl NetworkHandle {
             | Command::Dial { .. }
             | Command::Disconnect { .. }
             | Command::Block { .. }
-            | Command::Unblock { .. } => Some(Room::enter(&self.control, 0)?),
+            | Command::Unblock { .. } => Some(Quota::enter(&self.control, 0)?),
         };
         let queued = Queued { order: Order::Command(command), _place: place };
         self.commands.send(queued).map_err(|_| SendError::Stopped)
@@ -133,7 +133,7 @@ impl NetworkHandle {
     /// [`SendError`]; nothing is dialled.
     pub fn reach(&self, peer: AuthorKey, addresses: Vec<String>) -> Result<(), SendError> {
         let queued =
-            Queued { order: Order::Reach { peer, addresses }, _place: Some(Room::enter(&self.control, 0)?) };
+            Queued { order: Order::Reach { peer, addresses }, _place: Some(Quota::enter(&self.control, 0)?) };
         self.commands.send(queued).map_err(|_| SendError::Stopped)
     }
 
@@ -171,45 +171,45 @@ fn within(bytes: usize, limit: usize) -> Result<usize, SendError> {
 
 /// A limit on queued commands and bytes.
 #[derive(Debug)]
-struct Room {
+struct Quota {
     count: AtomicUsize,
     bytes: AtomicUsize,
     count_limit: usize,
     bytes_limit: usize,
 }
 
-/// A reservation in a [`Room`], released on drop.
+/// A reservation in a [`Quota`], released on drop.
 #[derive(Debug)]
-struct Place {
-    room: Arc<Room>,
+struct Reservation {
+    quota: Arc<Quota>,
     bytes: usize,
 }
 
-impl Room {
+impl Quota {
     fn new(count_limit: usize, bytes_limit: usize) -> Self {
         Self { count: 0.into(), bytes: 0.into(), count_limit, bytes_limit }
     }
 
-    fn enter(room: &Arc<Self>, bytes: usize) -> Result<Place, SendError> {
-        add(&room.count, 1, room.count_limit)?;
+    fn enter(quota: &Arc<Self>, bytes: usize) -> Result<Reservation, SendError> {
+        add(&quota.count, 1, quota.count_limit)?;
         // Create the guard first, so that the count is released if `?` returns early.
-        let mut place = Place { room: Arc::clone(room), bytes: 0 };
-        add(&room.bytes, bytes, room.bytes_limit)?;
+        let mut place = Reservation { quota: Arc::clone(quota), bytes: 0 };
+        add(&quota.bytes, bytes, quota.bytes_limit)?;
         place.bytes = bytes;
         Ok(place)
     }
 }
 
-impl Drop for Place {
+impl Drop for Reservation {
     fn drop(&mut self) {
-        self.room.count.fetch_sub(1, Ordering::Relaxed);
-        self.room.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+        self.quota.count.fetch_sub(1, Ordering::Relaxed);
+        self.quota.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 
 fn add(used: &AtomicUsize, more: usize, limit: usize) -> Result<(), SendError> {
-    let room = |used: usize| used.checked_add(more).filter(|sum| *sum <= limit);
-    used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, room).map(|_| ()).map_err(|_| SendError::Full)
+    let quota = |used: usize| used.checked_add(more).filter(|sum| *sum <= limit);
+    used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, quota).map(|_| ()).map_err(|_| SendError::Full)
 }
 
 #[cfg(test)]
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_long_is_refused() {
+    fn an_oversized_payload_is_refused() {
         let (handle, _queue) = queue();
         let payload = vec![0; GOSSIP_BYTES_MAX + 1];
         let refused = SendError::TooLong { bytes: payload.len(), limit: GOSSIP_BYTES_MAX };
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stopped_network_says_so() {
+    async fn sending_to_a_stopped_network_fails() {
         let (handle, queue) = queue();
         assert!(handle.ended().now_or_never().is_none(), "it runs");
         // Simulates a panic of the task.

@@ -11,9 +11,9 @@ use tokio::time::Instant;
 
 /// Maximum identify messages per window. A starting host sends one as each of its addresses comes up. Excess updates
 /// are lost until the next periodic identify, which runs every five minutes.
-const HEARD_MAX: u32 = 32;
+const PER_WINDOW_MAX: u32 = 32;
 /// The rate limit window.
-const SPELL: Duration = Duration::from_secs(60);
+const WINDOW: Duration = Duration::from_secs(60);
 
 /// The classification of an identify message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,17 +28,17 @@ pub(super) enum Introduction {
 
 /// Identify counts for each open connection.
 #[derive(Debug, Default)]
-pub(super) struct Introductions(BTreeMap<ConnectionId, Heard>);
+pub(super) struct Introductions(BTreeMap<ConnectionId, Window>);
 
 #[derive(Debug, Default)]
-struct Heard {
+struct Window {
     since: Option<Instant>,
     times: u32,
 }
 
 impl Introductions {
     pub(super) fn connected(&mut self, connection: ConnectionId) {
-        self.0.insert(connection, Heard::default());
+        self.0.insert(connection, Window::default());
     }
 
     pub(super) fn closed(&mut self, connection: ConnectionId) {
@@ -46,18 +46,18 @@ impl Introductions {
     }
 
     /// Counts and classifies an identify message.
-    pub(super) fn heard(&mut self, connection: ConnectionId, now: Instant) -> Introduction {
-        let Some(heard) = self.0.get_mut(&connection) else {
+    pub(super) fn received(&mut self, connection: ConnectionId, now: Instant) -> Introduction {
+        let Some(received) = self.0.get_mut(&connection) else {
             return Introduction::TooMany;
         };
-        let is_first = heard.since.is_none();
-        if heard.since.is_none_or(|since| now.saturating_duration_since(since) >= SPELL) {
-            *heard = Heard { since: Some(now), times: 0 };
+        let is_first = received.since.is_none();
+        if received.since.is_none_or(|since| now.saturating_duration_since(since) >= WINDOW) {
+            *received = Window { since: Some(now), times: 0 };
         }
-        heard.times = heard.times.saturating_add(1);
+        received.times = received.times.saturating_add(1);
         if is_first {
             Introduction::First
-        } else if heard.times <= HEARD_MAX {
+        } else if received.times <= PER_WINDOW_MAX {
             Introduction::Further
         } else {
             Introduction::TooMany
@@ -70,19 +70,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_never_stops_telling_is_heard_now_and_then_only() {
+    fn identify_messages_are_rate_limited() {
         let (one, two) = (ConnectionId::new_unchecked(1), ConnectionId::new_unchecked(2));
         let mut introductions = Introductions::default();
         introductions.connected(one);
         let start = Instant::now();
-        let heard: Vec<_> = (0..100).map(|_| introductions.heard(one, start)).collect();
-        assert_eq!(heard[..2], [Introduction::First, Introduction::Further]);
-        let taken = heard.iter().filter(|heard| **heard != Introduction::TooMany).count();
-        assert_eq!(taken, HEARD_MAX as usize);
+        let received: Vec<_> = (0..100).map(|_| introductions.received(one, start)).collect();
+        assert_eq!(received[..2], [Introduction::First, Introduction::Further]);
+        let taken = received.iter().filter(|received| **received != Introduction::TooMany).count();
+        assert_eq!(taken, PER_WINDOW_MAX as usize);
         introductions.connected(two);
-        assert_eq!(introductions.heard(two, start), Introduction::First, "each connection by itself");
-        assert_eq!(introductions.heard(one, start + SPELL), Introduction::Further, "a minute later");
+        assert_eq!(introductions.received(two, start), Introduction::First, "each connection by itself");
+        assert_eq!(introductions.received(one, start + WINDOW), Introduction::Further, "a minute later");
         introductions.closed(one);
-        assert_eq!(introductions.heard(one, start + SPELL), Introduction::TooMany, "nobody is there");
+        assert_eq!(introductions.received(one, start + WINDOW), Introduction::TooMany, "nobody is there");
     }
 }

@@ -23,11 +23,11 @@ const PEERS_MAX: usize = CONNECTIONS_MAX;
 #[derive(Debug)]
 pub(super) struct Lasting {
     time_min: Duration,
-    spells: BTreeMap<AuthorKey, Spell>,
+    episodes: BTreeMap<AuthorKey, Episode>,
 }
 
 #[derive(Debug)]
-struct Spell {
+struct Episode {
     began: Instant,
     last: Instant,
     times: u32,
@@ -35,24 +35,24 @@ struct Spell {
 
 impl Lasting {
     /// Creates an empty tracker. A condition is persistent after twice the connection timeout.
-    pub(super) fn new(patience: Patience) -> Self {
-        Self { time_min: 2 * patience.silence_max, spells: BTreeMap::new() }
+    pub(super) fn new(timeouts: Patience) -> Self {
+        Self { time_min: 2 * timeouts.silence_max, episodes: BTreeMap::new() }
     }
 
     /// Records an occurrence. Returns true if the condition is persistent.
     pub(super) fn again(&mut self, peer: AuthorKey, now: Instant) -> bool {
-        self.spells.retain(|_, spell| now.saturating_duration_since(spell.last) <= PAUSE_MAX);
-        if self.spells.len() >= PEERS_MAX && !self.spells.contains_key(&peer) {
+        self.episodes.retain(|_, episode| now.saturating_duration_since(episode.last) <= PAUSE_MAX);
+        if self.episodes.len() >= PEERS_MAX && !self.episodes.contains_key(&peer) {
             return false;
         }
-        let spell = self.spells.entry(peer).or_insert(Spell { began: now, last: now, times: 0 });
-        (spell.last, spell.times) = (now, spell.times.saturating_add(1));
-        spell.times >= TIMES_MIN && now.saturating_duration_since(spell.began) >= self.time_min
+        let episode = self.episodes.entry(peer).or_insert(Episode { began: now, last: now, times: 0 });
+        (episode.last, episode.times) = (now, episode.times.saturating_add(1));
+        episode.times >= TIMES_MIN && now.saturating_duration_since(episode.began) >= self.time_min
     }
 
     /// Clears the condition for `peer`.
     pub(super) fn over(&mut self, peer: &AuthorKey) {
-        self.spells.remove(peer);
+        self.episodes.remove(peer);
     }
 }
 
@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_goes_on_for_longer_than_a_vanished_host_keeps_its_place_lasts() {
+    fn a_condition_is_persistent_only_after_twice_the_timeout() {
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         let (ship, dock) = (AuthorKey([1; 32]), AuthorKey([2; 32]));

@@ -21,11 +21,11 @@ pub(super) const BACKLOG_RETRY: Duration = Duration::from_millis(5);
 
 /// Maximum gossip messages per peer awaiting validation. Further ones are ignored, and anti-entropy recovers them. This
 /// leaves half of the driver's inbox for other peers.
-pub(super) const GOSSIP_UNJUDGED_PER_PEER_MAX: usize = INBOX_INPUTS_MAX / 2;
+pub(super) const GOSSIP_PENDING_PER_PEER_MAX: usize = INBOX_INPUTS_MAX / 2;
 /// Additional per-peer quota, reserved for topics on which the peer has few pending messages.
-pub(super) const GOSSIP_UNJUDGED_RESERVED: usize = INBOX_INPUTS_MAX / 16;
+pub(super) const GOSSIP_PENDING_RESERVED: usize = INBOX_INPUTS_MAX / 16;
 /// Threshold for using the reserved quota. It exceeds what a person writes by hand while a flood drains.
-pub(super) const GOSSIP_UNJUDGED_LITTLE: usize = 64;
+pub(super) const GOSSIP_PENDING_QUIET_TOPIC_MAX: usize = 64;
 /// Maximum subscribed topics. gossipsub's default filter makes peers reject a longer list.
 pub(super) const TOPICS_MAX: usize = 100;
 /// Maximum messages in gossipsub's send queue for one peer: the burst of two full steps. Beyond it messages are dropped

@@ -1,6 +1,6 @@
 //! Detects dead connections from unanswered pings.
 //!
-//! A connection without a ping response for the timeout in [`Patience`] is reported dead within [`LOOK_PERIOD`], even
+//! A connection without a ping response for the timeout in [`Patience`] is reported dead within [`CHECK_PERIOD`], even
 //! if the remote host lost power and sends nothing. Time for which this node was paused does not count.
 //!
 //! libp2p's ping protocol sends the pings but cannot detect this itself: it does not report the first failure, and the
@@ -13,10 +13,10 @@ use libp2p::swarm::ConnectionId;
 use tokio::time::Instant;
 
 /// Interval between liveness checks.
-pub(super) const LOOK_PERIOD: Duration = Duration::from_millis(500);
+pub(super) const CHECK_PERIOD: Duration = Duration::from_millis(500);
 
 /// Time that a suspect connection gets to answer, beyond the ping period.
-const DOUBTED_GRACE: Duration = Duration::from_secs(3);
+const SUSPECT_GRACE: Duration = Duration::from_secs(3);
 
 /// Liveness timeouts: the ping interval and the connection timeout.
 #[doc(alias = "Timeouts")]
@@ -44,41 +44,41 @@ impl Patience {
 struct Answer {
     at: Instant,
     ever: bool,
-    doubted: bool,
+    suspect: bool,
 }
 
 /// The last ping response on each connection.
 #[derive(Debug)]
 pub(super) struct Liveness {
     silence_max: Duration,
-    doubted_silence_max: Duration,
+    suspect_silence_max: Duration,
     answered: BTreeMap<ConnectionId, Answer>,
-    looked: Instant,
+    last_check: Instant,
 }
 
 impl Liveness {
-    pub(super) fn new(patience: Patience, now: Instant) -> Self {
-        let Patience { ping_period, silence_max } = patience;
-        let doubted_silence_max = silence_max.min(ping_period.saturating_add(DOUBTED_GRACE));
-        Self { silence_max, doubted_silence_max, answered: BTreeMap::new(), looked: now }
+    pub(super) fn new(timeouts: Patience, now: Instant) -> Self {
+        let Patience { ping_period, silence_max } = timeouts;
+        let suspect_silence_max = silence_max.min(ping_period.saturating_add(SUSPECT_GRACE));
+        Self { silence_max, suspect_silence_max, answered: BTreeMap::new(), last_check: now }
     }
 
     /// Starts tracking a connection.
     pub(super) fn connected(&mut self, connection: ConnectionId, now: Instant) {
-        self.answered.insert(connection, Answer { at: now, ever: false, doubted: false });
+        self.answered.insert(connection, Answer { at: now, ever: false, suspect: false });
     }
 
     /// Records a ping response. Ignores connections that are not tracked.
     pub(super) fn answered(&mut self, connection: ConnectionId, now: Instant) {
         if let Some(answered) = self.answered.get_mut(&connection) {
-            *answered = Answer { at: now, ever: true, doubted: false };
+            *answered = Answer { at: now, ever: true, suspect: false };
         }
     }
 
     /// Marks a connection as suspect because the remote process has probably exited. It must answer its next ping
     /// promptly.
-    pub(super) fn doubt(&mut self, connection: ConnectionId) {
-        self.answered.entry(connection).and_modify(|answer| answer.doubted = true);
+    pub(super) fn mark_suspect(&mut self, connection: ConnectionId) {
+        self.answered.entry(connection).and_modify(|answer| answer.suspect = true);
     }
 
     /// Stops tracking a connection. Returns true if it never answered a ping and had not timed out.
@@ -88,12 +88,12 @@ impl Liveness {
 
     /// Removes and returns the connections that have timed out.
     pub(super) fn dead(&mut self, now: Instant) -> Vec<ConnectionId> {
-        let stood_still = now.saturating_duration_since(self.looked).saturating_sub(2 * LOOK_PERIOD);
-        self.looked = now;
+        let paused_for = now.saturating_duration_since(self.last_check).saturating_sub(2 * CHECK_PERIOD);
+        self.last_check = now;
         let mut dead = Vec::new();
         for (connection, answered) in &mut self.answered {
-            answered.at = (answered.at + stood_still).min(now);
-            let allowed = if answered.doubted { self.doubted_silence_max } else { self.silence_max };
+            answered.at = (answered.at + paused_for).min(now);
+            let allowed = if answered.suspect { self.suspect_silence_max } else { self.silence_max };
             if now.saturating_duration_since(answered.at) >= allowed {
                 dead.push(*connection);
             }
@@ -109,17 +109,17 @@ impl Liveness {
 mod tests {
     use super::*;
 
-    fn looks(liveness: &mut Liveness, from: Instant, seconds: u64) -> Vec<(Duration, ConnectionId)> {
+    fn ticks(liveness: &mut Liveness, from: Instant, seconds: u64) -> Vec<(Duration, ConnectionId)> {
         let mut found = Vec::new();
-        for look in 1..=seconds * 2 {
-            let after = LOOK_PERIOD * u32::try_from(look).expect("few looks");
+        for tick in 1..=seconds * 2 {
+            let after = CHECK_PERIOD * u32::try_from(tick).expect("few looks");
             found.extend(liveness.dead(from + after).into_iter().map(|connection| (after, connection)));
         }
         found
     }
 
     #[tokio::test]
-    async fn only_what_is_silent_for_too_long_is_dead_and_is_named_once() {
+    async fn only_timed_out_connections_are_reported_dead_and_only_once() {
         let start = Instant::now();
         let mut liveness = Liveness::new(Patience::SHORT, start);
         let (silent, answering, gone) = (1, 2, 3);
@@ -128,35 +128,35 @@ mod tests {
             liveness.connected(id(connection), start);
         }
         assert!(liveness.closed(id(gone)), "it never answered");
-        assert_eq!(looks(&mut liveness, start, 4), []);
+        assert_eq!(ticks(&mut liveness, start, 4), []);
         liveness.answered(id(answering), start + Duration::from_secs(4));
         liveness.answered(id(gone), start + Duration::from_secs(4));
-        let found = looks(&mut liveness, start + Duration::from_secs(4), 4);
+        let found = ticks(&mut liveness, start + Duration::from_secs(4), 4);
         assert_eq!(found, [(Duration::from_millis(500), id(silent))]);
         assert!(!liveness.closed(id(silent)) && !liveness.closed(id(answering)));
     }
 
     #[tokio::test]
-    async fn a_doubted_connection_must_answer_its_next_ping() {
+    async fn a_suspect_connection_must_answer_its_next_ping() {
         let (start, id) = (Instant::now(), ConnectionId::new_unchecked);
         let mut liveness = Liveness::new(Patience::LONG, start);
         for connection in [id(1), id(2)] {
             liveness.connected(connection, start);
-            liveness.doubt(connection);
+            liveness.mark_suspect(connection);
         }
         liveness.answered(id(2), start);
         let expected = [(Duration::from_secs(13), id(1)), (Duration::from_secs(30), id(2))];
-        assert_eq!(looks(&mut liveness, start, 40), expected);
+        assert_eq!(ticks(&mut liveness, start, 40), expected);
     }
 
     #[tokio::test]
-    async fn time_in_which_this_node_stood_still_counts_against_nobody() {
+    async fn a_local_pause_does_not_count_towards_timeouts() {
         let start = Instant::now();
         let mut liveness = Liveness::new(Patience::SHORT, start);
         liveness.connected(ConnectionId::new_unchecked(1), start);
         let resumed = start + Duration::from_secs(3_600);
         assert_eq!(liveness.dead(resumed), []);
-        let found = looks(&mut liveness, resumed, 10);
+        let found = ticks(&mut liveness, resumed, 10);
         assert_eq!(found.len(), 1, "it gets its time from then on: {found:?}");
         assert!(found[0].0 >= Duration::from_secs(3), "{found:?}");
     }

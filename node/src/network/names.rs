@@ -35,7 +35,7 @@ const OTHERS_TIME_MAX: Duration = Duration::from_secs(3);
 pub(super) type Lookup = Arc<dyn Fn(String) -> BoxFuture<'static, io::Result<Vec<IpAddr>>> + Send + Sync>;
 
 /// The system resolver: the hosts file, name servers and any other configured source.
-pub(super) fn by_the_system() -> Lookup {
+pub(super) fn system_resolver() -> Lookup {
     Arc::new(|name| {
         let found = async move {
             let found = tokio::net::lookup_host((name, 0)).await?;
@@ -130,11 +130,11 @@ where
 }
 
 /// Returns the first connection to another node. Falls back to a connection to this node if no other succeeds within
-/// `patience` after it.
+/// `wait_max` after it.
 async fn first_other<O>(
     mut attempts: Vec<impl Future<Output = io::Result<O>> + Unpin>,
     is_own: IsOwn<O>,
-    patience: Duration,
+    wait_max: Duration,
 ) -> io::Result<O> {
     let mut result: io::Result<O> = Err(io::ErrorKind::NotFound.into());
     let mut give_up: Option<Instant> = None;
@@ -152,7 +152,7 @@ async fn first_other<O>(
             outcome => result = outcome,
         }
         if result.is_ok() && give_up.is_none() {
-            give_up = Some(Instant::now() + patience);
+            give_up = Some(Instant::now() + wait_max);
         }
     }
     result
@@ -215,7 +215,7 @@ mod tests {
     const OPTIONS: DialOpts = DialOpts { role: Endpoint::Dialer, port_use: PortUse::New };
 
     /// A resolver that returns each result in turn, and then repeats the last.
-    fn told(answers: Vec<Vec<&'static str>>) -> Lookup {
+    fn scripted_lookup(answers: Vec<Vec<&'static str>>) -> Lookup {
         let answers = Mutex::new(answers);
         Arc::new(move |_| {
             let mut answers = lock(&answers);
@@ -242,10 +242,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_name_is_looked_up_anew_at_every_dial() {
+    async fn a_name_is_resolved_at_every_dial() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let at = format!("/dns4/harbour.example/tcp/{}", listener.local_addr().expect("an address").port());
-        let mut transport = transport(told(vec![vec!["127.0.0.2"], vec!["127.0.0.1"]]));
+        let mut transport = transport(scripted_lookup(vec![vec!["127.0.0.2"], vec!["127.0.0.1"]]));
         dial(&mut transport, &at).await.expect_err("nobody listens there");
         assert_eq!(dial(&mut transport, &at).await, Ok("127.0.0.1".to_owned()));
     }
@@ -259,7 +259,7 @@ mod tests {
         silent.bind(([127, 0, 0, 8], port).into()).expect("the same port");
         let _silent = silent.listen(0).expect("a listener");
         let _queued = tokio::net::TcpStream::connect(("127.0.0.8", port)).await.expect("one connection fits");
-        let mut transport = transport(told(vec![vec!["127.0.0.8", "127.0.0.9", "127.0.0.1"]]));
+        let mut transport = transport(scripted_lookup(vec![vec!["127.0.0.8", "127.0.0.9", "127.0.0.1"]]));
         assert_eq!(
             dial(&mut transport, &format!("/dns/harbour.example/tcp/{port}")).await,
             Ok("127.0.0.1".to_owned())
@@ -267,10 +267,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn of_a_name_that_lists_a_fleet_this_node_itself_is_taken_only_where_nobody_else_answers() {
+    async fn a_fleet_name_resolves_to_this_node_only_if_no_other_answers() {
         let listener = tokio::net::TcpListener::bind("0.0.0.0:0").await.expect("a port");
         let at = format!("/dns/fleet.example/tcp/{}", listener.local_addr().expect("an address").port());
-        let mut transport = transport(told(vec![vec!["127.0.0.2", "127.0.0.1"], vec!["127.0.0.2", "::1"]]));
+        let mut transport =
+            transport(scripted_lookup(vec![vec!["127.0.0.2", "127.0.0.1"], vec!["127.0.0.2", "::1"]]));
         assert_eq!(dial(&mut transport, &at).await, Ok("127.0.0.1".to_owned()));
         assert_eq!(dial(&mut transport, &at).await, Ok("127.0.0.2".to_owned()));
     }
@@ -286,8 +287,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_name_without_an_address_of_that_kind_says_so() {
-        let mut transport = transport(told(vec![vec!["127.0.0.1"]]));
+    async fn resolution_failures_name_the_host() {
+        let mut transport = transport(scripted_lookup(vec![vec!["127.0.0.1"]]));
         let why = dial(&mut transport, "/dns6/harbour.example/tcp/1").await.expect_err("it has none");
         assert!(why.contains("harbour.example has no address"), "{why}");
         let lost = Arc::new(|_| std::future::ready(Err(io::Error::other("no name server"))).boxed());
@@ -298,7 +299,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_system_knows_the_names_of_this_host() {
-        let found = by_the_system()("localhost".to_owned()).await.expect("an answer");
+        let found = system_resolver()("localhost".to_owned()).await.expect("an answer");
         assert!(found.iter().any(IpAddr::is_loopback), "{found:?}");
     }
 }

@@ -23,14 +23,14 @@ impl Outbox {
     }
 
     /// Delivers an essential event, queueing it in order if the driver is full.
-    pub(super) fn insist(&mut self, event: Event) {
+    pub(super) fn send_essential(&mut self, event: Event) {
         if self.backlog.is_empty() {
             match (self.deliver)(event) {
                 Ok(()) => {}
-                Err(event) => self.backlog.push_back(lightened(*event)),
+                Err(event) => self.backlog.push_back(without_body(*event)),
             }
         } else {
-            self.backlog.push_back(lightened(event));
+            self.backlog.push_back(without_body(event));
         }
     }
 
@@ -40,7 +40,7 @@ impl Outbox {
     }
 
     /// Delivers a non-essential event, or drops and counts it.
-    pub(super) fn mention(&mut self, event: Event) {
+    pub(super) fn send_best_effort(&mut self, event: Event) {
         if !self.offer(event) {
             self.counters.events_dropped.increment();
         }
@@ -68,7 +68,7 @@ impl Outbox {
 }
 
 /// Prepares an event for the backlog. A successful response becomes a failure, because the backlog cannot hold bodies.
-fn lightened(event: Event) -> Event {
+fn without_body(event: Event) -> Event {
     match event {
         Event::Response { peer, id, result: Ok(_) } => {
             Event::Response { peer, id, result: Err(RequestFailure::Overloaded) }
@@ -85,8 +85,8 @@ mod tests {
 
     use super::*;
 
-    fn outbox(room: usize) -> (Outbox, Receiver<Event>) {
-        let (sender, receiver) = sync_channel(room);
+    fn outbox(capacity: usize) -> (Outbox, Receiver<Event>) {
+        let (sender, receiver) = sync_channel(capacity);
         let deliver = move |event| {
             sender.try_send(event).map_err(|error| match error {
                 TrySendError::Full(event) | TrySendError::Disconnected(event) => Box::new(event),
@@ -100,15 +100,15 @@ mod tests {
     }
 
     #[test]
-    fn what_must_arrive_waits_in_order_and_nothing_overtakes_it() {
+    fn essential_events_are_delivered_in_order() {
         let (mut outbox, driver) = outbox(1);
         for n in 1..=3 {
-            outbox.insist(down(n));
+            outbox.send_essential(down(n));
         }
         assert!(outbox.waits());
         assert_eq!(driver.try_recv(), Ok(down(1)));
         assert!(!outbox.offer(down(9)), "there is room, but older events wait");
-        outbox.mention(down(8));
+        outbox.send_best_effort(down(8));
         outbox.retry();
         assert_eq!(driver.try_recv(), Ok(down(2)));
         outbox.retry();
@@ -122,18 +122,18 @@ mod tests {
     fn a_waiting_answer_keeps_no_body() {
         let (mut outbox, driver) = outbox(0);
         let peer = AuthorKey([1; 32]);
-        outbox.insist(Event::Response { peer, id: 7, result: Ok(vec![0; 1 << 20]) });
+        outbox.send_essential(Event::Response { peer, id: 7, result: Ok(vec![0; 1 << 20]) });
         let failed = Event::Response { peer, id: 7, result: Err(RequestFailure::Overloaded) };
         assert_eq!(outbox.backlog, [failed]);
         drop(driver);
     }
 
     #[test]
-    fn a_full_backlog_says_so() {
+    fn the_backlog_is_full_at_its_limit() {
         let (mut outbox, _driver) = outbox(0);
         for _ in 0..BACKLOG_EVENTS_MAX {
             assert!(!outbox.is_full());
-            outbox.insist(down(1));
+            outbox.send_essential(down(1));
         }
         assert!(outbox.is_full());
     }

@@ -33,7 +33,7 @@ pub(super) struct Places {
     /// Enforces the overall limits. It supports per-peer limits too, but never frees a peer's entry.
     all: connection_limits::Behaviour,
     /// The placeholder peer under which `all` sees every connection.
-    anybody: PeerId,
+    placeholder_peer: PeerId,
     /// Open connections per peer. Relayed ones are counted separately, to leave slots for hole punching.
     taken: BTreeMap<(PeerId, bool), usize>,
     members: Members,
@@ -52,7 +52,7 @@ impl Places {
             .with_max_established_incoming(Some(limits.inbound));
         Self {
             all: connection_limits::Behaviour::new(all),
-            anybody: local,
+            placeholder_peer: local,
             members,
             permitted: None,
             taken: BTreeMap::new(),
@@ -129,7 +129,7 @@ impl NetworkBehaviour for Places {
     }
 
     fn on_swarm_event(&mut self, event: FromSwarm<'_>) {
-        let peer_id = self.anybody;
+        let peer_id = self.placeholder_peer;
         let event = match event {
             FromSwarm::ConnectionEstablished(made) => {
                 *self.taken.entry((made.peer_id, made.endpoint.is_relayed())).or_default() += 1;
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn places_are_free_again_and_nothing_is_kept_of_who_is_gone() {
+    fn closing_a_connection_frees_its_slot_and_state() {
         let limits = ConnectionLimits { total: 2, inbound: 2, per_peer: 1 };
         let mut places = Places::new(&limits, PeerId::random(), Members::default());
         let address = Multiaddr::empty();

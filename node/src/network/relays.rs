@@ -171,8 +171,8 @@ impl Relays {
                 relay.slot = swarm.listen_on(relay.circuit(*peer)).map_or(Slot::NotOffered, Slot::Requested);
             }
         }
-        let in_doubt = self.may_probe && !self.is_reachable();
-        let remote = self.used().filter(|(_, relay)| in_doubt && !address::is_loopback(&relay.address));
+        let needs_probe = self.may_probe && !self.is_reachable();
+        let remote = self.used().filter(|(_, relay)| needs_probe && !address::is_loopback(&relay.address));
         let probed: BTreeSet<PeerId> = remote.map(|(peer, _)| peer).collect();
         let autonat = &mut swarm.behaviour_mut().nat.autonat;
         self.probed.difference(&probed).for_each(|peer| autonat.remove_server(peer));

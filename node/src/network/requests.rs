@@ -139,7 +139,7 @@ impl Requests {
         let body = match frame {
             Frame::Whole(body, _share) => body,
             Frame::Oversized(bytes) => return self.oversized(peer, bytes, outbox),
-            Frame::NoRoom => return self.counters.requests_no_room.increment(),
+            Frame::OverBudget => return self.counters.requests_no_room.increment(),
         };
         let of_peer = self.answerable.values().filter(|waiting| waiting.peer == peer).count();
         if self.answerable.len() >= INBOUND_REQUESTS_MAX || of_peer >= INBOUND_REQUESTS_PER_PEER_MAX {
@@ -158,7 +158,7 @@ impl Requests {
     fn answered(&mut self, request: OutboundRequestId, frame: Frame, outbox: &mut Outbox) {
         let result = match frame {
             Frame::Whole(body, _share) => Ok(body),
-            Frame::NoRoom => Err(RequestFailure::Overloaded),
+            Frame::OverBudget => Err(RequestFailure::Overloaded),
             Frame::Oversized(bytes) => {
                 if let Some(asked) = self.asked.get(&request) {
                     self.oversized(asked.peer, bytes, outbox);
@@ -176,14 +176,14 @@ impl Requests {
         outbox: &mut Outbox,
     ) {
         if let Some(Asked { peer, id }) = self.asked.remove(&request) {
-            outbox.insist(Event::Response { peer, id, result });
+            outbox.send_essential(Event::Response { peer, id, result });
         }
     }
 
     fn oversized(&self, peer: AuthorKey, bytes: usize, outbox: &mut Outbox) {
         self.counters.frames_oversized.increment();
         tracing::debug!(event = "oversized_frame", %peer, bytes, "a peer sent an oversized frame");
-        outbox.mention(Event::Offence { peer, offence: Offence::OversizedFrame { bytes } });
+        outbox.send_best_effort(Event::Offence { peer, offence: Offence::OversizedFrame { bytes } });
     }
 
     fn free(&mut self, request: InboundRequestId) {

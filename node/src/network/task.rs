@@ -24,7 +24,7 @@ use super::canary::{self, Canaries};
 use super::command::{Command, MessageToken, Verdict};
 use super::counters::{SharedCounters, counted};
 use super::dials::Dials;
-use super::directory::{Agenda, Errand, place};
+use super::directory::{Agenda, DirectoryTask, place};
 use super::gossip::{Followed, accept, topic_hash};
 use super::handle::{CommandQueue, NetworkHandle, Order};
 use super::instances::Instances;
@@ -34,13 +34,13 @@ use super::limits::{
     BACKLOG_RETRY, BLOCKED_PEERS_MAX, DIAL_CONCURRENCY, IDLE_TIMEOUT, STOP_TIMEOUT, STREAMS_NEGOTIATING_MAX,
 };
 use super::listen::{advertised, listen, listen_addresses};
-use super::liveness::{LOOK_PERIOD, Liveness};
+use super::liveness::{CHECK_PERIOD, Liveness};
 use super::nat::Nat;
 use super::outbox::{Deliver, Outbox};
+use super::pending_gossip::PendingGossip;
 use super::relays::Relays;
 use super::requests::Requests;
 use super::transport::transport;
-use super::unjudged::Unjudged;
 use super::{NetworkConfig, NetworkError, peer};
 use crate::metrics::Registry;
 
@@ -70,7 +70,7 @@ pub(super) struct SwarmTask {
     instances: Instances,
     /// Peers that close every connection before it answers a ping.
     closed_to_us: Lasting,
-    unjudged: Unjudged,
+    pending_gossip: PendingGossip,
     /// Number of inbound connections refused at the connection limit.
     refusals_at_limit: u64,
     counters: SharedCounters,
@@ -129,7 +129,7 @@ impl SwarmTask {
 
         let mut outbox = Outbox::new(deliver, counters.clone());
         for failure in failures {
-            outbox.insist(failure);
+            outbox.send_essential(failure);
         }
 
         let mut task = Self {
@@ -151,7 +151,7 @@ impl SwarmTask {
             instances: Instances::default(),
             doubled: Lasting::new(config.patience),
             closed_to_us: Lasting::new(config.patience),
-            unjudged: Unjudged::default(),
+            pending_gossip: PendingGossip::default(),
             refusals_at_limit: 0,
             counters,
         };
@@ -161,24 +161,24 @@ impl SwarmTask {
 
     /// Runs until [`NetworkHandle::shutdown`] is called or all handles are dropped.
     pub(super) async fn run(mut self) {
-        let mut looks = interval(LOOK_PERIOD);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = interval(CHECK_PERIOD);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             if self.outbox.waits() {
                 self.outbox.retry();
             }
-            let rests = self.outbox.is_full();
+            let paused = self.outbox.is_full();
             tokio::select! {
                 _ = self.queue.stop.changed() => break,
-                queued = self.queue.commands.recv(), if !rests => match queued.map(|queued| queued.order) {
-                    Some(Order::Command(command)) => self.obey(command),
+                queued = self.queue.commands.recv(), if !paused => match queued.map(|queued| queued.order) {
+                    Some(Order::Command(command)) => self.execute(command),
                     Some(Order::Reach { peer, addresses }) => self.reach(peer, addresses),
                     None => break,
                 },
-                event = self.swarm.select_next_some(), if !rests => self.happened(event),
-                _ = looks.tick(), if !rests => {
+                event = self.swarm.select_next_some(), if !paused => self.happened(event),
+                _ = ticks.tick(), if !paused => {
                     self.close_silent();
-                    self.run_errands();
+                    self.run_directory_tasks();
                     self.maintain_reachability();
                 }
                 () = sleep(BACKLOG_RETRY), if self.outbox.waits() => {}
@@ -202,7 +202,7 @@ impl SwarmTask {
             }
         }
         for failure in self.dials.abandon().chain(self.requests.abandon()) {
-            self.outbox.insist(failure);
+            self.outbox.send_essential(failure);
         }
         self.outbox.retry();
         let CommandQueue { commands, stopped, .. } = self.queue;
@@ -219,22 +219,22 @@ impl SwarmTask {
 
     /// Runs the directory registrations and lookups that are due. They fail only if no neighbour has a directory, and
     /// are rescheduled when one connects.
-    fn run_errands(&mut self) {
+    fn run_directory_tasks(&mut self) {
         let gossip = &self.swarm.behaviour().gossip.inner;
         let lacks = |topic: &Topic| {
             let topic = topic_hash(topic);
             gossip.all_peers().filter(|(_, topics)| topics.contains(&&topic)).count() < DEGREE_TARGET
         };
-        let errands = self.agenda.due(Instant::now(), lacks, chance);
+        let due_tasks = self.agenda.due(Instant::now(), lacks, chance);
         let directory = &mut self.swarm.behaviour_mut().directory.0;
-        for errand in errands {
-            match errand {
-                Errand::Register(topic) => {
+        for due_task in due_tasks {
+            match due_task {
+                DirectoryTask::Register(topic) => {
                     if let Err(error) = directory.start_providing(place(&topic)) {
                         tracing::debug!(event = "register_failed", %error, "cannot register in the directory");
                     }
                 }
-                Errand::Search(topic) => {
+                DirectoryTask::Search(topic) => {
                     self.counters.directory_searches.increment();
                     directory.get_providers(place(&topic));
                 }
@@ -242,16 +242,16 @@ impl SwarmTask {
         }
     }
 
-    fn obey(&mut self, command: Command) {
+    fn execute(&mut self, command: Command) {
         match command {
             Command::Subscribe { topic } => self.subscribe(&topic),
             Command::Unsubscribe { topic } => self.unsubscribe(&topic),
             Command::Publish { topic, payload } => self.publish(&topic, payload),
-            Command::Verdict { message, verdict } => self.judge(&message, verdict),
+            Command::Verdict { message, verdict } => self.apply_verdict(&message, verdict),
             Command::Request { peer, id, body } => {
                 let exchange = &mut self.swarm.behaviour_mut().exchange;
                 if let Some(event) = self.requests.ask(exchange, peer, id, body) {
-                    self.outbox.insist(event);
+                    self.outbox.send_essential(event);
                 }
             }
             Command::Respond { peer, id, body } => {
@@ -260,7 +260,7 @@ impl SwarmTask {
             Command::Decline { peer, id } => self.requests.decline(peer, id),
             Command::Dial { peer, addresses } => {
                 if let Some(event) = self.dials.begin(&mut self.swarm, peer, addresses) {
-                    self.outbox.insist(event);
+                    self.outbox.send_essential(event);
                 }
             }
             Command::Disconnect { peer } => {
@@ -309,8 +309,8 @@ impl SwarmTask {
         }
     }
 
-    fn judge(&mut self, message: &MessageToken, verdict: Verdict) {
-        self.unjudged.judged(&message.from, &message.topic);
+    fn apply_verdict(&mut self, message: &MessageToken, verdict: Verdict) {
+        self.pending_gossip.release(&message.from, &message.topic);
         let acceptance = match verdict {
             Verdict::Accept => MessageAcceptance::Accept,
             Verdict::Ignore => MessageAcceptance::Ignore,

@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn no_more_is_kept_than_connections_stand() {
+    fn counters_of_closed_connections_are_removed() {
         let traffic = TrafficByPeer::default();
         for seed in 0..100 {
             drop(traffic.counts(key(seed)));

@@ -13,7 +13,7 @@ use libp2p::metrics::BandwidthTransport;
 use libp2p::{PeerId, Transport, noise, quic, relay, tcp, yamux};
 
 use super::limits::{DIAL_TIMEOUT, QUIC_CONNECTION_BYTES_MAX, QUIC_STREAM_BYTES_MAX, STREAMS_MAX};
-use super::names::{Named, by_the_system};
+use super::names::{Named, system_resolver};
 use super::quic::Quic;
 use super::{NetworkConfig, NetworkError, Patience};
 use crate::metrics::Registry;
@@ -30,7 +30,7 @@ pub(super) fn transport(
 ) -> Result<Boxed<Connection>, NetworkError> {
     let own = keypair.public().to_peer_id();
     let is_own = Arc::new(move |(peer, _): &Connection| *peer == own);
-    let named = Named::new(links(keypair, config.patience, circuits)?, by_the_system(), is_own);
+    let named = Named::new(links(keypair, config.patience, circuits)?, system_resolver(), is_own);
     let traffic = config.traffic.clone();
     let counted = BandwidthTransport::new(named, registry)
         .map(move |(peer, muxer), _| (peer, StreamMuxerBox::new(traffic.counted(peer, muxer))));

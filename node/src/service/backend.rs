@@ -97,7 +97,7 @@ impl Slots {
 }
 
 /// An error from a store repair request.
-pub(super) enum MendFault {
+pub(super) enum RepairError {
     /// The store failed.
     Store(StoreError),
     /// The node did not carry out the request.
@@ -175,17 +175,23 @@ impl Backend {
     }
 
     /// Queues a write, retrying until the timeout while the queue is full.
-    pub(super) async fn submit(&self, write: Write, patience: Duration) -> Result<Pending, ServiceError> {
+    pub(super) async fn submit(
+        &self,
+        write: Write,
+        submit_timeout: Duration,
+    ) -> Result<Pending, ServiceError> {
         dot_segments::check(self.reader(), &write)?;
-        self.in_turn(patience, || LocalRequest::Write(Box::new(write.clone()))).await.map(Pending)
+        self.submit_with_retry(submit_timeout, || LocalRequest::Write(Box::new(write.clone())))
+            .await
+            .map(Pending)
     }
 
-    async fn in_turn(
+    async fn submit_with_retry(
         &self,
-        patience: Duration,
+        submit_timeout: Duration,
         request: impl Fn() -> LocalRequest,
     ) -> Result<Waiting, ServiceError> {
-        let give_up = tokio::time::Instant::now() + patience;
+        let give_up = tokio::time::Instant::now() + submit_timeout;
         loop {
             match self.handle.submit(request()) {
                 Ok(answer) => return Ok(answer),
@@ -257,7 +263,7 @@ impl Backend {
 
     pub(super) async fn compact(&self) -> Result<Compacted, ServiceError> {
         match self.ask(LocalRequest::Compact).await? {
-            Reply::Compacted(told) => Ok(told),
+            Reply::Compacted(compacted) => Ok(compacted),
             other => Err(unexpected(&other)),
         }
     }
@@ -267,15 +273,15 @@ impl Backend {
         &self,
         damage: Damage,
         kept: BTreeSet<AsideDigest>,
-    ) -> Result<Mended, MendFault> {
+    ) -> Result<Mended, RepairError> {
         let request = || LocalRequest::Mend { damage: damage.clone(), kept: kept.clone() };
-        let answer = self.in_turn(SUBMIT_TIME_MAX, request).await.map_err(MendFault::Refused)?;
+        let answer = self.submit_with_retry(SUBMIT_TIME_MAX, request).await.map_err(RepairError::Refused)?;
         match answer.await {
-            Ok(Ok(Reply::Mended(mended))) => Ok(*mended),
-            Ok(Err(Refusal::Store(error))) => Err(MendFault::Store(error)),
-            Ok(Err(refusal)) => Err(MendFault::Refused(refusal.into())),
-            Ok(Ok(other)) => Err(MendFault::Refused(unexpected(&other))),
-            Err(_) => Err(MendFault::Refused(stopped())),
+            Ok(Ok(Reply::Mended(repaired))) => Ok(*repaired),
+            Ok(Err(Refusal::Store(error))) => Err(RepairError::Store(error)),
+            Ok(Err(refusal)) => Err(RepairError::Refused(refusal.into())),
+            Ok(Ok(other)) => Err(RepairError::Refused(unexpected(&other))),
+            Err(_) => Err(RepairError::Refused(stopped())),
         }
     }
 
@@ -366,11 +372,11 @@ impl Backend {
     }
 
     pub(super) async fn add_peer(&self, address: Address) -> Result<(), ServiceError> {
-        self.do_it(LocalRequest::AddPeer { address }).await
+        self.request_done(LocalRequest::AddPeer { address }).await
     }
 
     pub(super) async fn remove_peer(&self, addresses: Vec<Address>) -> Result<(), ServiceError> {
-        self.do_it(LocalRequest::RemovePeer { addresses }).await
+        self.request_done(LocalRequest::RemovePeer { addresses }).await
     }
 
     pub(super) async fn block(
@@ -378,14 +384,14 @@ impl Backend {
         peer: AuthorKey,
         duration: Option<Duration>,
     ) -> Result<(), ServiceError> {
-        self.do_it(LocalRequest::Block { peer, duration }).await
+        self.request_done(LocalRequest::Block { peer, duration }).await
     }
 
     pub(super) async fn unblock(&self, peer: AuthorKey) -> Result<(), ServiceError> {
-        self.do_it(LocalRequest::Unblock { peer }).await
+        self.request_done(LocalRequest::Unblock { peer }).await
     }
 
-    async fn do_it(&self, request: LocalRequest) -> Result<(), ServiceError> {
+    async fn request_done(&self, request: LocalRequest) -> Result<(), ServiceError> {
         match self.ask(request).await? {
             Reply::Done => Ok(()),
             other => Err(unexpected(&other)),

@@ -38,7 +38,7 @@ use super::{
 
 /// Maximum writes in flight per batch: enough to fill a group commit. It also bounds how many new documents an import
 /// builds at once, each of which takes about 20 KiB until its step ends.
-const LINES_UNDER_WAY_MAX: usize = 512;
+const LINES_IN_FLIGHT_MAX: usize = 512;
 
 /// Maximum length of a batch's `Idempotency-Key`. The rest of the request ID is reserved for the line number.
 const BATCH_ID_BYTES_MAX: usize = REQUEST_ID_BYTES_MAX - 21;
@@ -48,7 +48,7 @@ const RESULTS_TOGETHER_MAX: usize = 256;
 
 /// Lines read or submitted before yielding to other requests on the thread. hyper polls for results twice before it
 /// yields, so a batch runs for twice this many lines, which is under half a millisecond.
-const LINES_AT_A_STRETCH: usize = 32;
+const LINES_PER_YIELD: usize = 32;
 
 /// One line of a batch.
 #[derive(Debug)]
@@ -113,10 +113,10 @@ impl Service {
             lines: lines.boxed().fuse(),
             read: 0,
             waiting: Turns::default(),
-            under_way: FuturesUnordered::new(),
+            in_flight: FuturesUnordered::new(),
             answers: BTreeMap::new(),
             answered: 0,
-            patience: SUBMIT_TIME_MAX,
+            submit_timeout: SUBMIT_TIME_MAX,
             _slot: slot,
         })
     }
@@ -134,13 +134,13 @@ pub struct Batch {
     /// Lines read.
     read: u64,
     waiting: Turns,
-    under_way: FuturesUnordered<BoxFuture<'static, Answer>>,
+    in_flight: FuturesUnordered<BoxFuture<'static, Answer>>,
     /// Results held back until those of earlier lines are ready. They span at most `turns::LINES_MAX` lines.
     answers: BTreeMap<u64, BatchResult>,
     /// Number of results returned.
     answered: u64,
     /// Maximum wait of a line for capacity in the request queue.
-    patience: Duration,
+    submit_timeout: Duration,
     _slot: OwnedSemaphorePermit,
 }
 
@@ -149,20 +149,20 @@ impl Batch {
     pub async fn results(&mut self) -> Option<Vec<BatchResult>> {
         loop {
             self.read_arrived().await;
-            let found_room = self.submit().await;
+            let submitted_in_time = self.submit().await;
             let results = self.in_order();
             if !results.is_empty() {
                 return Some(results);
             }
-            if !found_room {
+            if !submitted_in_time {
                 continue;
             }
-            let reads = self.has_room() && !self.lines.is_done();
-            if !reads && self.under_way.is_empty() {
+            let reads = self.has_capacity() && !self.lines.is_done();
+            if !reads && self.in_flight.is_empty() {
                 return None;
             }
             tokio::select! {
-                Some(answer) = self.under_way.next(), if !self.under_way.is_empty() => {
+                Some(answer) = self.in_flight.next(), if !self.in_flight.is_empty() => {
                     self.answer(answer);
                     // The other results of the same commit are ready too.
                     self.take_answers();
@@ -177,20 +177,20 @@ impl Batch {
     }
 
     /// Returns true if another line may be read. This bounds both the queued lines and the held-back results.
-    fn has_room(&self) -> bool {
-        self.read - self.answered < turns::LINES_MAX && self.waiting.has_room()
+    fn has_capacity(&self) -> bool {
+        self.read - self.answered < turns::LINES_MAX && self.waiting.has_capacity()
     }
 
     async fn read_arrived(&mut self) {
         let mut stretch = 0;
-        while self.has_room()
+        while self.has_capacity()
             && let Some(Some(line)) = self.lines.next().now_or_never()
         {
             self.take_line(line);
             stretch += 1;
-            if stretch == LINES_AT_A_STRETCH {
+            if stretch == LINES_PER_YIELD {
                 stretch = 0;
-                others_first().await;
+                yield_to_ready_tasks().await;
             }
         }
     }
@@ -215,18 +215,18 @@ impl Batch {
     /// results are sent before the client times out.
     async fn submit(&mut self) -> bool {
         let (began, mut stretch) = (Instant::now(), 0);
-        while self.under_way.len() < LINES_UNDER_WAY_MAX
+        while self.in_flight.len() < LINES_IN_FLIGHT_MAX
             && let Some((number, write)) = self.waiting.pop()
         {
             stretch += 1;
-            if stretch == LINES_AT_A_STRETCH {
+            if stretch == LINES_PER_YIELD {
                 stretch = 0;
-                others_first().await;
+                yield_to_ready_tasks().await;
             }
             let doc = Some(write.document.as_str().to_owned());
-            match submit(&self.service, write, self.patience).await {
+            match submit(&self.service, write, self.submit_timeout).await {
                 Ok(pending) => {
-                    self.under_way.push(pending.map(move |outcome| (number, result(doc, outcome))).boxed())
+                    self.in_flight.push(pending.map(move |outcome| (number, result(doc, outcome))).boxed())
                 }
                 Err(refused) => {
                     self.answer((number, result(doc, Err(refused))));
@@ -235,7 +235,7 @@ impl Batch {
                     }
                 }
             }
-            if began.elapsed() >= self.patience {
+            if began.elapsed() >= self.submit_timeout {
                 self.take_answers();
                 return false;
             }
@@ -245,7 +245,7 @@ impl Batch {
 
     /// Collects the results that are ready.
     fn take_answers(&mut self) {
-        while let Some(Some(answer)) = self.under_way.next().now_or_never() {
+        while let Some(Some(answer)) = self.in_flight.next().now_or_never() {
             self.answer(answer);
         }
     }
@@ -266,7 +266,7 @@ impl Batch {
 }
 
 /// Yields to the back of the worker's run queue. tokio's `yield_now` would resume ahead of tasks that are ready.
-async fn others_first() {
+async fn yield_to_ready_tasks() {
     let mut waited = false;
     poll_fn(|context| {
         if std::mem::replace(&mut waited, true) {
@@ -304,12 +304,12 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn results_do_not_wait_until_every_line_found_no_room() {
+    async fn ready_results_are_not_delayed_by_a_full_queue() {
         let (service, inbox) = Service::hanging();
         let space = SpaceId([1; 32]).to_string();
         let mut batch =
             service.batch(&space, BatchOptions::default(), futures::stream::empty()).expect("a batch");
-        batch.patience = Duration::from_millis(10);
+        batch.submit_timeout = Duration::from_millis(10);
         let wait = |batch: &mut Batch, number: u64| {
             let document = number.to_string().parse().expect("a name");
             batch.take_line(BatchItem::Edit { document, edit: Edit::Remove, bytes: 30 });

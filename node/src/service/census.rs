@@ -18,7 +18,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// Time after which a pass examines no further documents of a space.
 const PASS_TIME_MAX: Duration = Duration::from_millis(100);
 /// A pause lasts this many times as long as the pass before it, so counting takes at most 5% of one core.
-const REST_FACTOR: u32 = 19;
+const PAUSE_FACTOR: u32 = 19;
 
 /// The latest count of each space.
 #[derive(Default)]
@@ -54,7 +54,7 @@ pub(super) async fn run(node: &Backend) {
             censuses.iter().map(|(space, census)| (*space, census.count())).collect();
         node.host.metrics.conflicted_documents(counts.values().sum());
         *node.conflicts.0.lock().unwrap_or_else(PoisonError::into_inner) = counts;
-        pause = PERIOD.max(worked * REST_FACTOR);
+        pause = PERIOD.max(worked * PAUSE_FACTOR);
     }
 }
 

@@ -91,7 +91,7 @@ fn told(key: AuthorKey, compared: replica::Compared, members: &[MemberReport]) -
 }
 
 fn unasked(why: &Unasked, member: Option<&MemberReport>) -> Outcome {
-    let stands = member.map_or(String::new(), |member| {
+    let state_note = member.map_or(String::new(), |member| {
         let known = report::member(member);
         let since = known
             .since_ms
@@ -100,11 +100,12 @@ fn unasked(why: &Unasked, member: Option<&MemberReport>) -> Outcome {
     });
     let (code, why) = match why {
         Unasked::NotConnected => {
-            (UnaskedCode::NotConnected, format!("this node has no connection with it{stands}"))
+            (UnaskedCode::NotConnected, format!("this node has no connection with it{state_note}"))
         }
-        Unasked::Lost => {
-            (UnaskedCode::ConnectionLost, format!("the connection was lost during the comparison{stands}"))
-        }
+        Unasked::Lost => (
+            UnaskedCode::ConnectionLost,
+            format!("the connection was lost during the comparison{state_note}"),
+        ),
         Unasked::TimedOut => (UnaskedCode::TimedOut, "it did not answer in time".to_owned()),
         Unasked::Refused(reason) => (UnaskedCode::Refused, format!("it refused: {reason}")),
     };

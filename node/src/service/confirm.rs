@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_query_says_how_many_and_how_long() {
+    fn confirm_and_timeout_are_parsed_from_the_query() {
         let confirm = |nodes, seconds| Ok(Some(Confirm { nodes, timeout: Duration::from_secs(seconds) }));
         assert_eq!(read(None, None), Ok(None));
         assert_eq!(read(Some("2"), None), confirm(Nodes::AtLeast(2), 5));

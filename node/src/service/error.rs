@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_precondition_says_what_is_there_instead() {
+    fn a_failed_precondition_reports_the_current_heads() {
         let problem = ServiceError::from(Refusal::Precondition { heads: vec![ChangeHash([0xab; 32])] }).0;
         assert!(problem.detail.contains(&"ab".repeat(32)), "{}", problem.detail);
     }

@@ -9,16 +9,16 @@ use super::{
     Service, ServiceError,
     access::Target,
     census,
-    limits::{LOOK_TIME_MAX, STATUS_TIME_MAX},
+    limits::{STATUS_SHORT_TIME_MAX, STATUS_TIME_MAX},
     monitor, readiness, report,
 };
 use crate::driver::reachable;
-use crate::warnings::SpacePicture;
+use crate::warnings::SpaceSnapshot;
 
 /// Documents that the status lists as growing.
 const GROWING_MAX: usize = 3;
 
-fn growing(spaces: &[SpacePicture]) -> Vec<GrowingDocument> {
+fn growing(spaces: &[SpaceSnapshot]) -> Vec<GrowingDocument> {
     let mut all =
         Vec::from_iter(spaces.iter().flat_map(|space| space.long.iter().map(|long| (space.report.id, long))));
     all.sort_by_key(|(_, long)| std::cmp::Reverse(long.bytes_per_day));
@@ -44,7 +44,7 @@ impl Service {
             peer_id: crate::network::address::peer_id_text(&core.key),
             advertise: match node.host.advertise.as_slice() {
                 [] => reachable(node.listening()),
-                told => told.to_vec(),
+                configured => configured.to_vec(),
             },
             listen: node.listening(),
             spaces: core.spaces.iter().map(report::space).collect(),
@@ -87,7 +87,7 @@ impl Service {
         node.host.metrics.store_room(node.host.store_bytes(), node.host.free_bytes());
         node.host.metrics.inbox_depth(node.inbox_depth());
         // If the replica does not respond in time, the metrics keep their previous values.
-        let picture = monitor::within(LOOK_TIME_MAX, monitor::picture(node)).await;
+        let picture = monitor::within(STATUS_SHORT_TIME_MAX, monitor::picture(node)).await;
         node.host.metrics.responsive(picture.is_ok());
         if let Ok(picture) = picture {
             let members = picture.spaces.iter().flat_map(|space| &space.members);
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_node_whose_store_cannot_be_read_is_not_just_said_to_stop() {
+    async fn the_stopping_error_mentions_an_unreadable_store() {
         let (node, inbox) = Service::hanging();
         let mut asked = Box::pin(node.status());
         assert!((&mut asked).now_or_never().is_none());
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn figures_tell_how_many_wait_for_a_node_that_takes_nothing() {
+    async fn metrics_report_the_queue_depth_of_a_hung_node() {
         let (node, inbox) = Service::hanging();
         for _ in 0..3 {
             inbox.ask(LocalRequest::Status, oneshot::channel().0).expect("room");

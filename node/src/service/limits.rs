@@ -36,11 +36,11 @@ pub(crate) const COMPARE_TIME_DEFAULT: Duration = Duration::from_secs(10);
 pub(crate) const COMPARE_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// Interval between warning checks. If too short, a flapping warning floods the log.
-pub(crate) const WATCHMAN_PERIOD: Duration = Duration::from_secs(15);
+pub(crate) const MONITOR_PERIOD: Duration = Duration::from_secs(15);
 
 /// Timeout for the replica's status during a metrics scrape. After it the previous values are served, so that
 /// monitoring still works when the disk hangs.
-pub(crate) const LOOK_TIME_MAX: Duration = Duration::from_secs(2);
+pub(crate) const STATUS_SHORT_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// Timeout for the replica's status in requests and in the warning monitor. After it a request gets 503. If too short,
 /// a loaded node appears dead; if longer than the client's timeout, the client never sees the reason.

@@ -30,20 +30,20 @@ impl Service {
     /// Merges stored deltas and returns when it is done.
     pub async fn compact(&self) -> Result<Compacted, ServiceError> {
         let node = self.authorize(Role::Admin, Target::Node)?;
-        let told = node.compact().await?;
+        let compacted = node.compact().await?;
         let answer = Compacted {
-            documents: told.documents,
-            deltas_before: told.deltas_before,
-            deltas_after: told.deltas_after,
-            bytes_before: told.bytes_before,
-            bytes_after: told.bytes_after,
-            refused: told.refused,
+            documents: compacted.documents,
+            deltas_before: compacted.deltas_before,
+            deltas_after: compacted.deltas_after,
+            bytes_before: compacted.bytes_before,
+            bytes_after: compacted.bytes_after,
+            refused: compacted.refused,
             store_bytes: node.host.store_bytes(),
         };
         tracing::info!(
             event = "compacted",
-            deltas_before = told.deltas_before,
-            deltas_after = told.deltas_after,
+            deltas_before = compacted.deltas_before,
+            deltas_after = compacted.deltas_after,
             "deltas were merged"
         );
         Ok(answer)
@@ -52,11 +52,11 @@ impl Service {
     /// Streams a backup of the last commit, without the private key. An incomplete one ends with an error.
     pub async fn backup(&self) -> Result<impl Stream<Item = io::Result<Vec<u8>>> + use<>, ServiceError> {
         let node = self.authorize(Role::Admin, Target::Node)?;
-        let room = node.inspections.take()?;
+        let slot = node.inspections.take()?;
         let snapshot = node.snapshot()?;
         let (pieces, written) = mpsc::channel(BACKUP_PIECES_MAX);
         let (key, now) = (node.key(), node.host.clock.now().wall);
-        spawn_blocking(move || write(snapshot.as_ref(), key, now, &pieces, BACKUP_PIECE_TIME_MAX, room));
+        spawn_blocking(move || write(snapshot.as_ref(), key, now, &pieces, BACKUP_PIECE_TIME_MAX, slot));
         let caller = self.clone();
         Ok(chunks(written).map(move |chunk| caller.check_token().map_err(io::Error::other).and(chunk)))
     }
@@ -117,8 +117,8 @@ fn write(
     key: AuthorKey,
     now: WallTime,
     pieces: &mpsc::Sender<Option<Vec<u8>>>,
-    patience: Duration,
-    _room: OwnedSemaphorePermit,
+    stall_timeout: Duration,
+    _slot: OwnedSemaphorePermit,
 ) {
     let mut writer = BackupWriter::new(store, key, now);
     loop {
@@ -130,7 +130,7 @@ fn write(
             }
         };
         let is_end = piece.is_none();
-        match Handle::current().block_on(pieces.send_timeout(piece, patience)) {
+        match Handle::current().block_on(pieces.send_timeout(piece, stall_timeout)) {
             Ok(()) if !is_end => {}
             Err(SendTimeoutError::Timeout(_)) => {
                 tracing::warn!(event = "backup_stalled", "backup aborted: the client stopped reading");
@@ -154,17 +154,17 @@ mod tests {
     /// Runs a backup with a buffer of `pieces_max` chunks, and reads only after the writer has ended.
     async fn unread(pieces_max: usize) -> io::Result<Vec<u8>> {
         let (pieces, written) = mpsc::channel(pieces_max);
-        let room = Arc::new(Semaphore::new(1)).try_acquire_owned().expect("a place");
+        let slot = Arc::new(Semaphore::new(1)).try_acquire_owned().expect("a place");
         let writing = spawn_blocking(move || {
             let store = MemoryStore::new(StoreId([1; 16]));
-            write(&store, AuthorKey([2; 32]), WallTime(0), &pieces, Duration::from_millis(1), room);
+            write(&store, AuthorKey([2; 32]), WallTime(0), &pieces, Duration::from_millis(1), slot);
         });
         writing.await.expect("it ends");
         futures::TryStreamExt::try_concat(chunks(written)).await
     }
 
     #[tokio::test]
-    async fn a_backup_that_nobody_takes_ends_and_does_not_pass_for_a_whole_one() {
+    async fn an_unread_backup_ends_with_an_error() {
         assert!(unread(1).await.is_err());
         assert!(unread(8).await.expect("it is whole").starts_with(starling_crdt::backup::MAGIC));
     }

@@ -14,15 +14,15 @@ use starling_crdt::feature::Feature;
 use super::{
     ServiceError,
     backend::Backend,
-    limits::{STATUS_TIME_MAX, WATCHMAN_PERIOD},
+    limits::{MONITOR_PERIOD, STATUS_TIME_MAX},
 };
 use crate::{
     shutdown::Shutdown,
-    warnings::{Picture, SpacePicture},
+    warnings::{NodeSnapshot, SpaceSnapshot},
 };
 
 /// Collects the node state from which warnings are evaluated.
-pub(super) async fn picture(node: &Backend) -> Result<Picture, ServiceError> {
+pub(super) async fn picture(node: &Backend) -> Result<NodeSnapshot, ServiceError> {
     let status = node.status().await?;
     let reports = status.spaces.clone();
     let spaces = reports.into_iter().map(|report| async move {
@@ -53,7 +53,7 @@ pub(super) async fn picture(node: &Backend) -> Result<Picture, ServiceError> {
                 let long = node
                     .aside(move |reader| reader.long_documents(id, now, has_old).unwrap_or_default())
                     .await?;
-                Ok(Some(SpacePicture {
+                Ok(Some(SpaceSnapshot {
                     report,
                     members,
                     kept_out,
@@ -72,7 +72,7 @@ pub(super) async fn picture(node: &Backend) -> Result<Picture, ServiceError> {
     let version = env!("CARGO_PKG_VERSION");
     let built = status.built.with(node.built());
     node.host.metrics.built(built);
-    Ok(Picture {
+    Ok(NodeSnapshot {
         status,
         spaces,
         room: node.host.free_bytes(),
@@ -109,47 +109,47 @@ pub(super) async fn within<T>(
 /// Sets the metric for the number of active warnings of each kind.
 pub(super) fn count(node: &Backend, warnings: &[Warning]) {
     for kind in warning::ALL {
-        let count = warnings.iter().filter(|told| told.code == kind.code).count();
+        let count = warnings.iter().filter(|raised| raised.code == kind.code).count();
         node.host.metrics.warning(kind.code, count as u64);
     }
 }
 
 /// Runs the periodic check until the node stops.
 pub(super) async fn watch(node: &Backend, mut shutdown: Shutdown) {
-    let mut standing = Standing::default();
+    let mut active = ActiveWarnings::default();
     loop {
         // No client waits for this check, so a busy node gets the longer timeout.
-        let looked = async {
-            tokio::time::sleep(WATCHMAN_PERIOD).await;
+        let checked = async {
+            tokio::time::sleep(MONITOR_PERIOD).await;
             within(STATUS_TIME_MAX, picture(node)).await
         };
-        let looked = tokio::select! {
+        let checked = tokio::select! {
             () = shutdown.requested() => return,
-            looked = looked => looked,
+            checked = checked => checked,
         };
         // After a failure, try again in the next period.
-        if let Ok(picture) = looked {
+        if let Ok(picture) = checked {
             let warnings = picture.warnings();
             count(node, &warnings);
-            standing.tell(warnings);
+            active.update(warnings);
         }
     }
 }
 
 /// The active warning codes, each with the message that was logged when it was raised.
 #[derive(Default)]
-struct Standing(BTreeMap<String, String>);
+struct ActiveWarnings(BTreeMap<String, String>);
 
-impl Standing {
-    fn tell(&mut self, warnings: Vec<Warning>) {
+impl ActiveWarnings {
+    fn update(&mut self, warnings: Vec<Warning>) {
         let now: BTreeMap<String, Warning> =
-            warnings.into_iter().rev().map(|told| (told.code.clone(), told)).collect();
+            warnings.into_iter().rev().map(|raised| (raised.code.clone(), raised)).collect();
         self.0.retain(|code, message| {
-            let stands = now.contains_key(code);
-            if !stands {
+            let is_active = now.contains_key(code);
+            if !is_active {
                 tracing::info!(event = "warning_over", code, said = message, "warning cleared");
             }
-            stands
+            is_active
         });
         for (code, Warning { message, command, .. }) in now {
             if let Entry::Vacant(free) = self.0.entry(code) {
@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_node_that_does_not_answer_is_told_to_be_busy() {
+    async fn an_unresponsive_node_is_reported_as_busy() {
         let silence = std::future::pending::<Result<(), ServiceError>>();
         let refused = within(Duration::from_millis(1), silence).await.expect_err("nobody answers");
         assert_eq!((refused.0.code, refused.0.status), (Code::Busy, 503));
@@ -175,18 +175,15 @@ mod tests {
     }
 
     #[test]
-    fn what_stands_is_remembered_by_kind_and_forgotten_when_it_is_over() {
-        let mut standing = Standing::default();
-        let codes = |standing: &Standing| standing.0.keys().cloned().collect::<Vec<_>>();
-        standing.tell(vec![LOW_ROOM.warn("9 MiB"), BEHIND.warn("a"), BEHIND.warn("b")]);
-        assert_eq!(codes(&standing), ["behind", "low-room"]);
-        assert_eq!(standing.0["behind"], "a", "the first of a kind is told");
-        standing.tell(vec![LOW_ROOM.warn("8 MiB")]);
-        assert_eq!(
-            (codes(&standing), standing.0["low-room"].as_str()),
-            (vec!["low-room".to_owned()], "9 MiB")
-        );
-        standing.tell(Vec::new());
-        assert!(standing.0.is_empty());
+    fn active_warnings_are_tracked_by_kind_until_they_clear() {
+        let mut active = ActiveWarnings::default();
+        let codes = |active: &ActiveWarnings| active.0.keys().cloned().collect::<Vec<_>>();
+        active.update(vec![LOW_ROOM.warn("9 MiB"), BEHIND.warn("a"), BEHIND.warn("b")]);
+        assert_eq!(codes(&active), ["behind", "low-room"]);
+        assert_eq!(active.0["behind"], "a", "the first of a kind is told");
+        active.update(vec![LOW_ROOM.warn("8 MiB")]);
+        assert_eq!((codes(&active), active.0["low-room"].as_str()), (vec!["low-room".to_owned()], "9 MiB"));
+        active.update(Vec::new());
+        assert!(active.0.is_empty());
     }
 }

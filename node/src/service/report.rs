@@ -19,7 +19,7 @@ use starling_crdt::{
     time::WallTime,
 };
 
-use crate::{network::PeerBytes, warnings::SpacePicture};
+use crate::{network::PeerBytes, warnings::SpaceSnapshot};
 
 /// Number of key digits shown in place of an unknown name.
 const KEY_DIGITS_SHOWN: usize = 8;
@@ -134,7 +134,7 @@ pub(super) fn members(reports: &[MemberReport], unchanged_for: Duration) -> Vec<
 }
 
 /// Computes the replication lag of a space. Returns `None` if it has no other members.
-pub(super) fn lag(space: &SpacePicture, unchanged_for: Duration) -> Option<Lag> {
+pub(super) fn lag(space: &SpaceSnapshot, unchanged_for: Duration) -> Option<Lag> {
     let mut others = members(&space.members, unchanged_for);
     others.retain(|member| member.state != MemberState::Own);
     let own = space.report.changes;

@@ -19,7 +19,7 @@ use starling_crdt::{
 use super::{
     Service, ServiceError,
     access::{Part, Target},
-    limits::{LEAVE_TIME_MAX, LOOK_TIME_MAX, WAIT_TIME_MAX},
+    limits::{LEAVE_TIME_MAX, STATUS_SHORT_TIME_MAX, WAIT_TIME_MAX},
     monitor, read, refused, report,
 };
 
@@ -47,7 +47,7 @@ impl Service {
         let name = name.map_err(|error| refused(Code::BadSpaceName, error.to_string()))?;
         let id = node.create_space(name).await?;
         // The space exists even if the status request fails.
-        let space = match monitor::within(LOOK_TIME_MAX, node.space_report(id)).await {
+        let space = match monitor::within(STATUS_SHORT_TIME_MAX, node.space_report(id)).await {
             Ok(found) => report::space(&found),
             Err(_) => new_space(id, asked.name, node.key()),
         };

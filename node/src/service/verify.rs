@@ -20,7 +20,7 @@ use tokio::{runtime::Handle, task::spawn_blocking};
 use super::{
     Service, ServiceError,
     access::Target,
-    backend::{Backend, MendFault},
+    backend::{Backend, RepairError},
     error, refused,
 };
 use crate::aside::AsideFile;
@@ -29,12 +29,12 @@ impl Service {
     /// Checks the store against its history, after a repair if one is requested.
     pub async fn verify(&self, asked: Verify) -> Result<Verification, ServiceError> {
         let node = self.authorize(Role::Admin, Target::Node)?.clone();
-        let room = node.inspections.take()?;
+        let slot = node.inspections.take()?;
         let own = node.key();
         let spaces = node.status().await?.spaces.iter().map(|space| space.id).collect::<Vec<_>>();
         // A repair that has started continues even if the caller disconnects.
         let worked = spawn_blocking(move || {
-            let _room = room;
+            let _slot = slot;
             let repair = asked.repair.then(|| repair(&node, &spaces)).transpose()?;
             let report =
                 node.snapshot().and_then(|now| verify::verify(now.as_ref(), None).map_err(unreadable))?;
@@ -87,8 +87,8 @@ fn ask(
     refusal: &mut Option<ServiceError>,
 ) -> Result<Mended, StoreError> {
     Handle::current().block_on(node.mend(damage, kept)).map_err(|fault| match fault {
-        MendFault::Store(error) => error,
-        MendFault::Refused(refused) => {
+        RepairError::Store(error) => error,
+        RepairError::Refused(refused) => {
             let what = refused.0.detail.clone();
             *refusal = Some(refused);
             StoreError::Io(what)

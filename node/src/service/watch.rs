@@ -206,7 +206,7 @@ mod tests {
     use crate::{clock::Clock, driver::Shared, handle::NodeHandle, metrics::Metrics};
 
     #[tokio::test]
-    async fn what_a_commit_in_doubt_changed_is_told_from_the_store() {
+    async fn changes_of_an_uncertain_commit_are_read_from_the_store() {
         let (clock, name) = (Clock::start(), Label::new("n").expect("a name"));
         let options =
             Options { name: name.clone(), version: name.clone(), seeds: Vec::new(), space_bytes_max: None };
@@ -237,7 +237,7 @@ mod tests {
         ask(LocalRequest::Write(Box::new(Write { space, document, edit, condition, request_id: None })));
         // The only notification of an uncertain commit is an empty step.
         handle.announce_changes(Vec::new());
-        let told = timeout(Duration::from_secs(20), changes.next()).await.expect("in time");
-        assert_eq!(told.expect("a change").change.document.as_str(), "doc");
+        let received = timeout(Duration::from_secs(20), changes.next()).await.expect("in time");
+        assert_eq!(received.expect("a change").change.document.as_str(), "doc");
     }
 }

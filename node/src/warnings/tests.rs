@@ -37,7 +37,7 @@ fn member(number: u8, name: &str) -> MemberReport {
     }
 }
 
-fn space(members: Vec<MemberReport>) -> SpacePicture {
+fn space(members: Vec<MemberReport>) -> SpaceSnapshot {
     let membership = Some(member(1, "own").member);
     let report = SpaceReport {
         id: SpaceId([1; 32]),
@@ -55,7 +55,7 @@ fn space(members: Vec<MemberReport>) -> SpacePicture {
         fingerprint: 0,
         large: BTreeMap::new(),
     };
-    SpacePicture {
+    SpaceSnapshot {
         report,
         members,
         kept_out: KeptOutCounts::default(),
@@ -66,7 +66,7 @@ fn space(members: Vec<MemberReport>) -> SpacePicture {
     }
 }
 
-fn picture(spaces: Vec<SpacePicture>) -> Picture {
+fn picture(spaces: Vec<SpaceSnapshot>) -> NodeSnapshot {
     let status = Status {
         key: AuthorKey([1; 32]),
         name: "own".to_owned(),
@@ -78,10 +78,10 @@ fn picture(spaces: Vec<SpacePicture>) -> Picture {
         built: Built::default(),
         has_twin: false,
     };
-    Picture {
+    NodeSnapshot {
         status,
         spaces,
-        room: Some(ROOM_LOW_BYTES),
+        room: Some(FREE_LOW_BYTES),
         store_fault: None,
         busy: None,
         documents_short: None,
@@ -96,11 +96,11 @@ fn picture(spaces: Vec<SpacePicture>) -> Picture {
 }
 
 /// Returns the code and message of each warning.
-fn told(picture: &Picture) -> Vec<(String, String)> {
+fn told(picture: &NodeSnapshot) -> Vec<(String, String)> {
     picture.warnings().into_iter().map(|told| (told.code, told.message)).collect()
 }
 
-fn codes(picture: &Picture) -> Vec<String> {
+fn codes(picture: &NodeSnapshot) -> Vec<String> {
     told(picture).into_iter().map(|(code, _)| code).collect()
 }
 
@@ -111,61 +111,64 @@ fn a_node_that_is_well_warns_of_nothing() {
 }
 
 #[test]
-fn room_is_warned_of_in_time_and_more_urgently_at_the_end() {
-    let code = |room| codes(&Picture { room, ..picture(Vec::new()) });
-    assert_eq!(code(Some(ROOM_LOW_BYTES - 1)), ["low-room"]);
-    assert_eq!(code(Some(ROOM_OUT_BYTES)), ["low-room"]);
+fn low_disk_space_warns_and_escalates() {
+    let code = |room| codes(&NodeSnapshot { room, ..picture(Vec::new()) });
+    assert_eq!(code(Some(FREE_LOW_BYTES - 1)), ["low-room"]);
+    assert_eq!(code(Some(FREE_CRITICAL_BYTES)), ["low-room"]);
     assert_eq!(code(Some(0)), ["no-room"]);
     assert_eq!(code(None), Vec::<String>::new());
     let room = Some(100 * 1024 * 1024);
-    assert!(told(&Picture { room, ..picture(Vec::new()) })[0].1.starts_with("100 MiB"));
+    assert!(told(&NodeSnapshot { room, ..picture(Vec::new()) })[0].1.starts_with("100 MiB"));
 }
 
 #[test]
 fn a_quota_is_warned_of_at_nine_tenths_and_when_it_is_used_up() {
     let mut filling = picture(vec![space(vec![member(2, "ship")])]);
-    let mut told_at = |bytes| {
+    let mut warnings_at = |bytes| {
         (filling.spaces[0].report.bytes, filling.spaces[0].report.bytes_max) = (bytes, Some(10 << 20));
         told(&filling)
     };
-    assert_eq!(told_at(9 * (1 << 20) - 1), []);
-    assert_eq!(told_at(9 << 20)[0].0, "space-filling");
+    assert_eq!(warnings_at(9 * (1 << 20) - 1), []);
+    assert_eq!(warnings_at(9 << 20)[0].0, "space-filling");
     let full = ("space-full", "\"shop\" uses 11.0 MiB of its 10.0 MiB quota");
-    assert_eq!(told_at(11 << 20), [(full.0.to_owned(), full.1.to_owned())]);
+    assert_eq!(warnings_at(11 << 20), [(full.0.to_owned(), full.1.to_owned())]);
 }
 
 #[test]
-fn a_bound_that_was_reached_is_told_for_a_while() {
+fn a_reached_limit_warns_for_a_while() {
     let refused = |ago| {
         let busy = Some((ago, "256 watches are open already".to_owned()));
-        told(&Picture { busy, ..picture(Vec::new()) })
+        told(&NodeSnapshot { busy, ..picture(Vec::new()) })
     };
-    let said = "a request was refused 12 s ago: 256 watches are open already".to_owned();
-    assert_eq!(refused(Duration::from_secs(12)), [("busy".to_owned(), said)]);
-    assert_eq!(refused(TOLD_FOR + Duration::from_millis(1)), []);
+    let message = "a request was refused 12 s ago: 256 watches are open already".to_owned();
+    assert_eq!(refused(Duration::from_secs(12)), [("busy".to_owned(), message)]);
+    assert_eq!(refused(EVENT_WARNING_TIME + Duration::from_millis(1)), []);
 }
 
 #[test]
-fn slow_readers_are_told_of_for_a_while_and_peers_by_name() {
+fn slow_peers_and_watches_warn_for_a_while() {
     let slow = |ago| {
         let slow_peer = Some((ago, AuthorKey([2; 32])));
         let spaces = vec![space(vec![member(2, "ship")])];
-        told(&Picture { slow_peer, slow_watch: Some(ago), ..picture(spaces) })
+        told(&NodeSnapshot { slow_peer, slow_watch: Some(ago), ..picture(spaces) })
     };
-    let said = [
+    let message = [
         ("slow-peer", "gossip to ship was dropped 3 s ago because the peer is too slow"),
         ("slow-watch", "a watch fell behind 3 s ago and resumed from the store"),
     ];
-    assert_eq!(slow(Duration::from_secs(3)), said.map(|(code, said)| (code.to_owned(), said.to_owned())));
-    assert_eq!(slow(TOLD_FOR + Duration::from_millis(1)), []);
+    assert_eq!(
+        slow(Duration::from_secs(3)),
+        message.map(|(code, message)| (code.to_owned(), message.to_owned()))
+    );
+    assert_eq!(slow(EVENT_WARNING_TIME + Duration::from_millis(1)), []);
 }
 
 #[test]
-fn documents_that_memory_is_too_small_for_are_told_of_for_a_while() {
-    let short = |ago| told(&Picture { documents_short: Some(ago), ..picture(Vec::new()) });
-    let (code, said) = short(Duration::from_secs(1)).remove(0);
-    assert!(code == "documents-memory" && said.ends_with("the cache uses 3.0 MiB"), "{said}");
-    assert_eq!(short(TOLD_FOR + Duration::from_millis(1)), []);
+fn a_too_small_document_cache_warns_for_a_while() {
+    let short = |ago| told(&NodeSnapshot { documents_short: Some(ago), ..picture(Vec::new()) });
+    let (code, message) = short(Duration::from_secs(1)).remove(0);
+    assert!(code == "documents-memory" && message.ends_with("the cache uses 3.0 MiB"), "{message}");
+    assert_eq!(short(EVENT_WARNING_TIME + Duration::from_millis(1)), []);
 }
 
 #[test]
@@ -175,8 +178,8 @@ fn large_documents_are_named_the_largest_first() {
     crowded.spaces[0].large = [("b", 5_001), ("a b'c", 7_000), ("c", 6_000), ("d", 5_500)]
         .map(|(text, objects)| (name(text), objects))
         .into();
-    let said = "documents in \"shop\" with more than 5000 maps, lists and texts: \"a b'c\" (7000), \"c\" (6000), \"d\" (5500) and 1 more";
-    assert_eq!(told(&crowded), [("large-document".to_owned(), said.to_owned())]);
+    let message = "documents in \"shop\" with more than 5000 maps, lists and texts: \"a b'c\" (7000), \"c\" (6000), \"d\" (5500) and 1 more";
+    assert_eq!(told(&crowded), [("large-document".to_owned(), message.to_owned())]);
     assert_eq!(
         crowded.warnings()[0].command,
         "starling history 'a b'\\''c'",
@@ -193,27 +196,30 @@ fn a_twin_is_warned_of_before_what_follows_from_it() {
 }
 
 #[test]
-fn an_identity_that_runs_twice_is_told_by_those_who_meet_both_and_by_the_one_that_is_turned_away() {
+fn a_duplicate_identity_is_reported_by_its_peers_and_by_the_rejected_process() {
     let meets = |key, ago| {
         let doubled = Some((ago, (AuthorKey([key; 32]), "/ip4/10.0.0.4/tcp/9".to_owned())));
-        told(&Picture { doubled, ..picture(vec![space(vec![member(2, "ship")])]) })
+        told(&NodeSnapshot { doubled, ..picture(vec![space(vec![member(2, "ship")])]) })
     };
-    let (code, said) = meets(2, TOLD_FOR).remove(0);
-    assert!(code == "same-identity" && said.starts_with("ship is running twice: "), "{said}");
-    assert!(said.contains("dialling from /ip4/10.0.0.4/tcp/9; restart one of them"), "{said}");
-    assert!(meets(3, TOLD_FOR)[0].1.starts_with("03030303 is running twice"), "whoever is no member");
-    assert_eq!(meets(2, TOLD_FOR + Duration::from_millis(1)), []);
+    let (code, message) = meets(2, EVENT_WARNING_TIME).remove(0);
+    assert!(code == "same-identity" && message.starts_with("ship is running twice: "), "{message}");
+    assert!(message.contains("dialling from /ip4/10.0.0.4/tcp/9; restart one of them"), "{message}");
+    assert!(
+        meets(3, EVENT_WARNING_TIME)[0].1.starts_with("03030303 is running twice"),
+        "whoever is no member"
+    );
+    assert_eq!(meets(2, EVENT_WARNING_TIME + Duration::from_millis(1)), []);
     let turned_away = Some((Duration::from_secs(2), AuthorKey([2; 32])));
-    let (code, said) =
-        told(&Picture { turned_away, ..picture(vec![space(vec![member(2, "ship")])]) }).remove(0);
-    assert!(code == "turned-away" && said.starts_with("ship closes every connection"), "{said}");
+    let (code, message) =
+        told(&NodeSnapshot { turned_away, ..picture(vec![space(vec![member(2, "ship")])]) }).remove(0);
+    assert!(code == "turned-away" && message.starts_with("ship closes every connection"), "{message}");
 }
 
 #[test]
-fn a_fault_of_the_store_is_told_for_a_while() {
-    let fault = |ago| codes(&Picture { store_fault: Some(ago), ..picture(Vec::new()) });
-    assert_eq!(fault(TOLD_FOR), ["store-fault"]);
-    assert_eq!(fault(TOLD_FOR + Duration::from_millis(1)), Vec::<String>::new());
+fn a_store_fault_warns_for_a_while() {
+    let fault = |ago| codes(&NodeSnapshot { store_fault: Some(ago), ..picture(Vec::new()) });
+    assert_eq!(fault(EVENT_WARNING_TIME), ["store-fault"]);
+    assert_eq!(fault(EVENT_WARNING_TIME + Duration::from_millis(1)), Vec::<String>::new());
 }
 
 #[test]
@@ -226,7 +232,7 @@ fn a_node_without_peers_is_warned_of_where_others_belong() {
 }
 
 #[test]
-fn a_join_that_waits_says_why() {
+fn a_pending_join_reports_the_reason() {
     let mut waits = picture(vec![space(Vec::new())]);
     waits.spaces[0].report.membership = None;
     assert!(told(&waits)[0].1.ends_with("no member could be reached yet"));
@@ -238,7 +244,7 @@ fn a_join_that_waits_says_why() {
 }
 
 #[test]
-fn a_store_under_a_new_key_needs_a_ticket_whoever_is_connected() {
+fn a_store_under_a_new_key_needs_a_ticket_even_with_peers() {
     let mut strange = picture(vec![space(vec![member(2, "ship")])]);
     (strange.spaces[0].report.membership, strange.spaces[0].report.has_ticket) = (None, false);
     let told = strange.warnings().remove(0);
@@ -247,7 +253,7 @@ fn a_store_under_a_new_key_needs_a_ticket_whoever_is_connected() {
 }
 
 #[test]
-fn evidence_is_told_the_gravest_first() {
+fn quarantine_and_fork_warnings_are_sorted_by_severity() {
     let mut found = picture(vec![space(vec![member(2, "ship")])]);
     found.spaces[0].kept_out = KeptOutCounts { quarantined: 1_000, diverged: 1, forks: 1 };
     let told = told(&found);
@@ -262,7 +268,7 @@ fn evidence_is_told_the_gravest_first() {
 }
 
 #[test]
-fn a_node_is_behind_whoever_said_long_enough_ago_that_it_holds_more() {
+fn a_node_is_behind_if_an_old_enough_heartbeat_reports_more_changes() {
     let behind = |age: u64, changes: u64, state| {
         let mut ship = member(2, "ship");
         ship.state = Some(state);
@@ -327,5 +333,5 @@ fn a_member_never_heard_from_counts_as_old_unless_it_has_just_joined() {
 
 #[test]
 fn a_clock_in_1970_is_reported_without_any_peer() {
-    assert_eq!(codes(&Picture { time: WallTime(100_000), ..picture(Vec::new()) }), ["clock-unset"]);
+    assert_eq!(codes(&NodeSnapshot { time: WallTime(100_000), ..picture(Vec::new()) }), ["clock-unset"]);
 }

@@ -170,7 +170,7 @@ impl LossyBackend {
     pub(crate) fn set_aside(&self, bytes: usize) {
         let mut disk = self.disk();
         let missing = (bytes / BLOCK_BYTES).saturating_sub(disk.aside);
-        disk.aside += disk.room().map_or(missing, |room| room.min(missing));
+        disk.aside += disk.free_blocks().map_or(missing, |free_blocks| free_blocks.min(missing));
     }
 
     /// Frees the reserve. Returns true if there was one.

@@ -33,7 +33,7 @@ const IDENTITY_ROWS_MAX: usize = 16;
 
 /// The scan results that decide if the store may be opened.
 #[derive(Debug, Default)]
-pub(crate) struct Looked {
+pub(crate) struct ScanResult {
     /// Rows of the identity table, if there is one.
     pub(crate) identity: Option<BTreeMap<Vec<u8>, Vec<u8>>>,
     /// True if there is any other table.
@@ -46,7 +46,7 @@ pub(crate) fn look(
     backend: &dyn StorageBackend,
     start: u64,
     identity: &str,
-) -> Result<Option<Looked>, Refusal> {
+) -> Result<Option<ScanResult>, Refusal> {
     let Some(header) = Header::read(backend, start).map_err(Refusal::Disk)? else {
         // redb might open it, and then no page would have been checked.
         if has_magic(backend, start).map_err(Refusal::Disk)? {
@@ -105,7 +105,7 @@ struct Walk<'a> {
     trees: Vec<Tree>,
     /// Remaining page budget. A valid file references each page only once.
     left: u64,
-    looked: Looked,
+    looked: ScanResult,
 }
 
 impl<'a> Walk<'a> {
@@ -117,11 +117,11 @@ impl<'a> Walk<'a> {
     ) -> std::io::Result<Self> {
         let len = backend.len()?.saturating_sub(start);
         let left = len / PAGE_BYTES;
-        let (trees, looked) = (Vec::new(), Looked::default());
+        let (trees, looked) = (Vec::new(), ScanResult::default());
         Ok(Self { backend, start, len, regions, identity, trees, left, looked })
     }
 
-    fn commit(mut self, commit: &Commit) -> Result<Looked, Refusal> {
+    fn commit(mut self, commit: &Commit) -> Result<ScanResult, Refusal> {
         let roots = [("its list of tables", Holds::Tables), ("redb's own list of tables", Holds::OwnTables)];
         let mut pages = Vec::new();
         for ((name, holds), root) in roots.into_iter().zip(commit.roots) {

@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_disk_is_told_from_a_broken_one() {
+    fn a_full_disk_is_distinguished_from_a_broken_one() {
         let error = |kind| store_error(redb::StorageError::Io(IoError::from(kind)));
         assert_eq!(error(ErrorKind::StorageFull), StoreError::Full);
         assert_eq!(error(ErrorKind::QuotaExceeded), StoreError::Full);

@@ -9,26 +9,26 @@ use starling_crdt::id::StoreId;
 use starling_crdt::store::{KeyRange, Row, StoreError, Table, WriteBatch};
 
 use crate::check;
+use crate::checkpoint::{Checkpointer, Takeover};
 use crate::fault::{Refusal, contain};
 use crate::header::creation_was_interrupted;
 use crate::layout::{Layout, lock};
-use crate::log::{Damage, Log, Place};
 use crate::medium::{Access, Handle, Medium};
 use crate::open::WhenMissing;
-use crate::pace::{Load, Pace};
+use crate::pace::{Load, Throttle};
 use crate::seen::{first_rows, last_row, stored_value};
 use crate::tables::{IDENTITY_NAME, Identity, Tables};
-use crate::takeover::{Hand, Takeover};
+use crate::wal::{Damage, Place, Wal};
 pub(crate) use snapshot::Snapshot;
 
 /// Options for opening a medium.
 #[derive(Clone, Copy)]
-pub(crate) struct How {
+pub(crate) struct OpenSettings {
     pub(crate) missing: WhenMissing,
     /// Size of redb's page cache.
     pub(crate) cache_bytes: usize,
     /// WAL size in blocks, if the store is created.
-    pub(crate) log_blocks: u32,
+    pub(crate) wal_blocks: u32,
     /// The thread that runs checkpoints.
     pub(crate) takeover: Takeover,
     /// Handling of a corrupt WAL.
@@ -59,12 +59,12 @@ fn is_half_made(medium: &Medium) -> Result<bool, Refusal> {
 fn check_creation(medium: &Medium, layout: Layout) -> Result<(), Refusal> {
     let backend = medium.backend();
     let has_no_pages = backend.len().map_err(Refusal::Disk)? <= layout.pages_start();
-    if !layout.has_log() || !(has_no_pages || is_half_made(medium)?) {
+    if !layout.has_wal() || !(has_no_pages || is_half_made(medium)?) {
         return Ok(());
     }
-    let mut log = vec![0; layout.log_bytes()];
-    backend.read(Layout::LOG_START, &mut log).map_err(Refusal::Disk)?;
-    if log.iter().all(|byte| *byte == 0) {
+    let mut wal = vec![0; layout.wal_bytes()];
+    backend.read(Layout::WAL_START, &mut wal).map_err(Refusal::Disk)?;
+    if wal.iter().all(|byte| *byte == 0) {
         return Ok(());
     }
     Err(StoreError::Corrupt("it has a WAL but no pages".to_owned()).into())
@@ -72,20 +72,20 @@ fn check_creation(medium: &Medium, layout: Layout) -> Result<(), Refusal> {
 
 /// State that only the writer uses.
 struct Writer {
-    log: Log,
-    hand: Hand,
-    pace: Arc<Pace>,
+    wal: Wal,
+    checkpointer: Checkpointer,
+    pace: Arc<Throttle>,
 }
 
 impl Generation {
     /// Opens the medium for reading and writing.
-    pub(crate) fn open(medium: &Arc<Medium>, how: How) -> Result<Self, Refusal> {
+    pub(crate) fn open(medium: &Arc<Medium>, how: OpenSettings) -> Result<Self, Refusal> {
         let create = || {
             let backend = medium.backend();
             let is_new =
                 matches!(how.missing, WhenMissing::Create(_)) && backend.len().map_err(Refusal::Disk)? == 0;
             let layout =
-                if is_new { Layout::create(backend, how.log_blocks) } else { Layout::read(backend) }?;
+                if is_new { Layout::create(backend, how.wal_blocks) } else { Layout::read(backend) }?;
             Self::create(Handle::through(medium, layout), how, true)
         };
         match create() {
@@ -99,20 +99,20 @@ impl Generation {
     }
 
     /// Opens the medium for reading only, without a single write to it.
-    pub(crate) fn view(medium: &Arc<Medium>, how: How) -> Result<Self, Refusal> {
+    pub(crate) fn view(medium: &Arc<Medium>, how: OpenSettings) -> Result<Self, Refusal> {
         let layout = match how.damage {
             Damage::Refuse => Layout::read(medium.backend())?,
             Damage::ReadBefore => Layout::find(medium.backend())?,
         };
         let handle = Handle::beside(medium, layout).map_err(Refusal::Disk)?;
-        Self::create(handle, How { missing: WhenMissing::Refuse, ..how }, false)
+        Self::create(handle, OpenSettings { missing: WhenMissing::Refuse, ..how }, false)
     }
 
     /// Verifies the page and WAL checksums and that the medium is a store, without writing to it.
     ///
     /// Without this, bit rot in a closed file would show only when the page is read, or never: redb verifies checksums
     /// only during recovery, and writes before it does.
-    pub(crate) fn check(medium: &Arc<Medium>, how: How) -> Result<(), Refusal> {
+    pub(crate) fn check(medium: &Arc<Medium>, how: OpenSettings) -> Result<(), Refusal> {
         let backend = medium.backend();
         // A concurrent writer would make the file look corrupt.
         lock(backend)?;
@@ -127,11 +127,11 @@ impl Generation {
             (None, WhenMissing::Create(_)) => return Ok(()),
             (None, WhenMissing::Refuse) => return Err(Refusal::Missing),
         };
-        Log::read(&Handle::through(medium, layout), identity.kept, Damage::Refuse)?;
+        Wal::read(&Handle::through(medium, layout), identity.checkpointed, Damage::Refuse)?;
         Ok(())
     }
 
-    fn create(handle: Handle, how: How, writes: bool) -> Result<Self, Refusal> {
+    fn create(handle: Handle, how: OpenSettings, writes: bool) -> Result<Self, Refusal> {
         if matches!(how.missing, WhenMissing::Refuse) && handle.len().map_err(Refusal::Disk)? == 0 {
             return Err(Refusal::Missing);
         }
@@ -144,14 +144,15 @@ impl Generation {
         opened?
     }
 
-    fn on(database: Database, handle: Handle, how: How, writes: bool) -> Result<Self, Refusal> {
-        let (tables, identity) = Tables::open(database, how.missing, handle.layout().has_log())?;
-        let read = Self::read_log(&tables, identity.kept, &handle, how.damage, writes);
-        let (log, log_damage) = read.inspect_err(|_| {
+    fn on(database: Database, handle: Handle, how: OpenSettings, writes: bool) -> Result<Self, Refusal> {
+        let (tables, identity) = Tables::open(database, how.missing, handle.layout().has_wal())?;
+        let read = Self::read_wal(&tables, identity.checkpointed, &handle, how.damage, writes);
+        let (wal, log_damage) = read.inspect_err(|_| {
             // redb writes on close, and readers may still fall back to an older handle.
             handle.allow(Access::Nothing);
         })?;
-        let writer = Writer { log, hand: Hand::new(how.takeover), pace: Arc::clone(handle.pace()) };
+        let writer =
+            Writer { wal, checkpointer: Checkpointer::new(how.takeover), pace: Arc::clone(handle.pace()) };
         Ok(Self {
             writer: Mutex::new(writer),
             tables: Some(Arc::new(tables)),
@@ -163,26 +164,26 @@ impl Generation {
     }
 
     /// Replays the WAL into the in-memory overlay on redb's tables.
-    fn read_log(
+    fn read_wal(
         tables: &Tables,
-        kept: u64,
+        checkpointed: u64,
         handle: &Handle,
         damage: Damage,
         writes: bool,
-    ) -> Result<(Log, Option<String>), Refusal> {
-        let (mut log, held) = Log::read(handle, kept, damage)?;
+    ) -> Result<(Wal, Option<String>), Refusal> {
+        let (mut wal, held) = Wal::read(handle, checkpointed, damage)?;
         if writes {
-            log.settle(handle, &held)?;
-            if log.is_empty() && handle.layout().is_old() {
-                log.divide(handle.raise_layout().map_err(Refusal::Disk)?);
+            wal.settle(handle, &held)?;
+            if wal.is_empty() && handle.layout().is_old() {
+                wal.divide(handle.upgrade_layout().map_err(Refusal::Disk)?);
             }
         }
         held.frozen.iter().try_for_each(|batch| tables.lay_over(batch))?;
-        if log.is_frozen() {
+        if wal.is_frozen() {
             tables.freeze()?;
         }
         held.current.iter().try_for_each(|batch| tables.lay_over(batch))?;
-        Ok((log, held.damage))
+        Ok((wal, held.damage))
     }
 
     /// Description of the WAL's corruption, if replay stopped at it.
@@ -219,9 +220,9 @@ impl Generation {
     ///
     /// Reopening is slow for a large store and futile while the disk is failing, so only the 1st, 2nd, 4th, 8th and so
     /// on failed read tries it. Once the disk recovers, at most as many reads fail as had failed before.
-    pub(crate) fn is_to_be_replaced(&self, error: &StoreError, failed: &mut u64) -> bool {
+    pub(crate) fn should_be_replaced(&self, error: &StoreError, failed: &mut u64) -> bool {
         let _ = self.writer().wait();
-        if self.tables().lost_a_takeover() {
+        if self.tables().checkpoint_failed() {
             return true;
         }
         // redb stays usable after corruption that it detected, but not after a disk error.
@@ -237,7 +238,7 @@ impl Generation {
     pub(crate) fn retire(&self) {
         self.handle.allow(Access::Nothing);
         // The next WAL replay determines the checkpoint's outcome.
-        let _ = self.writer().hand.wait();
+        let _ = self.writer().checkpointer.wait();
     }
 
     /// Re-enables reads, as a fallback when no new handle can be opened.
@@ -258,9 +259,9 @@ impl Generation {
 
     /// Waits for the running checkpoint if the batch does not fit in the active segment. If the checkpoint failed, the
     /// handle accepts no more commits.
-    pub(crate) fn make_room(&self, batch: &WriteBatch) {
+    pub(crate) fn wait_for_segment(&self, batch: &WriteBatch) {
         let mut writer = self.writer();
-        if writer.log.place(batch) != Place::Here {
+        if writer.wal.place(batch) != Place::Here {
             let _ = writer.wait();
         }
     }
@@ -269,15 +270,15 @@ impl Generation {
     /// WAL.
     pub(crate) fn commit(&self, batch: &WriteBatch) -> Result<(), StoreError> {
         let mut writer = self.writer();
-        match writer.log.place(batch) {
+        match writer.wal.place(batch) {
             Place::Here => {}
-            Place::OtherPart if writer.other_part_is_free()? => self.freeze(&mut writer)?,
+            Place::OtherSegment if writer.other_segment_is_free()? => self.freeze(&mut writer)?,
             // The batch is too large for a segment, or a crash left both segments in use with no checkpoint running.
-            Place::OtherPart | Place::Redb => return self.take_all_over(&mut writer, batch),
+            Place::OtherSegment | Place::Redb => return self.checkpoint_all(&mut writer, batch),
         }
-        writer.log.append(&self.handle, batch)?;
-        if writer.log.is_frozen() {
-            writer.pace.set(if writer.log.is_half_full() { Load::Pressing } else { Load::Calm });
+        writer.wal.append(&self.handle, batch)?;
+        if writer.wal.is_frozen() {
+            writer.pace.set(if writer.wal.is_half_full() { Load::Pressing } else { Load::Calm });
         }
         self.tables().lay_over(batch)
     }
@@ -285,29 +286,30 @@ impl Generation {
     /// Switches to the other WAL segment and starts a checkpoint of the full one.
     fn freeze(&self, writer: &mut Writer) -> Result<(), StoreError> {
         let frozen = self.tables().freeze()?;
-        writer.log.freeze();
-        let (tables, kept) = (Arc::clone(self.tables()), writer.log.last());
-        writer.hand.begin(move || {
+        writer.wal.freeze();
+        let (tables, checkpointed) = (Arc::clone(self.tables()), writer.wal.last());
+        writer.checkpointer.begin(move || {
             // On failure, the next commit or failed read replaces this handle and replays the WAL.
-            contain(|| tables.take_over(&frozen, kept)).inspect_err(|_| tables.note_lost_takeover())
+            contain(|| tables.checkpoint_frozen(&frozen, checkpointed))
+                .inspect_err(|_| tables.note_failed_checkpoint())
         });
         Ok(())
     }
 
     /// Synchronously commits the whole WAL and `batch` to redb.
-    fn take_all_over(&self, writer: &mut Writer, batch: &WriteBatch) -> Result<(), StoreError> {
+    fn checkpoint_all(&self, writer: &mut Writer, batch: &WriteBatch) -> Result<(), StoreError> {
         writer.wait()?;
-        let kept = writer.log.last() + 1;
-        self.tables().take_all_over(batch, kept)?;
-        writer.log.restart(kept);
+        let checkpointed = writer.wal.last() + 1;
+        self.tables().checkpoint_all(batch, checkpointed)?;
+        writer.wal.restart(checkpointed);
         Ok(())
     }
 
     /// Checkpoints the whole WAL.
-    fn empty_log(&self) -> Result<(), StoreError> {
+    fn flush_wal(&self) -> Result<(), StoreError> {
         let mut writer = self.writer();
         writer.wait()?;
-        if writer.log.is_empty() { Ok(()) } else { self.take_all_over(&mut writer, &WriteBatch::default()) }
+        if writer.wal.is_empty() { Ok(()) } else { self.checkpoint_all(&mut writer, &WriteBatch::default()) }
     }
 
     pub(crate) fn value(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
@@ -334,7 +336,7 @@ impl Generation {
 
     /// Moves pages to the front of the file and truncates it. Needs exclusive access to the handle.
     pub(crate) fn shrink(&mut self) -> Result<(), StoreError> {
-        self.empty_log()?;
+        self.flush_wal()?;
         self.tables_alone().map_or(Ok(()), Tables::compact)
     }
 
@@ -353,19 +355,19 @@ impl Writer {
     /// Waits for the running checkpoint, if any, and frees its segment.
     fn wait(&mut self) -> Result<(), StoreError> {
         self.pace.set(Load::Pressing);
-        let done = self.hand.wait();
+        let done = self.checkpointer.wait();
         self.pace.set(Load::Nothing);
         if let Some(done) = done {
             done?;
-            self.log.release();
+            self.wal.release();
         }
         Ok(())
     }
 
     /// Waits for the running checkpoint, if any, and returns true if the inactive segment is then free.
-    fn other_part_is_free(&mut self) -> Result<bool, StoreError> {
+    fn other_segment_is_free(&mut self) -> Result<bool, StoreError> {
         self.wait()?;
-        Ok(!self.log.is_frozen())
+        Ok(!self.wal.is_frozen())
     }
 }
 
@@ -375,10 +377,10 @@ impl Drop for Generation {
         // that the next open need not walk every page. Either may fail or panic on a damaged file, which leaves that
         // work to the next open.
         if self.takes_commits() {
-            let _ = contain(|| self.empty_log());
+            let _ = contain(|| self.flush_wal());
         }
         // Wait for the checkpoint so that redb is closed on this thread, not the checkpoint thread.
-        let _ = self.writer().hand.wait();
+        let _ = self.writer().checkpointer.wait();
         let tables = self.tables.take();
         let _ = contain(|| {
             drop(tables);

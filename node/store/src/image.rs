@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_put_is_a_block_written_and_shared_until_somebody_writes_into_it() {
+    fn put_equals_write_and_blocks_are_copy_on_write() {
         let (mut put, mut written) = (Image::default(), Image::default());
         put.put(2, Arc::new([7; BLOCK_BYTES]));
         written.write(2 * BLOCK_BYTES as u64, &[7; BLOCK_BYTES]);

@@ -23,51 +23,51 @@ const MAGIC: [u8; 8] = *b"starling";
 /// Version of this layout.
 const VERSION: u32 = 2;
 /// The layout version with a single WAL segment.
-const VERSION_OF_ONE_PART: u32 = 1;
+const SINGLE_SEGMENT_VERSION: u32 = 1;
 /// Header size: magic, version, WAL blocks, and the first half of the SHA-256 of those fields.
 const FIRST_BYTES: usize = 8 + 4 + 4 + 16;
 
 /// Maximum WAL size in blocks (64 MiB). A file with a larger WAL is rejected.
-pub(crate) const LOG_BLOCKS_MAX: u32 = 16 * 1024;
+pub(crate) const WAL_BLOCKS_MAX: u32 = 16 * 1024;
 
 /// Positions of the WAL and redb's pages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Layout {
     version: u32,
     /// WAL size in blocks. Zero for a store without a WAL.
-    log_blocks: u32,
+    wal_blocks: u32,
 }
 
 impl Layout {
     /// Only redb's pages, with no header block or WAL.
-    const PAGES_ONLY: Layout = Layout { version: VERSION, log_blocks: 0 };
+    const PAGES_ONLY: Layout = Layout { version: VERSION, wal_blocks: 0 };
 
     /// Offset of the WAL's first block.
-    pub(crate) const LOG_START: u64 = BLOCK_BYTES as u64;
+    pub(crate) const WAL_START: u64 = BLOCK_BYTES as u64;
 
     /// WAL size in bytes.
-    pub(crate) fn log_bytes(self) -> usize {
-        self.log_blocks as usize * BLOCK_BYTES
+    pub(crate) fn wal_bytes(self) -> usize {
+        self.wal_blocks as usize * BLOCK_BYTES
     }
 
     /// Returns true if the store has a WAL.
-    pub(crate) fn has_log(self) -> bool {
-        self.log_blocks > 0
+    pub(crate) fn has_wal(self) -> bool {
+        self.wal_blocks > 0
     }
 
     /// Number of WAL segments.
-    pub(crate) fn parts(self) -> usize {
-        if self.version <= VERSION_OF_ONE_PART { 1 } else { 2 }
+    pub(crate) fn segments(self) -> usize {
+        if self.version <= SINGLE_SEGMENT_VERSION { 1 } else { 2 }
     }
 
     /// Blocks per segment.
-    pub(crate) fn part_blocks(self) -> usize {
-        self.log_blocks as usize / self.parts()
+    pub(crate) fn segment_blocks(self) -> usize {
+        self.wal_blocks as usize / self.segments()
     }
 
     /// Offset of redb's first page.
     pub(crate) fn pages_start(self) -> u64 {
-        if self.has_log() { Self::LOG_START + self.log_bytes() as u64 } else { 0 }
+        if self.has_wal() { Self::WAL_START + self.wal_bytes() as u64 } else { 0 }
     }
 
     /// Reads the layout. An unrecognised medium is treated as a plain redb file, which leaves the diagnosis to redb.
@@ -82,8 +82,8 @@ impl Layout {
             return Ok(Self::PAGES_ONLY);
         }
         let number = |at: usize| u32::from_be_bytes([first[at], first[at + 1], first[at + 2], first[at + 3]]);
-        let (version, log_blocks) = (number(8), number(12));
-        let found = Self { version, log_blocks };
+        let (version, wal_blocks) = (number(8), number(12));
+        let found = Self { version, wal_blocks };
         if first != found.first_bytes() {
             return Err(StoreError::Corrupt("its first block is corrupt".to_owned()).into());
         }
@@ -91,7 +91,7 @@ impl Layout {
             return Err(Refusal::Newer { found: version, known: VERSION });
         }
         // The WAL is read into memory, and its length is untrusted input.
-        if log_blocks > LOG_BLOCKS_MAX || found.pages_start() > len {
+        if wal_blocks > WAL_BLOCKS_MAX || found.pages_start() > len {
             return Err(StoreError::Corrupt("its WAL length is invalid".to_owned()).into());
         }
         Ok(found)
@@ -105,8 +105,8 @@ impl Layout {
             found if !matches!(found, Ok(Self::PAGES_ONLY)) || begins_redb(backend, 0)? => return found,
             _ => StoreError::Corrupt("the offset of its pages is missing".to_owned()),
         };
-        for log_blocks in 1..=LOG_BLOCKS_MAX {
-            let found = Self { version: VERSION, log_blocks };
+        for wal_blocks in 1..=WAL_BLOCKS_MAX {
+            let found = Self { version: VERSION, wal_blocks };
             if begins_redb(backend, found.pages_start())? {
                 return Ok(found);
             }
@@ -116,8 +116,8 @@ impl Layout {
 
     /// Initialises an empty medium. The WAL is zero-filled to allocate its disk space, so that a commit changes no file
     /// system metadata. Writes nothing if there is no WAL.
-    pub(crate) fn create(backend: &dyn StorageBackend, log_blocks: u32) -> Result<Self, Refusal> {
-        let layout = Self { version: VERSION, log_blocks };
+    pub(crate) fn create(backend: &dyn StorageBackend, wal_blocks: u32) -> Result<Self, Refusal> {
+        let layout = Self { version: VERSION, wal_blocks };
         if layout == Self::PAGES_ONLY {
             return Ok(layout);
         }
@@ -128,7 +128,7 @@ impl Layout {
         }
         let write = || {
             backend.set_len(layout.pages_start())?;
-            backend.write(Self::LOG_START, &vec![0; layout.log_bytes()])?;
+            backend.write(Self::WAL_START, &vec![0; layout.wal_bytes()])?;
             backend.sync_data()?;
             layout.write(backend)
         };
@@ -138,12 +138,12 @@ impl Layout {
 
     /// Returns true for an older layout whose WAL can be split into two segments.
     pub(crate) fn is_old(self) -> bool {
-        self.version < VERSION && self.has_log()
+        self.version < VERSION && self.has_wal()
     }
 
     /// Durably upgrades the layout to the current version. The WAL must be empty. No data moves, and only the first
     /// sector changes, which a disk writes atomically.
-    pub(crate) fn raise(self, backend: &dyn StorageBackend) -> IoResult<Self> {
+    pub(crate) fn upgrade(self, backend: &dyn StorageBackend) -> IoResult<Self> {
         let raised = Self { version: VERSION, ..self };
         raised.write(backend)?;
         Ok(raised)
@@ -161,7 +161,7 @@ impl Layout {
         let mut bytes = [0; FIRST_BYTES];
         bytes[..8].copy_from_slice(&MAGIC);
         bytes[8..12].copy_from_slice(&self.version.to_be_bytes());
-        bytes[12..16].copy_from_slice(&self.log_blocks.to_be_bytes());
+        bytes[12..16].copy_from_slice(&self.wal_blocks.to_be_bytes());
         let digest = Sha256::digest(&bytes[..16]);
         bytes[16..].copy_from_slice(&digest[..16]);
         bytes
@@ -192,9 +192,9 @@ fn begins_redb(backend: &dyn StorageBackend, start: u64) -> Result<bool, Refusal
 #[cfg(test)]
 impl Layout {
     /// Initialises an empty medium with layout version 1.
-    pub(crate) fn create_of_one_part(backend: &dyn StorageBackend, log_blocks: u32) -> Self {
-        Self::create(backend, log_blocks).unwrap();
-        let layout = Self { version: VERSION_OF_ONE_PART, log_blocks };
+    pub(crate) fn create_single_segment(backend: &dyn StorageBackend, wal_blocks: u32) -> Self {
+        Self::create(backend, wal_blocks).unwrap();
+        let layout = Self { version: SINGLE_SEGMENT_VERSION, wal_blocks };
         layout.write(backend).unwrap();
         layout
     }
@@ -214,22 +214,25 @@ mod tests {
     }
 
     #[test]
-    fn a_layout_of_the_version_before_is_read_and_can_be_raised() {
+    fn layout_version_1_is_read_and_can_be_upgraded() {
         let disk = LossyBackend::new();
-        let old = Layout::create_of_one_part(&disk, 4);
-        assert_eq!((Layout::read(&disk).unwrap(), old.parts(), old.part_blocks()), (old, 1, 4));
-        let raised = old.raise(&disk).unwrap();
-        assert_eq!((Layout::read(&disk).unwrap(), raised.parts(), raised.part_blocks()), (raised, 2, 2));
+        let old = Layout::create_single_segment(&disk, 4);
+        assert_eq!((Layout::read(&disk).unwrap(), old.segments(), old.segment_blocks()), (old, 1, 4));
+        let raised = old.upgrade(&disk).unwrap();
+        assert_eq!(
+            (Layout::read(&disk).unwrap(), raised.segments(), raised.segment_blocks()),
+            (raised, 2, 2)
+        );
         assert!(old.is_old() && !raised.is_old() && old.pages_start() == raised.pages_start());
     }
 
     #[test]
-    fn a_log_that_the_file_cannot_hold_is_refused_unread() {
-        for log_blocks in [3, LOG_BLOCKS_MAX + 1, u32::MAX] {
+    fn a_wal_longer_than_the_file_is_rejected_unread() {
+        for wal_blocks in [3, WAL_BLOCKS_MAX + 1, u32::MAX] {
             let mut bytes = vec![0; 3 * BLOCK_BYTES];
-            bytes[..FIRST_BYTES].copy_from_slice(&Layout { version: VERSION, log_blocks }.first_bytes());
+            bytes[..FIRST_BYTES].copy_from_slice(&Layout { version: VERSION, wal_blocks }.first_bytes());
             let found = Layout::read(&LossyBackend::holding(&bytes));
-            assert!(matches!(found, Err(Refusal::Store(StoreError::Corrupt(_)))), "{log_blocks}: {found:?}");
+            assert!(matches!(found, Err(Refusal::Store(StoreError::Corrupt(_)))), "{wal_blocks}: {found:?}");
         }
     }
 
@@ -258,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_or_later_first_block_is_told_from_another_file() {
+    fn a_corrupt_or_newer_header_is_distinguished_from_a_foreign_file() {
         let disk = LossyBackend::new();
         Layout::create(&disk, 3).unwrap();
         for at in 8..FIRST_BYTES {
@@ -268,7 +271,7 @@ mod tests {
             assert!(matches!(found, Err(Refusal::Store(StoreError::Corrupt(_)))), "byte {at}: {found:?}");
         }
         let mut bytes = disk.contents();
-        bytes[..FIRST_BYTES].copy_from_slice(&Layout { version: VERSION + 1, log_blocks: 3 }.first_bytes());
+        bytes[..FIRST_BYTES].copy_from_slice(&Layout { version: VERSION + 1, wal_blocks: 3 }.first_bytes());
         let found = Layout::read(&LossyBackend::holding(&bytes));
         assert!(matches!(found, Err(Refusal::Newer { found: 3, known: VERSION })), "{found:?}");
     }

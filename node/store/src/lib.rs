@@ -11,12 +11,12 @@
 pub mod backend;
 
 mod check;
+mod checkpoint;
 mod fault;
 mod generation;
 mod header;
 mod image;
 mod layout;
-mod log;
 mod medium;
 mod open;
 mod pace;
@@ -26,13 +26,13 @@ mod salvage;
 mod seen;
 mod store;
 mod tables;
-mod takeover;
+mod wal;
 
+pub use checkpoint::Takeover;
 pub use open::{OpenError, StoreOptions, WhenMissing};
 pub use reserve::RESERVE_BYTES;
 pub use salvage::{Copied, Salvage};
 pub use store::RedbStore;
-pub use takeover::Takeover;
 
 /// The table schema version that this program writes, and the only one it reads. Version 0 had longer keys and delta
 /// records.

@@ -18,16 +18,16 @@ use redb::{BackendError, StorageBackend};
 use crate::backend::LossyBackend;
 use crate::image::{BLOCK_BYTES, Image};
 use crate::layout::Layout;
-use crate::pace::Pace;
+use crate::pace::Throttle;
 use crate::reserve::{self, Reserve};
 
 /// Free bytes required before a commit is retried on a disk that was full. If too small, a commit fails halfway and
 /// costs another recovery; if too large, a small disk never recovers.
-const ROOM_BYTES: u64 = 4 * 1024 * 1024;
+const FREE_SPACE_PROBE_BYTES: u64 = 4 * 1024 * 1024;
 
 /// Size limit of the in-memory overlay on a medium that refuses writes. Opening writes only the header and a few of
 /// redb's metadata pages. Writes beyond the limit fail.
-const BESIDE_BYTES_MAX: usize = 4 * 1024 * 1024;
+const OVERLAY_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// The storage of one store. Closed when the last handle is dropped.
 #[derive(Debug)]
@@ -43,7 +43,7 @@ pub(crate) struct OnFile {
     /// The file the backend uses.
     pub(crate) file: File,
     /// A second open of the same file, used only for WAL appends. Writes are durable when they return.
-    pub(crate) log: File,
+    pub(crate) wal: File,
     /// Its path.
     pub(crate) path: PathBuf,
 }
@@ -71,9 +71,9 @@ impl Medium {
     /// Linux reports a write-back error once per open file description. If the WAL and redb shared one, a checkpoint's
     /// sync could consume the error for a WAL block, and the commit that wrote the block would miss it. A write through
     /// the WAL's own descriptor also waits only for its own blocks, not for redb's.
-    fn append_log(&self, offset: u64, bytes: &[u8]) -> IoResult<()> {
+    fn append_wal(&self, offset: u64, bytes: &[u8]) -> IoResult<()> {
         match &self.file {
-            Some(on_file) => on_file.log.write_all_at(bytes, offset),
+            Some(on_file) => on_file.wal.write_all_at(bytes, offset),
             None => {
                 self.backend.write(offset, bytes)?;
                 self.backend.sync_data()
@@ -83,20 +83,20 @@ impl Medium {
 
     /// Returns true if a full disk has free space again. Tests with a real write, because the reported free space
     /// ignores quotas. Always true for a medium that is not a file.
-    pub(crate) fn has_room(&self) -> bool {
+    pub(crate) fn has_free_space(&self) -> bool {
         let Some(on_file) = &self.file else {
             return true;
         };
         let mut path = on_file.path.clone().into_os_string();
         path.push(".room");
-        let tried = File::create(&path).and_then(|mut file| reserve::fill(&mut file, ROOM_BYTES));
+        let tried = File::create(&path).and_then(|mut file| reserve::fill(&mut file, FREE_SPACE_PROBE_BYTES));
         let removed = std::fs::remove_file(&path);
         tried.is_ok() && removed.is_ok()
     }
 
     /// Evicts the file from the page cache. After a failed sync, Linux marks pages clean that never reached the disk,
     /// and the next handle must read the disk's real contents.
-    pub(crate) fn distrust_cache(&self) {
+    pub(crate) fn evict_page_cache(&self) {
         if let Some(on_file) = &self.file {
             // Only a hint. If it is ignored, the next sync still reports any errors it can.
             let _ = rustix::fs::fadvise(&on_file.file, 0, None, rustix::fs::Advice::DontNeed);
@@ -105,7 +105,7 @@ impl Medium {
 
     /// Evicts the WAL from the page cache. A bulk read or write caches it in folios of up to 2 MiB, and ext4 iterates
     /// over all blocks of a folio for each block that a commit writes.
-    fn uncache_log(&self, layout: Layout) {
+    fn uncache_wal(&self, layout: Layout) {
         if let Some(on_file) = &self.file {
             let bytes = NonZeroU64::new(layout.pages_start());
             // Only a hint. If it is ignored, commits are slightly slower.
@@ -176,7 +176,7 @@ impl Beside {
 
     fn write(&mut self, medium: Pages<'_>, offset: u64, data: &[u8]) -> IoResult<()> {
         let missing = self.image.missing(offset, data.len());
-        if (self.image.blocks() + missing.len()) * BLOCK_BYTES > BESIDE_BYTES_MAX {
+        if (self.image.blocks() + missing.len()) * BLOCK_BYTES > OVERLAY_BYTES_MAX {
             return Err(IoError::from(ErrorKind::StorageFull));
         }
         // The image holds whole blocks, so first fill each new block from the medium.
@@ -219,7 +219,7 @@ pub(crate) struct Handle {
     layout: Layout,
     writes: Arc<Writes>,
     access: Arc<RwLock<Access>>,
-    pace: Arc<Pace>,
+    pace: Arc<Throttle>,
 }
 
 impl fmt::Debug for Handle {
@@ -251,7 +251,7 @@ impl Handle {
     }
 
     /// The throttle for redb's writes.
-    pub(crate) fn pace(&self) -> &Arc<Pace> {
+    pub(crate) fn pace(&self) -> &Arc<Throttle> {
         &self.pace
     }
 
@@ -261,33 +261,33 @@ impl Handle {
     }
 
     /// Upgrades the layout to the current version.
-    pub(crate) fn raise_layout(&self) -> IoResult<Layout> {
-        self.with(Access::ReadAndWrite, || self.layout.raise(self.medium.backend()))
+    pub(crate) fn upgrade_layout(&self) -> IoResult<Layout> {
+        self.with(Access::ReadAndWrite, || self.layout.upgrade(self.medium.backend()))
     }
 
     /// Reads from offset `at` of the WAL.
-    pub(crate) fn read_log(&self, at: usize, out: &mut [u8]) -> IoResult<()> {
+    pub(crate) fn read_wal(&self, at: usize, out: &mut [u8]) -> IoResult<()> {
         if out.is_empty() {
             return Ok(());
         }
-        self.with(Access::Read, || self.medium.backend.read(Layout::LOG_START + at as u64, out))
+        self.with(Access::Read, || self.medium.backend.read(Layout::WAL_START + at as u64, out))
     }
 
     /// Writes durably at offset `at` of the WAL.
-    pub(crate) fn append_log(&self, at: usize, bytes: &[u8]) -> IoResult<()> {
-        let offset = Layout::LOG_START + at as u64;
-        self.with(Access::ReadAndWrite, || self.medium.append_log(offset, bytes))
+    pub(crate) fn append_wal(&self, at: usize, bytes: &[u8]) -> IoResult<()> {
+        let offset = Layout::WAL_START + at as u64;
+        self.with(Access::ReadAndWrite, || self.medium.append_wal(offset, bytes))
     }
 
     /// Writes each piece at its WAL offset, then syncs the whole medium.
-    pub(crate) fn settle_log(&self, pieces: &[(usize, Vec<u8>)]) -> IoResult<()> {
+    pub(crate) fn rewrite_wal(&self, pieces: &[(usize, Vec<u8>)]) -> IoResult<()> {
         self.with(Access::ReadAndWrite, || {
             for (at, bytes) in pieces {
-                self.medium.backend.write(Layout::LOG_START + *at as u64, bytes)?;
+                self.medium.backend.write(Layout::WAL_START + *at as u64, bytes)?;
             }
             if !pieces.is_empty() {
                 self.medium.backend.sync_data()?;
-                self.medium.uncache_log(self.layout);
+                self.medium.uncache_wal(self.layout);
             }
             Ok(())
         })

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use starling_crdt::id::StoreId;
 use starling_crdt::store::StoreError;
 
+use crate::checkpoint::Takeover;
 use crate::fault::Refusal;
-use crate::takeover::Takeover;
 use crate::{CACHE_BYTES, LOG_BYTES};
 
 /// The action to take if the store does not exist.

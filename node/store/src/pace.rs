@@ -16,9 +16,9 @@ const CALM_BYTES: usize = 64 * 1024;
 const HURRIED_BYTES: usize = 256 * 1024;
 /// Pause after a sync, as a multiple of the sync's duration. A larger value lets more commits avoid a sync; if too
 /// large, the checkpoint does not finish before its segment is needed.
-const REST_PER_SYNC: u32 = 3;
+const PAUSE_PER_SYNC: u32 = 3;
 /// Longest pause after a sync, so that a single disk stall does not cause a long pause as well.
-const REST_MAX: Duration = Duration::from_millis(5);
+const PAUSE_MAX: Duration = Duration::from_millis(5);
 
 /// The commit load while redb is writing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub(crate) enum Load {
 
 /// Counts the bytes that redb writes through one handle and syncs them in chunks.
 #[derive(Debug)]
-pub(crate) struct Pace {
+pub(crate) struct Throttle {
     /// Bytes between two syncs.
     piece: AtomicUsize,
     /// Bytes written since the last sync.
@@ -42,13 +42,13 @@ pub(crate) struct Pace {
     failed: AtomicBool,
 }
 
-impl Default for Pace {
+impl Default for Throttle {
     fn default() -> Self {
         Self { piece: usize::MAX.into(), unsynced: 0.into(), failed: false.into() }
     }
 }
 
-impl Pace {
+impl Throttle {
     /// Sets the current commit load.
     pub(crate) fn set(&self, load: Load) {
         let piece = match load {
@@ -68,7 +68,7 @@ impl Pace {
         let began = Instant::now();
         self.sync(sync)?;
         if piece == CALM_BYTES {
-            thread::sleep((began.elapsed() * REST_PER_SYNC).min(REST_MAX));
+            thread::sleep((began.elapsed() * PAUSE_PER_SYNC).min(PAUSE_MAX));
         }
         Ok(())
     }
@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn pages_are_synced_in_pieces_only_while_others_commit() {
-        let pace = Pace::default();
+        let pace = Throttle::default();
         let syncs = |load, writes: usize| {
             pace.set(load);
             let done = Cell::new(0);
@@ -110,7 +110,7 @@ mod tests {
 
     #[test]
     fn a_sync_that_failed_fails_the_last_one_too() {
-        let pace = Pace::default();
+        let pace = Throttle::default();
         pace.set(Load::Pressing);
         let failed = pace.wrote(HURRIED_BYTES, || Err(IoError::other("gone")));
         assert!(failed.is_err() && pace.sync(|| Ok(())).is_err());

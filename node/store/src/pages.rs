@@ -139,15 +139,15 @@ impl Header {
 
 /// Parses a commit slot if its checksum is valid.
 fn commit(regions: Regions, slot: &[u8; COMMIT_BYTES]) -> Option<Commit> {
-    let (said, checksum) = slot.split_last_chunk::<16>()?;
-    if !fits(checksum, said) {
+    let (fields, checksum) = slot.split_last_chunk::<16>()?;
+    if !fits(checksum, fields) {
         return None;
     }
-    let root = |which: usize| match said[HAS_ROOT_AT[which]] {
+    let root = |which: usize| match fields[HAS_ROOT_AT[which]] {
         0 => Some(None),
-        _ => regions.root(&said[ROOT_AT[which]..]).map(Some),
+        _ => regions.root(&fields[ROOT_AT[which]..]).map(Some),
     };
-    Some(Commit { number: number(said, NUMBER_AT)?, roots: [root(0)?, root(1)?] })
+    Some(Commit { number: number(fields, NUMBER_AT)?, roots: [root(0)?, root(1)?] })
 }
 
 /// Key and value sizes in bytes, if they are fixed for the tree.

@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_set_aside_takes_room_until_it_is_given() {
+    fn the_reserve_is_allocated_until_released() {
         let directory = tempfile::tempdir().unwrap();
         let store = directory.path().join("store.redb");
         let reserve = Reserve::Beside(store.clone());

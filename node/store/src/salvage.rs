@@ -15,12 +15,12 @@ use starling_crdt::store::{KeyRange, Row, Store, StoreError, StoreRead, Table, W
 
 use crate::fault::Refusal;
 use crate::layout::{Layout, lock};
-use crate::log::{Damage, Log};
 use crate::medium::{Handle, Medium};
 use crate::open::OpenError;
 use crate::pages::{Commit, Header, LEVELS_MAX, Link, PAGE_BYTES, Page, Regions, TableShape, Widths};
 use crate::store::RedbStore;
 use crate::tables::{IDENTITY_NAME, Identity};
+use crate::wal::{Damage, Wal};
 
 /// Rows per commit.
 const ROWS_AT_ONCE: usize = 64;
@@ -137,23 +137,23 @@ impl<'a> Tree<'a> {
                 // The table may be in the unreadable part of the list.
                 None => wrong = self.wrong.clone(),
             }
-            copied.partly.extend(wrong.told().map(|why| (table, why)));
+            copied.partly.extend(wrong.summary().map(|why| (table, why)));
         }
-        copied.log_damage = self.copy_log(medium, to)?;
+        copied.log_damage = self.copy_wal(medium, to)?;
         Ok(copied)
     }
 
     /// Copies the WAL batches that were not checkpointed. Returns a description of the WAL's corruption, if any.
-    fn copy_log(&mut self, medium: &Arc<Medium>, to: &mut dyn Store) -> Result<Option<String>, StoreError> {
-        if !self.layout.has_log() {
+    fn copy_wal(&mut self, medium: &Arc<Medium>, to: &mut dyn Store) -> Result<Option<String>, StoreError> {
+        if !self.layout.has_wal() {
             return Ok(None);
         }
-        let kept = match self.identity() {
-            Ok(identity) => identity.kept,
+        let checkpointed = match self.identity() {
+            Ok(identity) => identity.checkpointed,
             Err(_) => return Ok(Some("the WAL checkpoint position is missing".to_owned())),
         };
         let handle = Handle::through(medium, self.layout);
-        let held = match Log::read(&handle, kept, Damage::ReadBefore) {
+        let held = match Wal::read(&handle, checkpointed, Damage::ReadBefore) {
             Ok((_, held)) => held,
             Err(error) => return Ok(Some(error.to_string())),
         };
@@ -171,7 +171,7 @@ impl<'a> Tree<'a> {
                 Ok(())
             })?;
             // The checkpoint position must be exact, so accept no fault here.
-            wrong.told().map_or(Ok(()), |why| Err(StoreError::Corrupt(why)))?;
+            wrong.summary().map_or(Ok(()), |why| Err(StoreError::Corrupt(why)))?;
         }
         Identity::read(|key| Ok(rows.get(key.as_bytes()).cloned()))
     }
@@ -217,7 +217,7 @@ impl Faults {
         self.first.get_or_insert_with(|| format!("the page at byte {at} {what}"));
     }
 
-    fn told(&self) -> Option<String> {
+    fn summary(&self) -> Option<String> {
         let first = self.first.as_ref()?;
         Some(match self.count - 1 {
             0 => first.clone(),

@@ -13,7 +13,7 @@ use crate::fault::store_error;
 /// The rows of one commit. A clone is a cheap snapshot, but forces the next commit to copy the active segment's rows.
 /// Single reads therefore copy the rows they need instead of cloning.
 #[derive(Clone)]
-pub(crate) struct Seen {
+pub(crate) struct ReadView {
     /// Tables of redb.
     pub(crate) pages: Arc<ReadTransaction>,
     /// Rows of the WAL segment that is being checkpointed.
@@ -25,7 +25,7 @@ pub(crate) struct Seen {
 /// A row that is not in redb's tables yet: its key, and its value unless it was removed.
 pub(crate) type Write = (Vec<u8>, Option<Vec<u8>>);
 
-impl Seen {
+impl ReadView {
     /// Looks the key up in the WAL: `None` if absent, `Some(None)` for a tombstone.
     pub(crate) fn written(&self, table: Table, key: &[u8]) -> Option<Option<Vec<u8>>> {
         let written = self.current.written(table, key).or_else(|| self.frozen.written(table, key));

@@ -12,15 +12,15 @@ use starling_crdt::id::StoreId;
 use starling_crdt::store::{KeyRange, Row, Store, StoreError, StoreRead, Table, WriteBatch};
 
 use crate::backend::LossyBackend;
+use crate::checkpoint::Takeover;
 use crate::fault::{Refusal, contain};
-use crate::generation::{Generation, How};
+use crate::generation::{Generation, OpenSettings};
 use crate::image::BLOCK_BYTES;
-use crate::layout::LOG_BLOCKS_MAX;
-use crate::log::Damage;
+use crate::layout::WAL_BLOCKS_MAX;
 use crate::medium::{Medium, OnFile};
 use crate::open::{OpenError, StoreOptions, WhenMissing};
 use crate::salvage::Salvage;
-use crate::takeover::Takeover;
+use crate::wal::Damage;
 
 /// Maximum attempts per read. A read is retried only after its handle was replaced, which a slow reader may see several
 /// times. Beyond this limit the disk is failing too often for retries to help.
@@ -40,7 +40,7 @@ pub struct RedbStore {
 struct Shared {
     id: StoreId,
     medium: Arc<Medium>,
-    how: How,
+    how: OpenSettings,
     /// `None` once the store is closed.
     current: RwLock<Option<Arc<Generation>>>,
     /// Held during a commit and during recovery. A reader takes it only after a failed read, to find or open a new
@@ -61,8 +61,8 @@ impl RedbStore {
         let backend = file.try_clone().map_err(disk)?;
         let backend =
             FileBackend::new(backend).map_err(|error| OpenError::at(place.clone(), error.into()))?;
-        let log = open_log(path, &file).map_err(disk)?;
-        let on_file = OnFile { file, log, path: path.to_owned() };
+        let wal = open_wal(path, &file).map_err(disk)?;
+        let on_file = OnFile { file, wal, path: path.to_owned() };
         let store = Self::on_medium(Medium::new(Box::new(backend), Some(on_file)), options, place.clone())?;
         if !existed {
             // Sync the directory so that the new file's name also survives a crash.
@@ -89,16 +89,16 @@ impl RedbStore {
     }
 
     fn on_medium(medium: Arc<Medium>, options: StoreOptions, place: String) -> Result<Self, OpenError> {
-        let how = How {
+        let how = OpenSettings {
             missing: options.when_missing,
             cache_bytes: options.cache_bytes,
-            log_blocks: u32::try_from(options.log_bytes / BLOCK_BYTES)
-                .map_or(LOG_BLOCKS_MAX, |blocks| blocks.min(LOG_BLOCKS_MAX)),
+            wal_blocks: u32::try_from(options.log_bytes / BLOCK_BYTES)
+                .map_or(WAL_BLOCKS_MAX, |blocks| blocks.min(WAL_BLOCKS_MAX)),
             takeover: options.takeover,
             damage: Damage::Refuse,
         };
         // The previous process may have exited after a failed sync.
-        medium.distrust_cache();
+        medium.evict_page_cache();
         let generation = Generation::check(&medium, how)
             .and_then(|()| open_or_view(&medium, how))
             .map_err(|refusal| OpenError::at(place, refusal))?;
@@ -132,10 +132,10 @@ impl RedbStore {
     pub(crate) fn view_damaged(
         medium: &Arc<Medium>,
     ) -> Result<(Arc<dyn StoreRead>, Option<String>), Refusal> {
-        let how = How {
+        let how = OpenSettings {
             missing: WhenMissing::Refuse,
             cache_bytes: crate::CACHE_BYTES,
-            log_blocks: 0,
+            wal_blocks: 0,
             takeover: Takeover::InTurn,
             damage: Damage::ReadBefore,
         };
@@ -179,10 +179,10 @@ impl RedbStore {
 
     fn try_commit(&mut self, batch: &WriteBatch) -> Result<(), StoreError> {
         let mut generation = self.shared.current()?;
-        if self.full && !self.shared.medium.has_room() {
+        if self.full && !self.shared.medium.has_free_space() {
             return Err(StoreError::Full);
         }
-        generation.make_room(batch);
+        generation.wait_for_segment(batch);
         if !generation.takes_commits() {
             self.shared.recover(&generation)?;
             generation = self.shared.current()?;
@@ -200,7 +200,7 @@ impl RedbStore {
 
 /// Opening writes, and on a copy-on-write file system even an overwrite needs free space. If there is none, the
 /// store starts as a read-only view, and each commit tries again to open it for writing.
-fn open_or_view(medium: &Arc<Medium>, how: How) -> Result<Generation, Refusal> {
+fn open_or_view(medium: &Arc<Medium>, how: OpenSettings) -> Result<Generation, Refusal> {
     Generation::open(medium, how).or_else(|refusal| {
         let is_full = match &refusal {
             Refusal::Store(error) => *error == StoreError::Full,
@@ -210,7 +210,7 @@ fn open_or_view(medium: &Arc<Medium>, how: How) -> Result<Generation, Refusal> {
         if !is_full {
             return Err(refusal);
         }
-        medium.distrust_cache();
+        medium.evict_page_cache();
         Generation::view(medium, how).map_err(|_| refusal)
     })
 }
@@ -246,21 +246,21 @@ fn open_file(path: &Path, when_missing: WhenMissing, place: &str) -> Result<File
 
 /// Opens the store's file a second time for WAL appends, which are durable when the write returns. Locks stay with the
 /// first descriptor.
-fn open_log(path: &Path, file: &File) -> Result<File, IoError> {
+fn open_wal(path: &Path, file: &File) -> Result<File, IoError> {
     // rustix's `OFlags::DSYNC` is `O_SYNC`, which also waits for the file's timestamps.
-    let log = OpenOptions::new().write(true).custom_flags(libc::O_DSYNC).open(path)?;
+    let wal = OpenOptions::new().write(true).custom_flags(libc::O_DSYNC).open(path)?;
     let place = |file: &File| file.metadata().map(|metadata| (metadata.dev(), metadata.ino()));
-    if place(&log)? == place(file)? {
-        Ok(log)
+    if place(&wal)? == place(file)? {
+        Ok(wal)
     } else {
         Err(IoError::other("the file was replaced while it was being opened"))
     }
 }
 
 impl Shared {
-    fn new(medium: Arc<Medium>, how: How, generation: Generation) -> Self {
+    fn new(medium: Arc<Medium>, how: OpenSettings, generation: Generation) -> Self {
         let id = generation.id();
-        let how = How { missing: WhenMissing::Refuse, ..how };
+        let how = OpenSettings { missing: WhenMissing::Refuse, ..how };
         Self { id, medium, how, current: RwLock::new(Some(Arc::new(generation))), writing: Mutex::default() }
     }
 
@@ -277,7 +277,7 @@ impl Shared {
         if !shows {
             broken.retire();
         }
-        self.medium.distrust_cache();
+        self.medium.evict_page_cache();
         let opened = Generation::open(&self.medium, self.how);
         let refusal = match opened {
             Ok(generation) if generation.id() == self.id => {
@@ -314,7 +314,8 @@ impl Shared {
                 Err(error) => {
                     let mut failed = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
                     let mut current = self.current()?;
-                    if Arc::ptr_eq(&current, &generation) && generation.is_to_be_replaced(&error, &mut failed)
+                    if Arc::ptr_eq(&current, &generation)
+                        && generation.should_be_replaced(&error, &mut failed)
                     {
                         // Recover here, because there may be no later commit to do it.
                         let _ = self.recover(&generation);
@@ -417,7 +418,7 @@ mod tests {
     #[test]
     fn the_wal_syncs_data_but_not_timestamps() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let wal = open_log(file.path(), file.as_file()).unwrap();
+        let wal = open_wal(file.path(), file.as_file()).unwrap();
         let flags = rustix::fs::fcntl_getfl(&wal).unwrap().bits().cast_signed();
         assert_eq!(flags & libc::O_SYNC, libc::O_DSYNC);
     }

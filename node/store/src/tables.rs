@@ -13,7 +13,7 @@ use starling_crdt::store::{StoreError, WriteBatch};
 use crate::SCHEMA_VERSION;
 use crate::fault::{Refusal, store_error};
 use crate::open::WhenMissing;
-use crate::seen::{Seen, definition};
+use crate::seen::{ReadView, definition};
 
 /// Name of the identity table, which marks the file as a store. All other tables belong to the `Store` trait.
 pub(crate) const IDENTITY_NAME: &str = "starling";
@@ -24,7 +24,7 @@ const SCHEMA: &str = "schema";
 const ID: &str = "id";
 /// Row of [`IDENTITY`]: number of the last checkpointed WAL batch, 8 bytes, big-endian. Absent before the first
 /// checkpoint.
-const KEPT: &str = "kept";
+const CHECKPOINT_KEY: &str = "kept";
 
 /// redb's commit protocol. After a crash redb verifies the checksums of its newest commit, and the protocol determines
 /// how it handles a mismatch.
@@ -43,19 +43,19 @@ enum Phases {
 pub(crate) struct Identity {
     pub(crate) id: StoreId,
     /// Number of the last checkpointed WAL batch.
-    pub(crate) kept: u64,
+    pub(crate) checkpointed: u64,
 }
 
 /// The redb database and the current read view.
 pub(crate) struct Tables {
     /// The read view; `None` only while reads are not allowed. Must be dropped before the database.
-    seen: RwLock<Option<Seen>>,
+    seen: RwLock<Option<ReadView>>,
     database: Database,
     /// True if the store has a WAL, and so records a checkpoint position.
-    logs: bool,
+    has_wal: bool,
     failed: AtomicBool,
     /// Set when a checkpoint has failed and the failure has not been handled yet.
-    lost_a_takeover: AtomicBool,
+    checkpoint_failed: AtomicBool,
 }
 
 impl Tables {
@@ -63,13 +63,13 @@ impl Tables {
     pub(crate) fn open(
         database: Database,
         missing: WhenMissing,
-        logs: bool,
+        has_wal: bool,
     ) -> Result<(Self, Identity), Refusal> {
         let identity = identify(&database, missing)?;
-        let (failed, lost_a_takeover) = <(AtomicBool, AtomicBool)>::default();
-        let tables = Self { seen: RwLock::default(), database, logs, failed, lost_a_takeover };
+        let (failed, checkpoint_failed) = <(AtomicBool, AtomicBool)>::default();
+        let tables = Self { seen: RwLock::default(), database, has_wal, failed, checkpoint_failed };
         let pages = tables.pages()?;
-        tables.replace(Some(Seen { pages, frozen: Arc::default(), current: Arc::default() }));
+        tables.replace(Some(ReadView { pages, frozen: Arc::default(), current: Arc::default() }));
         Ok((tables, identity))
     }
 
@@ -88,18 +88,18 @@ impl Tables {
     }
 
     /// Records a failed checkpoint. After that, redb also serves only cached pages.
-    pub(crate) fn note_lost_takeover(&self) {
-        self.lost_a_takeover.store(true, Ordering::Release);
+    pub(crate) fn note_failed_checkpoint(&self) {
+        self.checkpoint_failed.store(true, Ordering::Release);
         self.note_failure();
     }
 
     /// Returns true if a checkpoint has failed, and clears the flag.
-    pub(crate) fn lost_a_takeover(&self) -> bool {
-        self.lost_a_takeover.swap(false, Ordering::AcqRel)
+    pub(crate) fn checkpoint_failed(&self) -> bool {
+        self.checkpoint_failed.swap(false, Ordering::AcqRel)
     }
 
     /// Returns a snapshot of the read view.
-    pub(crate) fn seen(&self) -> Result<Seen, StoreError> {
+    pub(crate) fn seen(&self) -> Result<ReadView, StoreError> {
         let seen = self.seen.read().unwrap_or_else(PoisonError::into_inner);
         seen.clone().ok_or_else(closed)
     }
@@ -107,7 +107,7 @@ impl Tables {
     /// Returns redb's read transaction and the result of `look` on the read view.
     pub(crate) fn look<T>(
         &self,
-        look: impl FnOnce(&Seen) -> T,
+        look: impl FnOnce(&ReadView) -> T,
     ) -> Result<(Arc<ReadTransaction>, T), StoreError> {
         let seen = self.seen.read().unwrap_or_else(PoisonError::into_inner);
         // Holding the overlay beyond the lock would force a concurrent commit to copy it.
@@ -115,12 +115,12 @@ impl Tables {
         Ok((Arc::clone(&seen.pages), look(seen)))
     }
 
-    fn change<T>(&self, change: impl FnOnce(&mut Seen) -> T) -> Result<T, StoreError> {
+    fn change<T>(&self, change: impl FnOnce(&mut ReadView) -> T) -> Result<T, StoreError> {
         let mut seen = self.seen.write().unwrap_or_else(PoisonError::into_inner);
         seen.as_mut().map(change).ok_or_else(closed)
     }
 
-    fn replace(&self, now: Option<Seen>) {
+    fn replace(&self, now: Option<ReadView>) {
         let mut seen = self.seen.write().unwrap_or_else(PoisonError::into_inner);
         let before = std::mem::replace(&mut *seen, now);
         drop(seen);
@@ -141,11 +141,11 @@ impl Tables {
         })
     }
 
-    /// Checkpoints the frozen segment, whose last batch has number `kept`.
-    pub(crate) fn take_over(&self, frozen: &WriteBatch, kept: u64) -> Result<(), StoreError> {
+    /// Checkpoints the frozen segment, whose last batch has number `checkpointed`.
+    pub(crate) fn checkpoint_frozen(&self, frozen: &WriteBatch, checkpointed: u64) -> Result<(), StoreError> {
         // One phase is safe: the segment keeps these batches until the next checkpoint starts. After that it holds
         // later batches, from which an open detects the gap.
-        self.commit(&[frozen], kept, Phases::One)?;
+        self.commit(&[frozen], checkpointed, Phases::One)?;
         let pages = self.pages()?;
         let before = self
             .change(|seen| (std::mem::replace(&mut seen.pages, pages), std::mem::take(&mut seen.frozen)))?;
@@ -153,23 +153,23 @@ impl Tables {
         Ok(())
     }
 
-    /// Checkpoints both segments and `batch`, which has number `kept`. No other commit may run concurrently.
-    pub(crate) fn take_all_over(&self, batch: &WriteBatch, kept: u64) -> Result<(), StoreError> {
+    /// Checkpoints both segments and `batch`, which has number `checkpointed`. No other commit may run concurrently.
+    pub(crate) fn checkpoint_all(&self, batch: &WriteBatch, checkpointed: u64) -> Result<(), StoreError> {
         let seen = self.seen()?;
-        self.commit(&[&*seen.frozen, &*seen.current, batch], kept, Phases::Two)?;
+        self.commit(&[&*seen.frozen, &*seen.current, batch], checkpointed, Phases::Two)?;
         let pages = self.pages()?;
-        self.replace(Some(Seen { pages, frozen: Arc::default(), current: Arc::default() }));
+        self.replace(Some(ReadView { pages, frozen: Arc::default(), current: Arc::default() }));
         Ok(())
     }
 
     /// Writes the batches in one redb commit, with redb's default, immediate durability.
-    fn commit(&self, batches: &[&WriteBatch], kept: u64, phases: Phases) -> Result<(), StoreError> {
+    fn commit(&self, batches: &[&WriteBatch], checkpointed: u64, phases: Phases) -> Result<(), StoreError> {
         let mut transaction = self.database.begin_write().map_err(store_error)?;
         transaction.set_two_phase_commit(phases == Phases::Two);
         batches.iter().try_for_each(|batch| write(&transaction, batch))?;
-        if self.logs {
+        if self.has_wal {
             let mut identity = transaction.open_table(IDENTITY).map_err(store_error)?;
-            identity.insert(KEPT, &kept.to_be_bytes()[..]).map_err(store_error)?;
+            identity.insert(CHECKPOINT_KEY, &checkpointed.to_be_bytes()[..]).map_err(store_error)?;
         }
         transaction.commit().map_err(store_error)
     }
@@ -204,7 +204,7 @@ fn identify(database: &Database, missing: WhenMissing) -> Result<Identity, Refus
             table.insert(ID, id.as_bytes()).map_err(store_error)?;
             drop(table);
             transaction.commit().map_err(store_error)?;
-            Ok(Identity { id, kept: 0 })
+            Ok(Identity { id, checkpointed: 0 })
         }
     }
 }
@@ -238,9 +238,10 @@ impl Identity {
             return Err(Refusal::Older { found: version, known: SCHEMA_VERSION });
         }
         let id = StoreId::from_slice(&needed(ID)?).ok_or_else(|| wrong("its id has the wrong length"))?;
-        let kept = row(KEPT)?.map_or(Ok(0), |kept| kept.try_into().map(u64::from_be_bytes));
-        let kept = kept.map_err(|_| wrong("its last commit number is malformed"))?;
-        Ok(Self { id, kept })
+        let checkpointed = row(CHECKPOINT_KEY)?
+            .map_or(Ok(0), |checkpointed| checkpointed.try_into().map(u64::from_be_bytes));
+        let checkpointed = checkpointed.map_err(|_| wrong("its last commit number is malformed"))?;
+        Ok(Self { id, checkpointed })
     }
 }
 

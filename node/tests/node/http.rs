@@ -43,20 +43,20 @@ struct Running {
 }
 
 async fn start_in(directory: tempfile::TempDir) -> Running {
-    start_told(directory, ConfigOverrides::default()).await
+    start_with_overrides(directory, ConfigOverrides::default()).await
 }
 
-async fn start_told(directory: tempfile::TempDir, told: ConfigOverrides) -> Running {
-    start_with(directory, told, Extras::default()).await
+async fn start_with_overrides(directory: tempfile::TempDir, given: ConfigOverrides) -> Running {
+    start_with(directory, given, Extras::default()).await
 }
 
-async fn start_with(directory: tempfile::TempDir, told: ConfigOverrides, extras: Extras) -> Running {
+async fn start_with(directory: tempfile::TempDir, given: ConfigOverrides, extras: Extras) -> Running {
     let overrides = ConfigOverrides {
         data_dir: Some(directory.path().to_owned()),
         name: "n1".parse().ok(),
         listen: vec!["/ip4/127.0.0.1/tcp/0".to_owned()],
         mdns: Some(false),
-        ..told
+        ..given
     };
     let config = Config::load(overrides, |_| None).expect("a configuration");
     let node = Node::builder(config.clone()).extras(extras).raise_file_limit().start().await.expect("a node");
@@ -117,7 +117,7 @@ fn document(value: &Value) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_says_what_it_is_and_which_spaces_it_holds() {
+async fn a_node_reports_its_status_and_spaces() {
     let node = start().await;
     let status = node.client.status().await.expect("a status");
     assert_eq!((status.name.as_str(), status.key.len(), status.peers), ("n1", 64, 0));
@@ -397,7 +397,7 @@ async fn next(watch: &mut starling_api::client::Watch<'_>) -> WatchEvent {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_watch_tells_what_changed_in_order_and_only_under_its_prefix() {
+async fn a_watch_reports_changes_in_order_and_only_under_its_prefix() {
     let node = start().await;
     node.put("a/before", json!({})).await;
     let query = WatchQuery { prefix: Some("a/".into()), since: None };
@@ -418,7 +418,7 @@ async fn a_watch_tells_what_changed_in_order_and_only_under_its_prefix() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_watch_from_a_position_first_tells_what_was_missed() {
+async fn a_watch_from_a_position_first_replays_missed_changes() {
     let node = start().await;
     let start = node.client.status().await.expect("a status").store.position;
     let lines = (0..3_000).map(|n| BatchLine::Put { doc: format!("d{n:04}"), value: json!({}), base: None });

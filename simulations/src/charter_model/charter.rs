@@ -273,10 +273,12 @@ impl<'h> Charter<'h> {
         near_enough
             && scope.covers(title.prefix)
             && title.links().all(|link| link != removal)
-            && line.iter().any(|holder| holder.key == target && !self.was_put_knowing(holder.link, removal))
+            && line
+                .iter()
+                .any(|holder| holder.key == target && !self.link_cites_removal(holder.link, removal))
     }
 
-    fn was_put_knowing(&self, link: Option<StatementId>, removal: StatementId) -> bool {
+    fn link_cites_removal(&self, link: Option<StatementId>, removal: StatementId) -> bool {
         let Some(link) = link else { return false };
         let statement = &self.history.statements[link];
         let by_join = matches!(statement.kind, Kind::Join { .. }) && !self.rules.has(Defect::JoinsReadmit);

@@ -95,7 +95,7 @@ pub fn has_right(charter: &Charter<'_>, verdict: &Verdict, id: ChangeId) -> bool
 /// Returns true if a change needs no endorsement by a later change.
 #[must_use]
 pub fn stands(charter: &Charter<'_>, verdict: &Verdict, id: ChangeId) -> bool {
-    let judging = Judging { charter, verdict, change: id };
+    let check = StandingCheck { charter, verdict, change: id };
     if charter.rules.has(Defect::EndorsersNeverRemoved) {
         let author = charter.history.changes[id].author;
         return !verdict.removals.iter().any(|removal| {
@@ -103,16 +103,16 @@ pub fn stands(charter: &Charter<'_>, verdict: &Verdict, id: ChangeId) -> bool {
         });
     }
     let cites = charter.history.changes[id].cites;
-    charter.rights(id).iter().any(|title| judging.carries(title, &|removal| cites.contains(removal)))
+    charter.rights(id).iter().any(|title| check.carries(title, &|removal| cites.contains(removal)))
 }
 
-struct Judging<'c, 'h> {
+struct StandingCheck<'c, 'h> {
     charter: &'c Charter<'h>,
     verdict: &'c Verdict,
     change: ChangeId,
 }
 
-impl Judging<'_, '_> {
+impl StandingCheck<'_, '_> {
     /// Returns true if a title carries the change past every standing removal. `excused` selects the removals to skip:
     /// those that the record using the title cites or is accepted by.
     fn carries(&self, title: &Title, excused: &dyn Fn(StatementId) -> bool) -> bool {

@@ -187,7 +187,7 @@ impl Family {
     fn issued(&self, history: &History, issuer: Key, kind: &Kind) -> BTreeSet<Statement> {
         let mut made = BTreeSet::new();
         for known in holdings(history, floor(history, self.common, issuer)) {
-            for kind in self.concretely(history, kind) {
+            for kind in self.expand_invites(history, kind) {
                 let statement = honest_statement(history, &known, issuer, kind);
                 made.extend(statement.into_iter().flat_map(|made| with_distrust(history, made)));
             }
@@ -198,7 +198,7 @@ impl Family {
     fn plotted(&self, history: &History, issuer: Key, kind: &Kind) -> BTreeSet<Statement> {
         let mut made = BTreeSet::new();
         for past in self.statement_pasts(history) {
-            let kinds = self.concretely(history, kind);
+            let kinds = self.expand_invites(history, kind);
             for kind in kinds.iter().flat_map(|kind| plots(kind, past, self.start.all().changes)) {
                 let statement = Statement { issuer, past, kind, time: 0 };
                 let inert = self.unauthorised.then(|| statement.clone());
@@ -211,7 +211,7 @@ impl Family {
     fn joined(&self, history: &History, joiner: Key, witness: Key) -> BTreeSet<Statement> {
         let mut made = BTreeSet::new();
         for past in self.statement_pasts(history) {
-            for kind in self.concretely(history, &Kind::Join { invite: 0, witness }) {
+            for kind in self.expand_invites(history, &Kind::Join { invite: 0, witness }) {
                 let join = Statement { issuer: joiner, past, kind, time: 0 };
                 let known = Known { statements: past, ..Known::default() };
                 if !self.honest.contains(witness) || self.would_witness(history, &known, &join) {
@@ -255,7 +255,7 @@ impl Family {
     }
 
     /// Expands a join or close into one for each invite. Other kinds are returned unchanged.
-    fn concretely(&self, history: &History, kind: &Kind) -> Vec<Kind> {
+    fn expand_invites(&self, history: &History, kind: &Kind) -> Vec<Kind> {
         let invites = (0..history.statements.len())
             .filter(|&id| matches!(history.statements[id].kind, Kind::Invite { .. }));
         match *kind {

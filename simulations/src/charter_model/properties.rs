@@ -24,7 +24,7 @@ pub struct Case<'c, 'h> {
 }
 
 /// A set of records with its evaluation results.
-pub(super) struct Judged<'c, 'h> {
+pub(super) struct Evaluated<'c, 'h> {
     pub(super) charter: &'c Charter<'h>,
     pub(super) history: &'h History,
     pub(super) known: Known,
@@ -39,7 +39,7 @@ pub(super) struct Judged<'c, 'h> {
 ///
 /// The first property that does not hold.
 pub fn check_set(case: &Case<'_, '_>) -> Result<usize, Failure> {
-    let judged = Judged {
+    let evaluated = Evaluated {
         charter: case.charter,
         history: case.charter.history,
         known: case.known,
@@ -47,20 +47,20 @@ pub fn check_set(case: &Case<'_, '_>) -> Result<usize, Failure> {
         verdict: case.charter.evaluate(case.known.statements),
         judgement: clean::judge(case.charter, &case.known),
     };
-    named("order_does_not_matter", order_does_not_matter(&judged))?;
-    named("clean_is_closed_and_unforked", clean_is_closed_and_unforked(&judged))?;
-    named("removed_gain_nothing", work::removed_gain_nothing(&judged))?;
-    named("rights_never_widen", work::rights_never_widen(&judged))?;
-    named("untouched_work_stays", work::untouched_work_stays(&judged))?;
-    named("accepted_work_stays", work::accepted_work_stays(&judged))?;
-    named("removals_end_as_stated", outcome::removals_end_as_stated(&judged))?;
-    named("nearer_outlast_farther", outcome::nearer_outlast_farther(&judged))?;
-    named("removed_keys_stay_out", outcome::removed_keys_stay_out(&judged))?;
-    named("retired_keys_state_nothing", outcome::retired_keys_state_nothing(&judged))?;
-    named("overruns_are_visible", outcome::overruns_are_visible(&judged))?;
-    named("documents_exist_by_their_edits", documents_exist_by_their_edits(&judged))?;
-    named("edits_count_once", edits_count_once(&judged))?;
-    check_steps(&judged)
+    named("order_does_not_matter", order_does_not_matter(&evaluated))?;
+    named("clean_is_closed_and_unforked", clean_is_closed_and_unforked(&evaluated))?;
+    named("removed_gain_nothing", work::removed_gain_nothing(&evaluated))?;
+    named("rights_never_widen", work::rights_never_widen(&evaluated))?;
+    named("untouched_work_stays", work::untouched_work_stays(&evaluated))?;
+    named("accepted_work_stays", work::accepted_work_stays(&evaluated))?;
+    named("removals_end_as_stated", outcome::removals_end_as_stated(&evaluated))?;
+    named("nearer_outlast_farther", outcome::nearer_outlast_farther(&evaluated))?;
+    named("removed_keys_stay_out", outcome::removed_keys_stay_out(&evaluated))?;
+    named("retired_keys_state_nothing", outcome::retired_keys_state_nothing(&evaluated))?;
+    named("overruns_are_visible", outcome::overruns_are_visible(&evaluated))?;
+    named("documents_exist_by_their_edits", documents_exist_by_their_edits(&evaluated))?;
+    named("edits_count_once", edits_count_once(&evaluated))?;
+    check_steps(&evaluated)
 }
 
 /// Checks the properties of a whole history. Returns the number of splits between two nodes that were tried.
@@ -77,12 +77,12 @@ pub(super) fn named(property: &'static str, result: Result<(), String>) -> Resul
     result.map_err(|reason| (property, reason))
 }
 
-fn check_steps(judged: &Judged<'_, '_>) -> Result<usize, Failure> {
+fn check_steps(evaluated: &Evaluated<'_, '_>) -> Result<usize, Failure> {
     let mut steps = 0;
-    for (smaller, last) in last_arrivals(judged.history, &judged.known) {
-        named("incremental_equals_scratch", step_equals_scratch(judged, smaller, last))?;
-        named("cuts_only_fall", cuts_only_fall(judged, &smaller))?;
-        named("joins_displace_no_joins", outcome::joins_displace_no_joins(judged, &smaller, last))?;
+    for (smaller, last) in last_arrivals(evaluated.history, &evaluated.known) {
+        named("incremental_equals_scratch", step_equals_scratch(evaluated, smaller, last))?;
+        named("cuts_only_fall", cuts_only_fall(evaluated, &smaller))?;
+        named("joins_displace_no_joins", outcome::joins_displace_no_joins(evaluated, &smaller, last))?;
         steps += 1;
     }
     Ok(steps)
@@ -111,21 +111,21 @@ fn is_closed(history: &History, known: &Known) -> bool {
     history.records().all(ready)
 }
 
-fn step_equals_scratch(judged: &Judged<'_, '_>, smaller: Known, last: Record) -> Result<(), String> {
-    let mut node = Incremental::at(judged.charter, smaller);
-    node.take(judged.charter, last);
-    if node.judgement == judged.judgement {
+fn step_equals_scratch(evaluated: &Evaluated<'_, '_>, smaller: Known, last: Record) -> Result<(), String> {
+    let mut node = Incremental::at(evaluated.charter, smaller);
+    node.take(evaluated.charter, last);
+    if node.judgement == evaluated.judgement {
         return Ok(());
     }
-    Err(format!("after {last:?} arrived: {:?}, from scratch: {:?}", node.judgement, judged.judgement))
+    Err(format!("after {last:?} arrived: {:?}, from scratch: {:?}", node.judgement, evaluated.judgement))
 }
 
 /// Two nodes that receive the records in opposite orders, as far as dependencies allow, get the same result.
-fn order_does_not_matter(judged: &Judged<'_, '_>) -> Result<(), String> {
+fn order_does_not_matter(evaluated: &Evaluated<'_, '_>) -> Result<(), String> {
     let forward: Vec<Record> =
-        judged.history.records().filter(|record| judged.known.contains(*record)).collect();
+        evaluated.history.records().filter(|record| evaluated.known.contains(*record)).collect();
     let backward: Vec<Record> = forward.iter().rev().copied().collect();
-    let (one, two) = (arrive(judged, &forward), arrive(judged, &backward));
+    let (one, two) = (arrive(evaluated, &forward), arrive(evaluated, &backward));
     if one.judgement == two.judgement {
         Ok(())
     } else {
@@ -133,25 +133,25 @@ fn order_does_not_matter(judged: &Judged<'_, '_>) -> Result<(), String> {
     }
 }
 
-fn arrive(judged: &Judged<'_, '_>, preference: &[Record]) -> Incremental {
+fn arrive(evaluated: &Evaluated<'_, '_>, preference: &[Record]) -> Incremental {
     let mut node = Incremental::default();
     let ready = |node: &Incremental, record: Record| {
-        !node.known.contains(record) && judged.history.is_ready(&node.known, record)
+        !node.known.contains(record) && evaluated.history.is_ready(&node.known, record)
     };
     while let Some(&next) = preference.iter().find(|&&record| ready(&node, record)) {
-        node.take(judged.charter, next);
+        node.take(evaluated.charter, next);
     }
     node
 }
 
 /// Invariants 4 and 6: the clean set is causally closed and never contains both branches of a fork.
-fn clean_is_closed_and_unforked(judged: &Judged<'_, '_>) -> Result<(), String> {
-    let clean = judged.judgement.clean;
+fn clean_is_closed_and_unforked(evaluated: &Evaluated<'_, '_>) -> Result<(), String> {
+    let clean = evaluated.judgement.clean;
     for id in clean.iter() {
-        if !judged.history.changes[id].past.is_subset(clean) {
+        if !evaluated.history.changes[id].past.is_subset(clean) {
             return Err(format!("c{id} is clean without all it depends on"));
         }
-        if clean.iter().any(|other| judged.history.are_siblings(id, other)) {
+        if clean.iter().any(|other| evaluated.history.are_siblings(id, other)) {
             return Err(format!("c{id} is clean together with its sibling"));
         }
     }
@@ -170,9 +170,9 @@ fn no_clock(history: &History, rules: Rules) -> Result<(), String> {
 }
 
 /// A known cut never rises.
-fn cuts_only_fall(judged: &Judged<'_, '_>, smaller: &Known) -> Result<(), String> {
-    let before = forks::raw_cuts(judged.charter, smaller);
-    let after = forks::raw_cuts(judged.charter, &judged.known);
+fn cuts_only_fall(evaluated: &Evaluated<'_, '_>, smaller: &Known) -> Result<(), String> {
+    let before = forks::raw_cuts(evaluated.charter, smaller);
+    let after = forks::raw_cuts(evaluated.charter, &evaluated.known);
     match before.iter().find(|(run, cut)| after.get(run).is_none_or(|new| new > cut)) {
         Some((run, cut)) => Err(format!("the cut of {run:?} at {cut} became {:?}", after.get(run))),
         None => Ok(()),
@@ -180,10 +180,10 @@ fn cuts_only_fall(judged: &Judged<'_, '_>, smaller: &Known) -> Result<(), String
 }
 
 /// No increment is applied twice, even if it was re-issued and the original returned.
-fn edits_count_once(judged: &Judged<'_, '_>) -> Result<(), String> {
-    let changes = &judged.history.changes;
+fn edits_count_once(evaluated: &Evaluated<'_, '_>) -> Result<(), String> {
+    let changes = &evaluated.history.changes;
     let mut counted = Set::EMPTY;
-    for id in judged.judgement.clean.iter().filter(|&id| judged.honest.contains(changes[id].author)) {
+    for id in evaluated.judgement.clean.iter().filter(|&id| evaluated.honest.contains(changes[id].author)) {
         let again = changes[id].effect.increments.intersection(counted);
         if !again.is_empty() {
             return Err(format!("c{id} counts {again:?} again"));
@@ -194,15 +194,15 @@ fn edits_count_once(judged: &Judged<'_, '_>) -> Result<(), String> {
 }
 
 /// A document is deleted exactly if every edit is in the past of some delete.
-fn documents_exist_by_their_edits(judged: &Judged<'_, '_>) -> Result<(), String> {
-    let changes = &judged.history.changes;
-    let documents: Set = judged.known.changes.iter().map(|id| changes[id].document).collect();
+fn documents_exist_by_their_edits(evaluated: &Evaluated<'_, '_>) -> Result<(), String> {
+    let changes = &evaluated.history.changes;
+    let documents: Set = evaluated.known.changes.iter().map(|id| changes[id].document).collect();
     for document in documents.iter() {
-        let view = judged.judgement.clean.intersection(judged.history.of_document(document));
+        let view = evaluated.judgement.clean.intersection(evaluated.history.of_document(document));
         let (deletes, edits): (Vec<_>, Vec<_>) = view.iter().partition(|&id| changes[id].effect.deletes);
         let deleted = |edit: &ChangeId| deletes.iter().any(|&delete| changes[delete].past.contains(*edit));
         let expected = !edits.iter().all(deleted);
-        let shown = document::show(judged.charter, judged.judgement.clean, document);
+        let shown = document::show(evaluated.charter, evaluated.judgement.clean, document);
         if shown.exists != expected {
             return Err(format!("document {document} is shown as existing: {}", shown.exists));
         }

@@ -31,12 +31,12 @@ pub fn decide(charter: &Charter<'_>, statements: Set) -> Verdict {
 
 /// The two effects that a statement can have: removing rights and granting them. A succession has both.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Face {
+enum Aspect {
     Takes,
     Gives,
 }
 
-impl Face {
+impl Aspect {
     fn code(self, id: StatementId) -> usize {
         id * 2 + usize::from(self == Self::Gives)
     }
@@ -92,7 +92,7 @@ impl<'c, 'h> Stratum<'c, 'h> {
             let stands = verdict.removals.contains(id) || verdict.links.contains(id);
             let later = matches!(*kind, Kind::Join { invite, .. } if charter.invite(invite).0 < Role::Admin);
             if !(stands || later && level != MEMBER_LEVEL) {
-                open = Face::of(kind).iter().fold(open, |open, face| open.with(face.code(id)));
+                open = Aspect::of(kind).iter().fold(open, |open, face| open.with(face.code(id)));
             }
         }
         Self { charter, level, statements, verdict, open }
@@ -121,7 +121,7 @@ impl<'c, 'h> Stratum<'c, 'h> {
     fn stand(&mut self, code: usize) {
         self.open = self.open.without(code);
         let id = code / 2;
-        if code == Face::Gives.code(id) {
+        if code == Aspect::Gives.code(id) {
             self.verdict.links = self.verdict.links.with(id);
         } else {
             self.verdict.removals = self.verdict.removals.with(id);
@@ -146,7 +146,7 @@ impl<'c, 'h> Stratum<'c, 'h> {
             }
         };
         let in_source_cycle = |code: &usize| reach(*code).iter().all(|other| reach(other).contains(*code));
-        let takes = |code: &usize| *code == Face::Takes.code(code / 2);
+        let takes = |code: &usize| *code == Aspect::Takes.code(code / 2);
         let mut winners: Vec<usize> = self.open.iter().filter(in_source_cycle).filter(takes).collect();
         if winners.is_empty() {
             // These keys only grant rights to each other and have no outside source at this level, so the grants fail.
@@ -259,7 +259,7 @@ impl<'c, 'h> Stratum<'c, 'h> {
     }
 
     fn is_given(&self, link: StatementId) -> Answer {
-        let code = Face::Gives.code(link);
+        let code = Aspect::Gives.code(link);
         if self.verdict.links.contains(link) {
             Answer::Yes
         } else if self.open.contains(code) {
@@ -270,7 +270,7 @@ impl<'c, 'h> Stratum<'c, 'h> {
     }
 
     fn is_not_taking(&self, removal: StatementId) -> Answer {
-        let code = Face::Takes.code(removal);
+        let code = Aspect::Takes.code(removal);
         if self.verdict.removals.contains(removal) {
             Answer::No
         } else if self.open.contains(code) {

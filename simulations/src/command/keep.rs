@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_each_scenario_the_run_that_tells_most_gets_the_page() {
+    fn the_worst_run_of_each_scenario_gets_the_report() {
         let mut other = held();
         other.scenario_digest = "another".into();
         assert_eq!(telling(&[held(), violated(), other, held()]), [1, 2]);

@@ -111,7 +111,7 @@ impl RunArgs {
 
 /// An error that prevents runs from completing.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum CarryError {
+pub(super) enum BatchError {
     /// A run could not start.
     #[error(transparent)]
     Run(#[from] RunError),
@@ -132,10 +132,10 @@ pub(super) fn run(args: &RunArgs, console: &mut Console<'_>) -> io::Result<u8> {
             Err(code) => return Ok(code),
         }
     }
-    if let Some(why) = mistakable(&loaded) {
+    if let Some(why) = duplicate_name(&loaded) {
         return console.fail(USAGE, why);
     }
-    let records = match carry_all(args, &loaded, console) {
+    let records = match run_all(args, &loaded, console) {
         Ok(records) => records,
         Err(why) => return console.fail(FAILED, why),
     };
@@ -173,7 +173,7 @@ pub(super) fn finish(files: &Files<'_>, records: &[RunRecord], console: &mut Con
 
 /// Returns an error message if two different scenarios share a name, because their saved runs would overwrite each
 /// other.
-fn mistakable(loaded: &[Loaded]) -> Option<String> {
+fn duplicate_name(loaded: &[Loaded]) -> Option<String> {
     let mut known: BTreeMap<&str, &Loaded> = BTreeMap::new();
     let replaced = loaded.iter().find_map(|one| {
         let before = known.insert(&one.scenario.name, one)?;
@@ -185,23 +185,23 @@ fn mistakable(loaded: &[Loaded]) -> Option<String> {
 }
 
 /// Runs every scenario.
-fn carry_all(args: &RunArgs, loaded: &[Loaded], console: &mut Console<'_>) -> Result<Vec<RunRecord>, String> {
+fn run_all(args: &RunArgs, loaded: &[Loaded], console: &mut Console<'_>) -> Result<Vec<RunRecord>, String> {
     let trace = args.trace.as_deref().map(stored::create).transpose().map_err(|error| error.to_string())?;
     let mut records = Vec::new();
     let curves = args.out.is_some() || args.report || console.format == OutputFormat::Json;
     for scenario in loaded {
         let seeds = &args.seeds(scenario.scenario.seed);
         let (turns, jobs, trace) = (args.turns(), args.jobs, trace.as_ref());
-        let carry =
-            Carry { seeds, turns, jobs, trace, failing: Some(keep::directory(args.out.as_deref())), curves };
-        let runs = carry.out(scenario, console);
+        let batch =
+            Batch { seeds, turns, jobs, trace, failing: Some(keep::directory(args.out.as_deref())), curves };
+        let runs = batch.out(scenario, console);
         records.extend(runs.map_err(|error| format!("{}: {error}", scenario.label))?);
     }
     Ok(records)
 }
 
 /// Options for the runs of one scenario.
-pub(super) struct Carry<'a> {
+pub(super) struct Batch<'a> {
     pub seeds: &'a [u64],
     /// Once or twice per seed. Traced runs always run once.
     pub turns: Turns,
@@ -215,18 +215,18 @@ pub(super) struct Carry<'a> {
     pub curves: bool,
 }
 
-impl Carry<'_> {
+impl Batch<'_> {
     /// Runs every seed, showing progress on a terminal.
     pub(super) fn out(
         &self,
         loaded: &Loaded,
         console: &mut Console<'_>,
-    ) -> Result<Vec<RunRecord>, CarryError> {
+    ) -> Result<Vec<RunRecord>, BatchError> {
         let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let (name, all, shown) = (&loaded.scenario.name, self.seeds.len(), console.progress);
         let program = console.program;
         let progress = Mutex::new((&mut *console.err, 0usize, 0usize));
-        let tell = |record: Option<&RunRecord>| {
+        let show_progress = |record: Option<&RunRecord>| {
             let mut state = progress.lock().unwrap_or_else(PoisonError::into_inner);
             let (err, done, failed) = &mut *state;
             if let Some(record) = record {
@@ -250,16 +250,16 @@ impl Carry<'_> {
                 // The run is saved again at the end, and any error is reported then.
                 let _ = keep::store(directory, &record);
             }
-            tell(Some(&*record));
+            show_progress(Some(&*record));
         };
-        tell(None);
+        show_progress(None);
         let runs = match self.trace {
             Some(trace) => traced(loaded, self.seeds, trace, done),
             None => {
                 let jobs = self.jobs.unwrap_or(cores);
                 let runs =
                     Stage::load(loaded).and_then(|stage| stage.run_seeds(self.seeds, self.turns, jobs, done));
-                runs.map_err(CarryError::from)
+                runs.map_err(BatchError::from)
             }
         };
         if shown {
@@ -279,7 +279,7 @@ fn traced(
     seeds: &[u64],
     mut trace: &File,
     done: impl Fn(&mut RunRecord),
-) -> Result<Vec<RunRecord>, CarryError> {
+) -> Result<Vec<RunRecord>, BatchError> {
     let stage = Stage::load(loaded)?;
     let mut records = Vec::new();
     for seed in seeds {
@@ -326,7 +326,7 @@ mod tests {
     use crate::report::terminal::Colour;
 
     /// Runs a short scenario with this traffic limit. Returns the record and its saved copy, if any.
-    fn carried(bytes_max: &str) -> (RunRecord, Option<RunRecord>) {
+    fn run_short(bytes_max: &str) -> (RunRecord, Option<RunRecord>) {
         let text = format!(
             "version = 1\nname = \"s\"\nsummary = \"s\"\nlearn = \"l\"\nduration = \"10s\"\ndrain = \"30s\"\n\
              [[group]]\nname = \"n\"\ncount = 2\n[expect]\nbytes_max = \"{bytes_max}\"\n"
@@ -345,9 +345,9 @@ mod tests {
             program: "starling-sim",
         };
         let failing = Some(directory.as_path());
-        let carry =
-            Carry { seeds: &[7], turns: Turns::Once, jobs: None, trace: None, failing, curves: false };
-        let run = carry.out(&loaded, &mut console).expect("it runs").remove(0);
+        let batch =
+            Batch { seeds: &[7], turns: Turns::Once, jobs: None, trace: None, failing, curves: false };
+        let run = batch.out(&loaded, &mut console).expect("it runs").remove(0);
         let stored = stored::read(&stored::path_of(&directory, &run, "json")).ok();
         std::fs::remove_dir_all(&directory).expect("the directory goes");
         (run, stored)
@@ -355,14 +355,14 @@ mod tests {
 
     #[test]
     fn a_run_that_did_not_hold_is_stored_whole_as_soon_as_it_is_done() {
-        let (run, stored) = carried("1B");
+        let (run, stored) = run_short("1B");
         assert!(run.lag.at_us.len() > 1);
         assert_eq!(stored, Some(run));
     }
 
     #[test]
-    fn of_a_run_that_held_only_what_a_summary_says_is_held_in_memory() {
-        let (run, stored) = carried("1GiB");
+    fn a_run_that_held_keeps_only_its_summary_in_memory() {
+        let (run, stored) = run_short("1GiB");
         assert_eq!((run.verdict, run.lag.at_us.len(), run.bytes.len(), stored), (Verdict::Held, 0, 1, None));
     }
 

@@ -69,8 +69,8 @@ pub(super) fn replay(path: &Path, console: &mut Console<'_>) -> io::Result<u8> {
         Err(complaints) => return console.complain(USAGE, &complaints),
     };
     let (seeds, turns) = (&[before.seed], Turns::Once);
-    let carry = run::Carry { seeds, turns, jobs: None, trace: None, failing: None, curves: true };
-    let mut again = match carry.out(&loaded, console) {
+    let batch = run::Batch { seeds, turns, jobs: None, trace: None, failing: None, curves: true };
+    let mut again = match batch.out(&loaded, console) {
         Ok(records) => records,
         Err(error) => return console.fail(FAILED, error),
     };

@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_rests_on_what_its_dependencies_rest_on_and_not_on_what_is_concurrent() {
+    fn dependency_is_transitive_and_excludes_concurrent_changes() {
         let (a, b) = ([1; 16], [2; 16]);
         let hash = |byte: u8| [byte; 32];
         let mut known = Causality::default();

@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_a_lost_disk_held_is_excused_until_somebody_turns_out_to_hold_it() {
+    fn changes_lost_with_a_disk_are_excused_until_a_copy_reappears() {
         let (mut ledger, key) = ledger();
         assert_eq!((ledger.missing(0), ledger.missing(1)), (0, 2));
         let lost = ledger.forget(0);
@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_a_liar_still_holds_is_excused() {
+    fn changes_held_only_by_a_hostile_node_are_excused() {
         let (mut ledger, _) = ledger();
         let lost = ledger.forget(0);
         ledger.excuse(&lost, |node| node != 1);
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn another_change_in_the_same_place_is_a_fork_and_less_of_a_run_a_loss() {
+    fn forked_shrunk_and_foreign_chains_are_detected() {
         let (mut ledger, key) = ledger();
         let other = Change { hash: [9; 32], ..change(2) };
         assert!(matches!(ledger.born(&key, &other, 0, 9), Some(Wrong::Forked { seq: 2, .. })));
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn heads_that_went_without_a_successor_are_told_from_those_that_were_built_on() {
+    fn dropped_heads_are_distinguished_from_superseded_heads() {
         let (mut ledger, _) = ledger();
         let (key, hash) = (("d".to_owned(), [2; 16]), |byte: u8| [byte; 32]);
         let on = |seq: u64, own: u8, on: &[u8]| Change {

@@ -11,7 +11,7 @@ use crate::record::{Divergence, Judged, MISSED_MAX, Missed, RunRecord, Timings, 
 use crate::report::words;
 use crate::runner::expected::{at_least, at_most};
 use crate::runner::findings::{Findings, cut_between};
-use crate::runner::tell::{distribution, not_as_expected};
+use crate::runner::summarise::{distribution, not_as_expected};
 use crate::scenario::{Expect, Scenario, Span};
 use crate::world::founding::document_name;
 use crate::world::queue::{SECOND, Time};

@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_with_a_change_that_was_put_into_its_middle_is_no_chain() {
+    fn an_inserted_change_breaks_the_chain() {
         let change = |seq: u64, on: u8| Change {
             hash: [seq as u8; 32],
             dependencies: vec![[on; 32]],

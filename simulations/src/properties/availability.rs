@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn a_document_that_a_sound_node_does_not_let_be_read_is_found() {
+    fn a_failed_read_on_a_healthy_node_is_found() {
         assert!(check_read(0, "d", false, "locked").is_some());
         assert_eq!(check_read(0, "d", true, "rotten"), None);
     }

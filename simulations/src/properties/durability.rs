@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_that_vanished_is_told_with_where_it_came_from_and_what_it_rests_on() {
+    fn a_vanished_change_is_reported_with_its_sender_and_dependency() {
         let vanished = Vanished {
             node: 2,
             document: "d".into(),

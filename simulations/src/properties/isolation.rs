@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn honest_writes_kept_away_by_a_liar_are_found() {
+    fn writes_blocked_by_a_hostile_node_are_found() {
         let despite = Despite { harm: true, missing: 0, charged: Vec::new() };
         assert_eq!(check(&despite), []);
         assert_eq!(check(&Despite { missing: 3, ..despite.clone() }).len(), 1);
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_waits_while_a_liar_works_is_found() {
+    fn a_write_delayed_by_a_hostile_node_is_found() {
         assert_eq!(check_progress(&Progress { node: 1, overdue: 0 }), None);
         assert!(check_progress(&Progress { node: 1, overdue: 2 }).is_some());
     }

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_stays_behind_is_found() {
+    fn lagging_down_or_diverged_nodes_are_found() {
         let settled = Settled { missing: vec![(0, 0), (1, 0)], down: Vec::new(), states: 1, within: 1 };
         assert_eq!(check(&settled), []);
         assert_eq!(check(&Settled { missing: vec![(0, 0), (1, 2)], ..settled.clone() })[0].node, Some(1));

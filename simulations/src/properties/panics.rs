@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_panic_is_told_in_its_words() {
+    fn a_panic_is_reported_with_its_message() {
         assert!(check(3, &Misbehaved::Panicked("overflow".into())).words.contains("overflow"));
         assert_eq!(check(3, &Misbehaved::Spins).node, Some(3));
         assert_eq!(stands_still(7).property, 16);

@@ -3,28 +3,29 @@
 use super::Finding;
 
 /// Size of one heartbeat in bytes, including framing.
-const BEACON_BYTES: u64 = 600;
-/// Heartbeat interval in seconds for fleets of up to [`BEACON_MEMBERS`]. It grows in proportion in larger fleets, which
+const HEARTBEAT_BYTES: u64 = 600;
+/// Heartbeat interval in seconds for fleets of up to [`HEARTBEAT_MEMBERS`]. It grows in proportion in larger fleets, which
 /// keeps the fleet-wide rate constant.
-const BEACON_SECONDS: u64 = 5;
+const HEARTBEAT_SECONDS: u64 = 5;
 /// The largest fleet that is allowed the shortest heartbeat interval.
-const BEACON_MEMBERS: u64 = 10;
+const HEARTBEAT_MEMBERS: u64 = 10;
 /// Copies of a heartbeat that a node forwards: one per neighbour, and a node aims for twelve neighbours.
-const BEACON_COPIES: u64 = 12;
+const HEARTBEAT_COPIES: u64 = 12;
 
 /// Traffic limit per node in the first idle minutes, in bytes per second. Heartbeats have not backed off yet, and each
 /// node forwards every member's heartbeat to its neighbours.
 #[doc(alias = "heartbeat")]
 pub fn lively_bytes_max(nodes: u64) -> u64 {
-    nodes.min(BEACON_MEMBERS) * BEACON_COPIES.min(nodes.saturating_sub(1)) * BEACON_BYTES / BEACON_SECONDS
+    nodes.min(HEARTBEAT_MEMBERS) * HEARTBEAT_COPIES.min(nodes.saturating_sub(1)) * HEARTBEAT_BYTES
+        / HEARTBEAT_SECONDS
 }
 
 /// Traffic limit per node after a long idle period, in bytes per second. It does not depend on fleet size, because the
 /// heartbeat interval grows with the fleet.
-const REST_BYTES_MAX: u64 = 2_000;
+const IDLE_BYTES_MAX: u64 = 2_000;
 /// Idle seconds after which the lower limit applies. Only a report of a lost member triggers an early heartbeat, and by
 /// then all such members have been found again.
-const REST_SECONDS: u64 = 300;
+const IDLE_SECONDS: u64 = 300;
 
 /// Copies allowed of each missing byte after a heal, since several neighbours may deliver it.
 const STORM_FACTOR: u64 = 2;
@@ -33,10 +34,10 @@ const STORM_FACTOR: u64 = 2;
 const STORM_BYTES_PER_PAIR: u64 = 64 * 1_024;
 
 /// Events per second and node that count as a message storm: a hundred times the rate of the busiest built-in scenario.
-const TALK_EVENTS_MAX: u64 = 5_000;
+const STORM_EVENTS_MAX: u64 = 5_000;
 /// Additional events allowed per write and node, for receiving it from several neighbours, validating it and forwarding
 /// it.
-const TALK_EVENTS_PER_WRITE: u64 = 32;
+const STORM_EVENTS_PER_WRITE: u64 = 32;
 
 /// Traffic in the final period of a run, after writes have stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,7 +56,7 @@ pub struct Idle {
 pub fn check(idle: &Idle) -> Option<Finding> {
     let rate = idle.bytes / (idle.seconds * idle.nodes).max(1);
     let lively = lively_bytes_max(idle.nodes);
-    let most = if idle.rested >= REST_SECONDS { REST_BYTES_MAX } else { lively };
+    let most = if idle.rested >= IDLE_SECONDS { IDLE_BYTES_MAX } else { lively };
     let words = format!("idle traffic is {rate} B/s per node (limit {most})");
     (rate > most).then(|| Finding::fleet(14, words))
 }
@@ -103,7 +104,7 @@ pub struct Talk {
 /// Detects a message storm, which ends the run.
 pub fn storm(talk: &Talk) -> Option<Finding> {
     let Talk { events, seconds, nodes, writes } = *talk;
-    let most = (TALK_EVENTS_MAX * seconds + TALK_EVENTS_PER_WRITE * writes) * nodes;
+    let most = (STORM_EVENTS_MAX * seconds + STORM_EVENTS_PER_WRITE * writes) * nodes;
     let words = || format!("{events} events within {seconds} s: a message storm");
     (events > most).then(|| Finding::fleet(14, words()))
 }
@@ -113,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fleet_that_talks_on_is_found() {
+    fn excess_idle_traffic_is_found() {
         let idle = Idle { bytes: 30 * 10 * lively_bytes_max(10), seconds: 30, nodes: 10, rested: 30 };
         assert_eq!(check(&idle), None);
         assert!(check(&Idle { bytes: idle.bytes * 2, ..idle }).is_some());
@@ -122,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fleet_that_only_talks_is_told_from_one_that_writes_much() {
+    fn a_message_storm_is_distinguished_from_a_heavy_workload() {
         let talk = Talk { events: 600_000, seconds: 10, nodes: 10, writes: 5_000 };
         assert_eq!(storm(&talk), None);
         assert!(storm(&Talk { writes: 50, ..talk }).is_some());

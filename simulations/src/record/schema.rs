@@ -83,7 +83,7 @@ fn whole() -> RunRecord {
 }
 
 #[test]
-fn records_are_what_the_committed_schema_says() {
+fn records_match_the_committed_schema() {
     assert_eq!(
         wrongs(&[whole(), held(), RunRecord { version: 1, ..RunRecord::default() }]),
         Vec::<String>::new()

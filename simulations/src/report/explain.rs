@@ -66,10 +66,14 @@ fn expectation<'a>(record: &'a RunRecord, violation: &Violation) -> Option<&'a J
 
 /// Lists the failed expectations that were not already listed as violations.
 fn expectations(record: &RunRecord, out: &mut String) {
-    let said = |name: &str| {
-        record.violations.iter().take(LINES_MAX).any(|said| said.property.is_none() && said.name == name)
+    let listed = |name: &str| {
+        record
+            .violations
+            .iter()
+            .take(LINES_MAX)
+            .any(|listed| listed.property.is_none() && listed.name == name)
     };
-    for judged in record.expectations.iter().filter(|judged| !judged.held && !said(&judged.name)) {
+    for judged in record.expectations.iter().filter(|judged| !judged.held && !listed(&judged.name)) {
         let measured = words::measured(judged);
         let _ = writeln!(out, "  expected {} {}, measured {measured}", judged.name, judged.bound);
     }
@@ -165,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_says_who_missed_what_since_when_because_of_which_fault() {
+    fn missed_writes_are_listed_with_node_time_and_fault() {
         let text = explain(&super::super::sample::violated());
         for part in [
             "violated: sample (seed 7)",
@@ -187,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_record_does_not_keep_is_counted_all_the_same() {
+    fn late_writes_beyond_the_stored_list_are_counted() {
         let mut record = super::super::sample::violated();
         let wait = |node: u32, fault: u32, late: u64, longest_us: u64| Waited {
             node,
@@ -207,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missed_expectation_is_said_once_and_in_units_people_read() {
+    fn a_missed_expectation_is_listed_once_in_readable_units() {
         let mut record = super::super::sample::violated();
         record.expectations[0].measured = Some("3448073us".into());
         let text = explain(&record);

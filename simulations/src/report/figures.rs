@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn figures_read_as_people_say_them() {
+    fn numbers_are_formatted_for_reading() {
         let rows = [
             (0, "0 s"),
             (250, "250 µs"),

@@ -257,14 +257,14 @@ mod tests {
     }
 
     #[test]
-    fn figures_stand_only_where_they_can_be_checked() {
+    fn numbers_in_charts_are_ticks_names_or_have_a_data_path() {
         let page = page(&violated(), &[]);
         for text in page.split("<text").skip(1) {
             let (head, rest) = text.split_once('>').expect("an element has an end");
             let words = rest.split('<').next().unwrap_or_default();
-            let figure = words.chars().any(|c| c.is_ascii_digit());
+            let has_digits = words.chars().any(|c| c.is_ascii_digit());
             assert!(
-                !figure
+                !has_digits
                     || head.contains("data-path")
                     || head.contains("class=\"tick\"")
                     || head.contains("class=\"name\""),

@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn what_somebody_else_wrote_does_not_steer_the_terminal() {
+    fn control_characters_in_a_record_are_not_printed() {
         let mut record = violated();
         record.scenario = "\u{1b}[2J".into();
         record.replay = "\u{9b}31m".into();
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_stored_is_said_with_the_command_that_reads_it() {
+    fn saved_files_are_listed_with_the_explain_command() {
         let kept = Kept { explain: Some("sim explain a-7.json".into()), page: Some("a-7.html".into()) };
         let text = summary(&[violated()], std::slice::from_ref(&kept), Colour::Off);
         assert!(text.contains("explain   sim explain a-7.json\n  report    a-7.html\n"), "{text}");

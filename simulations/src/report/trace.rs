@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_did_not_hold_comes_before_the_verdict_with_the_name_of_its_node() {
+    fn violations_precede_the_verdict_and_name_their_node() {
         let record = super::super::sample::violated();
         let text = ends(&record, &Written { lines: 7, left_out: 2 });
         let lines: Vec<Value> =

@@ -261,7 +261,7 @@ mod tests {
     use crate::record::Received;
 
     #[test]
-    fn a_missed_expectation_is_said_with_what_was_measured() {
+    fn a_missed_expectation_is_reported_with_its_measured_value() {
         let mut record = super::super::sample::violated();
         let name = "converges_within".to_owned();
         record.expectations = vec![Judged {
@@ -279,12 +279,12 @@ mod tests {
     fn a_disk_that_reached_its_capacity_is_named() {
         let mut record = super::super::sample::held();
         record.nodes[1].disk_full_us = Some(63_000_000);
-        let said = format!("The disk of {} was full from 1 min 3 s on.", record.nodes[1].name);
-        assert!(cause(&record).ends_with(&said), "{}", cause(&record));
+        let description = format!("The disk of {} was full from 1 min 3 s on.", record.nodes[1].name);
+        assert!(cause(&record).ends_with(&description), "{}", cause(&record));
     }
 
     #[test]
-    fn writes_that_went_with_a_disk_are_not_called_kept() {
+    fn writes_lost_with_a_disk_are_reported() {
         let mut record = super::super::sample::held();
         assert!(cause(&record).contains(" acknowledged, none lost."), "{}", cause(&record));
         record.writes.lost_with_disks = 3;
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_misbehaves_from_the_start_is_something_that_went_wrong() {
+    fn a_node_that_is_hostile_from_the_start_is_reported() {
         let mut record = super::super::sample::held();
         record.nodes[1].behaviour = "forge".into();
         assert!(cause(&record).contains("1 node violated the protocol"), "{}", cause(&record));
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn whose_doing_it_is_is_said_with_what_they_do() {
+    fn responsible_nodes_are_named_with_their_behaviour() {
         let mut record = super::super::sample::violated();
         record.nodes[1].behaviour = "forge".into();
         record.missed.clear();
@@ -313,26 +313,28 @@ mod tests {
             ..Violation::default()
         }];
         let (first, second) = (record.nodes[0].name.clone(), record.nodes[1].name.clone());
-        let said = format!("Responsible: {first}, and {second}, which is hostile (forge).");
-        assert!(cause(&record).ends_with(&said), "{}", cause(&record));
+        let description = format!("Responsible: {first}, and {second}, which is hostile (forge).");
+        assert!(cause(&record).ends_with(&description), "{}", cause(&record));
     }
 
     #[test]
-    fn a_write_that_came_and_vanished_is_told_from_one_that_waits() {
+    fn an_accepted_but_lost_write_is_distinguished_from_a_buffered_one() {
         let mut record = super::super::sample::violated();
         let come = Received { at_us: 2_000_000, from: 0, accepted: true, before: Some(7) };
         let missed = Missed { received: Some(come.clone()), ..record.missed[0].clone() };
-        let said = received(&record, &missed).expect("it came");
-        assert!(said.contains("at 2 s before write 7, which it depends on"), "{said}");
-        assert!(said.ends_with("did not store it"), "{said}");
+        let description = received(&record, &missed).expect("it came");
+        assert!(description.contains("at 2 s before write 7, which it depends on"), "{description}");
+        assert!(description.ends_with("did not store it"), "{description}");
         record.missed.clear();
         let waits = Missed { received: Some(Received { accepted: false, ..come }), until_us: None, ..missed };
-        assert!(received(&record, &waits).is_some_and(|said| said.ends_with("never applied it")));
+        assert!(
+            received(&record, &waits).is_some_and(|description| description.ends_with("never applied it"))
+        );
         assert_eq!(received(&record, &Missed { received: None, ..waits }), None);
     }
 
     #[test]
-    fn a_fault_is_said_with_whom_it_struck_and_how_often() {
+    fn a_fault_is_described_with_its_nodes_and_effect_count() {
         let mut record = super::super::sample::violated();
         let mut full = FaultRecord {
             kind: "disk-full".into(),

@@ -64,7 +64,7 @@ impl StagedFault {
     }
 
     /// Returns true if the fault is active, or ended exactly at `now`.
-    pub(super) fn is_there(&self, now: Time) -> bool {
+    pub(super) fn is_active_at(&self, now: Time) -> bool {
         self.spans.iter().any(|span| span.to_us >= now)
     }
 }
@@ -95,10 +95,10 @@ impl Run<'_> {
             Agenda::End { fault, time } => self.end_fault(fault, time),
             Agenda::Backup { fault, time } => self.back_up(fault, time),
             Agenda::Cut { fault, time } => self.cut_now(fault, time),
-            Agenda::Mend { fault, time } => self.mend_now(fault, time),
-            Agenda::Release { fault, time, node } => self.let_out(fault, time, node),
-            Agenda::Silence { fault, time, node } => self.silence_node(fault, time, node),
-            Agenda::Hear { fault, time, node } => self.hear_node(fault, time, node),
+            Agenda::Reconnect { fault, time } => self.reconnect_now(fault, time),
+            Agenda::Release { fault, time, node } => self.release_node(fault, time, node),
+            Agenda::IsolateNode { fault, time, node } => self.isolate_node(fault, time, node),
+            Agenda::ReconnectNode { fault, time, node } => self.reconnect_node(fault, time, node),
             Agenda::Revoke(event) => self.revoke(event),
             Agenda::Equivocate(event) => self.equivocate(event),
             Agenda::Start(node) => self.start(node),
@@ -159,16 +159,16 @@ impl Run<'_> {
             }
             kind => {
                 for node in nodes {
-                    self.relieve(fault, node, kind);
+                    self.revert_fault(fault, node, kind);
                 }
             }
         }
-        self.look_if_over(fault, time);
+        self.end_if_complete(fault, time);
     }
 
     /// Ends an occurrence once its time is up, its staged heal is complete and its churned nodes have restarted.
     /// Convergence is measured from that moment.
-    pub(super) fn look_if_over(&mut self, fault: usize, time: usize) {
+    pub(super) fn end_if_complete(&mut self, fault: usize, time: usize) {
         let now = self.world.now();
         let staged = &self.faults[fault];
         let is_left = match staged.kind {

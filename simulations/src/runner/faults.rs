@@ -285,9 +285,9 @@ pub fn words(kind: &FaultKind, sides: &[Vec<usize>], named: impl Fn(&[usize]) ->
     match kind {
         FaultKind::Partition(partition) => {
             let shape = word(partition.shape);
-            let said = sides.iter().map(|side| named(side)).collect::<Vec<_>>().join(" | ");
+            let side_names = sides.iter().map(|side| named(side)).collect::<Vec<_>>().join(" | ");
             let alone = partition.shape == Shape::Isolate && sides.iter().any(|side| side.len() > 1);
-            format!("{shape}: {said}{}", if alone { ", each alone" } else { "" })
+            format!("{shape}: {side_names}{}", if alone { ", each alone" } else { "" })
         }
         FaultKind::Loss { rate } | FaultKind::Burst { rate, .. } => {
             format!("{} % of frames lost", rate * 100.0)

@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_that_comes_and_goes_counts_as_long_as_it_stood_in_all() {
+    fn a_flapping_cut_counts_its_total_duration() {
         let sides: &[&[u32]] = &[&[0], &[1]];
         let flaps = [0, 20, 40, 60].map(|from| band(1, from, from + 10, sides));
         let bands = [&flaps[..], &[band(2, 5, 35, sides)], &[band(3, 70, u64::MAX, &[&[2]])]].concat();

@@ -106,7 +106,7 @@ pub(crate) fn topology(scenario: &Scenario, behind_nat: &[bool], chance: &Chance
             let fanout = (*fanout).max(1) as usize;
             (1..count).for_each(|node| known[node].push((node - 1) / fanout));
         }
-        Topology::KRegular { degree } => know_some(&mut known, *degree as usize, &mut draws),
+        Topology::KRegular { degree } => add_random_seeds(&mut known, *degree as usize, &mut draws),
         Topology::File { pairs, .. } => {
             let place: BTreeMap<&str, usize> =
                 plans.iter().enumerate().map(|(index, plan)| (plan.name.as_str(), index)).collect();
@@ -122,7 +122,7 @@ pub(crate) fn topology(scenario: &Scenario, behind_nat: &[bool], chance: &Chance
 
 /// Gives each node up to `degree` seeds. A ring in random order keeps the fleet connected, and the other seeds are
 /// random.
-fn know_some(known: &mut [Vec<usize>], degree: usize, draws: &mut Draws) {
+fn add_random_seeds(known: &mut [Vec<usize>], degree: usize, draws: &mut Draws) {
     let count = known.len();
     let mut order: Vec<usize> = (0..count).collect();
     draws.shuffle(&mut order);

@@ -69,7 +69,7 @@ impl Run<'_> {
 
     /// Checks that no node shows a branch and that dependent writes were recovered. The liveness check covers
     /// agreement, and the idempotence check covers re-issued increments.
-    pub(super) fn judge_forks(&mut self) {
+    pub(super) fn check_forks(&mut self) {
         for fork in &self.extensions.equivocate {
             let name = document_name(fork.document);
             for node in self.sound() {

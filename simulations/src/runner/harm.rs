@@ -78,7 +78,7 @@ impl Run<'_> {
     }
 
     /// Returns true if the node's disk suffers bit rot at any time in this run.
-    pub(super) fn is_rotten(&self, node: usize) -> bool {
+    pub(super) fn has_bit_rot(&self, node: usize) -> bool {
         self.strikes(node, |kind| matches!(kind, FaultKind::BitRot { .. }))
     }
 

@@ -35,8 +35,8 @@ impl Run<'_> {
     pub(super) fn sweep_all(&mut self, occasion: Occasion) {
         for node in self.sound() {
             // Pick up commits whose effects have not been released, and so not observed, yet.
-            self.look_into(node, None);
-            self.count_anew();
+            self.inspect_store(node, None);
+            self.recount_missing();
         }
         for node in self.sound() {
             self.sweep_store(node);
@@ -66,13 +66,13 @@ impl Run<'_> {
                 stored.map(|changes| changes.iter().map(|change| (change.seq, change.hash)).collect());
             let row = integrity::Row { node, document: key.0.clone(), tip: *tip, stored };
             // Bit rot is expected to corrupt rows. The only requirement is that they are never shown.
-            if !self.is_rotten(node) {
+            if !self.has_bit_rot(node) {
                 findings.extend(integrity::check(&row));
             }
             findings.extend(self.unsigned(node, store, key));
         }
         for (document, changes) in &by_document {
-            if !self.is_rotten(node) {
+            if !self.has_bit_rot(node) {
                 findings.extend(properties::closure::check(node, document, changes));
             }
         }
@@ -85,7 +85,7 @@ impl Run<'_> {
     }
 
     /// Runs the end-of-run checks.
-    pub(super) fn judge_end(&mut self) {
+    pub(super) fn check_end(&mut self) {
         self.sweep_all(Occasion::End);
         let sound = self.sound();
         let missing: Vec<(usize, u64)> = sound.iter().map(|node| (*node, self.unexcused(*node))).collect();
@@ -103,12 +103,12 @@ impl Run<'_> {
         for finding in properties::liveness::check(&settled) {
             self.find(finding);
         }
-        self.judge_revocations();
-        self.judge_forks();
+        self.check_revocations();
+        self.check_forks();
         self.isolated(all);
         self.fates(&sound);
         self.answers();
-        self.judge_races();
+        self.check_races();
         self.idle(sound.len() as u64);
         self.storm(&sound);
         self.count_check(16);
@@ -209,7 +209,7 @@ impl Run<'_> {
     fn isolated(&mut self, missing: u64) {
         self.count_check(12);
         let harm = !self.oracle.hostile.is_empty();
-        let honest = |node: usize| self.is_honest(node) && !self.is_rotten(node);
+        let honest = |node: usize| self.is_honest(node) && !self.has_bit_rot(node);
         let charged = self.offences.iter().filter(|((by, of), _)| honest(*by) && honest(*of));
         let charged = charged.map(|((by, of), times)| (*of, *by, *times)).collect();
         for finding in isolation::check(&isolation::Despite { harm, missing, charged }) {
@@ -221,7 +221,7 @@ impl Run<'_> {
     pub(super) fn progress(&mut self) {
         let now = self.world.now();
         let disturbs =
-            |fault: &StagedFault| !matches!(fault.kind, FaultKind::Hostile { .. }) && fault.is_there(now);
+            |fault: &StagedFault| !matches!(fault.kind, FaultKind::Hostile { .. }) && fault.is_active_at(now);
         let staged = self.bands.iter().any(|band| band.to_us >= now);
         if staged || self.faults.iter().any(disturbs) || !self.harmed_now().is_empty() {
             self.disturbed = now;

@@ -6,7 +6,7 @@ use super::run::Run;
 use crate::record::{MISSED_MAX, Missed, Waited};
 
 /// The worst late or lost writes, and the totals for all of them.
-pub(super) struct Told {
+pub(super) struct MissedSummary {
     pub(super) missed: Vec<Missed>,
     pub(super) total: u64,
     pub(super) waits: Vec<Waited>,
@@ -14,7 +14,7 @@ pub(super) struct Told {
 
 impl Run<'_> {
     /// Updates the oracle from a node's store, for one document or for all, and reports anomalies.
-    pub(super) fn look_into(&mut self, node: usize, document: Option<&str>) {
+    pub(super) fn inspect_store(&mut self, node: usize, document: Option<&str>) {
         let wrong = self.oracle.look(&self.world, node, document);
         self.wrongs(node, wrong);
         self.count_waits();
@@ -39,8 +39,8 @@ impl Run<'_> {
     }
 
     /// Summarises the writes that never arrived and those that took longest.
-    pub(super) fn missed(&mut self) -> Told {
-        let mut missed = self.never_came();
+    pub(super) fn missed(&mut self) -> MissedSummary {
+        let mut missed = self.never_arrived();
         for one in &missed {
             self.waited_at(one.node as usize, one.fault).never += 1;
         }
@@ -66,11 +66,11 @@ impl Run<'_> {
         let mut waits: Vec<Waited> = self.waited.values().copied().collect();
         waits.sort_by_key(|waited| (Reverse((waited.never, waited.longest_us)), waited.node, waited.fault));
         let total = waits.iter().map(|waited| waited.late + waited.never).sum();
-        Told { missed, total, waits }
+        MissedSummary { missed, total, waits }
     }
 
     /// Acknowledged writes that honest nodes do not hold at the end.
-    fn never_came(&self) -> Vec<Missed> {
+    fn never_arrived(&self) -> Vec<Missed> {
         let mut all = Vec::new();
         let holdings = self.oracle.ledger.holdings();
         let now = self.world.now();

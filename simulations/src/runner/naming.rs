@@ -50,7 +50,7 @@ mod tests {
     }
 
     #[test]
-    fn what_finds_no_place_in_a_list_is_counted() {
+    fn names_beyond_the_limit_are_counted() {
         let names: Vec<String> = (0..10).map(|node| format!("n-{node}")).collect();
         let fleet: Vec<(&str, &str)> = names.iter().map(|name| (name.as_str(), "n")).collect();
         assert_eq!(named(&(0..9).collect::<Vec<_>>(), &fleet), "n-0, n-1, n-2, n-3, n-4, n-5 and 3 more");

@@ -3,7 +3,7 @@
 
 use super::faults::cut;
 use super::run::{Agenda, Run};
-use super::tell::span_words;
+use super::summarise::span_words;
 use crate::record::Band;
 use crate::scenario::FaultKind;
 use crate::scenario::fault::{FLAPS_MAX, Partition, Shape};
@@ -28,7 +28,7 @@ impl Run<'_> {
                 break;
             }
             self.put(at, Agenda::Cut { fault, time });
-            self.put((at + flap.cut.0).min(to), Agenda::Mend { fault, time });
+            self.put((at + flap.cut.0).min(to), Agenda::Reconnect { fault, time });
             at += (flap.cut.0 + flap.whole.0).max(1);
         }
     }
@@ -40,11 +40,11 @@ impl Run<'_> {
         let mut back = nodes.clone();
         self.world.chance().stream(Purpose::Fault, fault as u64 + (1 << 22), time as u64).shuffle(&mut back);
         for (place, node) in nodes.into_iter().enumerate() {
-            self.put(from + place as u64 * pace, Agenda::Silence { fault, time, node });
+            self.put(from + place as u64 * pace, Agenda::IsolateNode { fault, time, node });
         }
         let middle = from + (to - from) / 2;
         for (place, node) in back.into_iter().enumerate() {
-            self.put(middle + (place as u64 + 1) * pace, Agenda::Hear { fault, time, node });
+            self.put(middle + (place as u64 + 1) * pace, Agenda::ReconnectNode { fault, time, node });
         }
     }
 
@@ -57,12 +57,12 @@ impl Run<'_> {
         self.band(fault, sides);
     }
 
-    pub(super) fn mend_now(&mut self, fault: usize, time: usize) {
+    pub(super) fn reconnect_now(&mut self, fault: usize, time: usize) {
         if let Some(handle) = self.handles.remove(&(fault, time, usize::MAX)) {
             self.world.mend(handle);
         }
         self.close_bands(fault, None);
-        self.look_if_over(fault, time);
+        self.end_if_complete(fault, time);
     }
 
     pub(super) fn end_partition(&mut self, fault: usize, time: usize, partition: &Partition) {
@@ -73,7 +73,7 @@ impl Run<'_> {
                 let at = now + over.0 * place as u64 / nodes.len().max(1) as u64;
                 self.put(at, Agenda::Release { fault, time, node: *node });
             }
-            self.put(now + over.0, Agenda::Mend { fault, time });
+            self.put(now + over.0, Agenda::Reconnect { fault, time });
             return;
         }
         for node in nodes {
@@ -81,27 +81,27 @@ impl Run<'_> {
                 self.world.mend(handle);
             }
         }
-        self.mend_now(fault, time);
+        self.reconnect_now(fault, time);
     }
 
     /// Isolates one node.
-    pub(super) fn silence_node(&mut self, fault: usize, time: usize, node: usize) {
+    pub(super) fn isolate_node(&mut self, fault: usize, time: usize, node: usize) {
         let handle = self.world.cut(cut(fault, Shape::Isolate, &[vec![node]]));
         self.handles.insert((fault, time, node), handle);
         self.band(fault, vec![vec![node]]);
     }
 
     /// Reconnects an isolated node.
-    pub(super) fn hear_node(&mut self, fault: usize, time: usize, node: usize) {
+    pub(super) fn reconnect_node(&mut self, fault: usize, time: usize, node: usize) {
         if let Some(handle) = self.handles.remove(&(fault, time, node)) {
             self.world.mend(handle);
             self.close_bands(fault, Some(node));
-            self.look_if_over(fault, time);
+            self.end_if_complete(fault, time);
         }
     }
 
     /// Reconnects one node during a staged heal.
-    pub(super) fn let_out(&mut self, fault: usize, time: usize, node: usize) {
+    pub(super) fn release_node(&mut self, fault: usize, time: usize, node: usize) {
         if let Some(handle) = self.handles.get(&(fault, time, usize::MAX)) {
             self.world.release_from_cut(*handle, node);
         }

@@ -17,7 +17,7 @@ type Pair = (usize, usize);
 
 /// Time for which a node must be reachable before reporting it as away counts as false. A dial that started during the
 /// outage takes ten seconds to fail.
-const WELL_AFTER: Time = 10 * SECOND;
+const REACHABLE_AFTER: Time = 10 * SECOND;
 
 /// Reachability and membership reports observed so far.
 #[derive(Default)]
@@ -59,7 +59,7 @@ impl Presences {
         }
         let since = self.together.get(&pair).copied().unwrap_or(0);
         let is_well = !self.apart.contains(&pair);
-        let is_well = is_well && now - since >= WELL_AFTER;
+        let is_well = is_well && now - since >= REACHABLE_AFTER;
         self.false_aways += u64::from(to == State::Away && is_well);
     }
 
@@ -101,7 +101,7 @@ impl Presences {
 
 impl Run<'_> {
     /// Returns true if the scenario has an expectation on failure detection.
-    fn judges_presence(&self) -> bool {
+    fn checks_membership(&self) -> bool {
         let expect = &self.scenario.expect;
         expect.reports_per_outage_max.is_some()
             || expect.false_aways_max.is_some()
@@ -109,8 +109,8 @@ impl Run<'_> {
     }
 
     /// Recomputes which pairs are apart, after an event that may have changed reachability.
-    pub(super) fn look_who_is_apart(&mut self) {
-        if !self.judges_presence() {
+    pub(super) fn update_reachability(&mut self) {
+        if !self.checks_membership() {
             return;
         }
         let nodes = self.world.nodes().len();
@@ -124,7 +124,7 @@ impl Run<'_> {
 
     /// Records an observer's report of a member's state change.
     pub(super) fn member_changed(&mut self, at: Time, observer: usize, change: &StateChange) {
-        if change.is_doubt() || !self.judges_presence() || !self.is_honest(observer) {
+        if change.is_doubt() || !self.checks_membership() || !self.is_honest(observer) {
             return;
         }
         if let Some(other) = self.node_of(change.author) {
@@ -138,18 +138,18 @@ impl Run<'_> {
 
     /// Records that a process ended.
     pub(super) fn ended(&mut self, at: Time, node: usize) {
-        if self.judges_presence() {
+        if self.checks_membership() {
             let observers: Vec<usize> = self.sound().into_iter().filter(|other| *other != node).collect();
             self.presences.died(at, node, observers.into_iter());
-            self.look_who_is_apart();
+            self.update_reachability();
         }
     }
 
     /// Records that a process started.
     pub(super) fn runs_again(&mut self, node: usize) {
-        if self.judges_presence() {
+        if self.checks_membership() {
             self.presences.started(node);
-            self.look_who_is_apart();
+            self.update_reachability();
         }
     }
 }
@@ -179,7 +179,7 @@ mod tests {
             (3, 0),
             "it is within reach only now"
         );
-        seen.report(2 + WELL_AFTER, ONE, State::Away);
+        seen.report(2 + REACHABLE_AFTER, ONE, State::Away);
         assert_eq!(seen.false_aways(), 1);
     }
 

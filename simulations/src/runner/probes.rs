@@ -34,7 +34,7 @@ impl Run<'_> {
     pub(super) fn probe_members(&mut self) {
         let (now, nodes) = (self.world.now(), self.plans.len());
         let is_faulty = self.world.nodes().len() > nodes
-            || self.faults.iter().any(|fault| fault.is_there(now))
+            || self.faults.iter().any(|fault| fault.is_active_at(now))
             || (0..nodes).any(|node| !self.is_honest(node) || self.is_harmed(node));
         if is_faulty {
             return self.probes.health.disturb();

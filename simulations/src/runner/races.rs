@@ -95,9 +95,9 @@ impl Run<'_> {
     }
 
     /// Checks every race on every node that holds all changes.
-    pub(super) fn judge_races(&mut self) {
+    pub(super) fn check_races(&mut self) {
         let mut nodes = self.sound();
-        nodes.retain(|node| self.oracle.ledger.missing(*node) == 0 && !self.is_rotten(*node));
+        nodes.retain(|node| self.oracle.ledger.missing(*node) == 0 && !self.has_bit_rot(*node));
         for (race, writes) in std::mem::take(&mut self.races.acknowledged) {
             let is_uncertain = self.races.uncertain.values().any(|write| write.race == race);
             if is_uncertain || writes.iter().any(|(write, _)| self.loses_disk(write.node)) {

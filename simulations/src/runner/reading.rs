@@ -193,7 +193,7 @@ impl Run<'_> {
         };
         // A disk that just failed is readable again only after the next commit. Bit rot can destroy anything, and a
         // node with a new disk may not have the document yet.
-        let harmed = occasion == Occasion::Heal || self.is_rotten(node) || self.harm.bare.contains(&node);
+        let harmed = occasion == Occasion::Heal || self.has_bit_rot(node) || self.harm.bare.contains(&node);
         self.count_check(13);
         if let Some(found) = availability::check_read(node, subject.name.as_str(), harmed, &why) {
             self.find(found);
@@ -204,7 +204,7 @@ impl Run<'_> {
     pub(super) fn read_locally(&mut self, node: usize, number: u32) {
         let name = document_name(number);
         let read = self.json_at(node, &name);
-        let harmed = self.is_rotten(node) || self.harm.bare.contains(&node);
+        let harmed = self.has_bit_rot(node) || self.harm.bare.contains(&node);
         self.count_check(13);
         let found = match read {
             Ok(_) | Err(Unread::NoProcess) => None,
@@ -260,7 +260,7 @@ impl Run<'_> {
 
     /// Checks that every change that a node stores but does not show is quarantined with a reason.
     fn hidden(&mut self, node: usize, subject: &mut Subject, here: &convergence::Shown) {
-        if self.is_rotten(node) {
+        if self.has_bit_rot(node) {
             return;
         }
         let causality = &subject.causality;
@@ -308,7 +308,7 @@ impl Run<'_> {
             return;
         };
         if occasion == Occasion::End {
-            self.counts_right(node, subject, &json);
+            self.check_counter_value(node, subject, &json);
         }
         let Some(past) = subject.pasts.get(&here.heads) else { return };
         let in_view = |written: &&Written| {
@@ -338,7 +338,7 @@ impl Run<'_> {
     }
 
     /// Checks a document's counter against the submitted increments.
-    fn counts_right(&mut self, node: usize, subject: &Subject, json: &serde_json::Value) {
+    fn check_counter_value(&mut self, node: usize, subject: &Subject, json: &serde_json::Value) {
         let destroyed = (0..self.world.nodes().len()).any(|node| self.loses_disk(node));
         let Some((sure, perhaps)) = self.clients.increments.get(&subject.number).copied() else { return };
         let value = json.get("counter").map(|value| value.get("$counter").unwrap_or(value));

@@ -35,7 +35,7 @@ impl Run<'_> {
     pub(super) fn revoke(&mut self, event: usize) {
         let revoke = &self.extensions.revoke[event];
         let [admin, member] = [&revoke.by, &revoke.member].map(|node| node.candidates(self.scenario)[0]);
-        self.look_into(admin, None);
+        self.inspect_store(admin, None);
         let Some(statement) = self.world.revoke(admin, member) else {
             return self
                 .findings
@@ -103,7 +103,7 @@ impl Run<'_> {
         finding.into_iter().for_each(|finding| self.find(finding));
     }
 
-    pub(super) fn judge_revocations(&mut self) {
+    pub(super) fn check_revocations(&mut self) {
         self.note_informed();
         let nodes: Vec<usize> = self.sound().into_iter().filter(|node| *node < self.plans.len()).collect();
         let mut findings = Vec::new();

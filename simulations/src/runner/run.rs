@@ -15,7 +15,7 @@ use super::races::{RaceWrite, Races};
 use super::receipts::Receipts;
 use super::revocations::Revocation;
 use super::sample::Samples;
-use super::sides::Standing;
+use super::sides::ActivePartitions;
 use super::workload::{self, PlannedWrite};
 use super::writes::Clients;
 use super::{Stage, fleet, judge};
@@ -71,7 +71,7 @@ pub(super) enum Agenda {
         fault: usize,
         time: usize,
     },
-    Mend {
+    Reconnect {
         fault: usize,
         time: usize,
     },
@@ -80,12 +80,12 @@ pub(super) enum Agenda {
         time: usize,
         node: usize,
     },
-    Silence {
+    IsolateNode {
         fault: usize,
         time: usize,
         node: usize,
     },
-    Hear {
+    ReconnectNode {
         fault: usize,
         time: usize,
         node: usize,
@@ -164,7 +164,7 @@ pub(super) struct Run<'a> {
     pub(super) healed: Option<Time>,
     pub(super) heal_noted: Option<judge::HealNoted>,
     /// The active partitions.
-    pub(super) standing: Standing,
+    pub(super) standing: ActivePartitions,
     /// Number of hostile acts by each node that is hostile from the start.
     pub(super) acts: BTreeMap<usize, u64>,
     /// The last time that a fault other than a hostile node was active.
@@ -228,7 +228,7 @@ impl<'a> Run<'a> {
             waited: BTreeMap::new(),
             healed: None,
             heal_noted: None,
-            standing: Standing::default(),
+            standing: ActivePartitions::default(),
             acts: BTreeMap::new(),
             disturbed: 0,
             converged: None,
@@ -303,8 +303,8 @@ impl<'a> Run<'a> {
                 break;
             }
         }
-        self.judge_end();
-        self.tell(scenario_toml.to_owned())
+        self.check_end();
+        self.summarise(scenario_toml.to_owned())
     }
 
     /// Returns true if the run must be aborted because of a livelock, a message storm or the event limit.
@@ -347,7 +347,7 @@ impl<'a> Run<'a> {
                 self.act(fault);
                 // Record deaths first, while the observers still count as able to reach the dead node.
                 self.watch();
-                self.look_who_is_apart();
+                self.update_reachability();
             }
         }
     }

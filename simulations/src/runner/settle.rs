@@ -16,7 +16,7 @@ impl Run<'_> {
     }
 
     /// Recomputes the target if a write that was considered lost has reappeared.
-    pub(super) fn count_anew(&mut self) {
+    pub(super) fn recount_missing(&mut self) {
         if std::mem::take(&mut self.oracle.revived)
             && let Some(goal) = self.oracle.goal
         {
@@ -51,7 +51,7 @@ impl Run<'_> {
     pub(super) fn heal(&mut self) {
         self.heal_faults();
         let now = self.world.now();
-        let harm = self.faults.iter().any(|fault| fault.is_there(now));
+        let harm = self.faults.iter().any(|fault| fault.is_active_at(now));
         self.healed = Some(now);
         if harm || self.oracle.goal.is_none() {
             self.set_goal(now);

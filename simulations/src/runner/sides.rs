@@ -8,13 +8,13 @@ use crate::world::queue::Time;
 
 /// The currently active partitions.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Standing {
+pub(super) struct ActivePartitions {
     /// Indexes of the open bands.
     open: Vec<usize>,
     /// Start of the period in which these bands have been the only fault.
     since: Time,
     /// Writes acknowledged before this time have been checked.
-    looked_until: Time,
+    checked_until: Time,
 }
 
 impl Run<'_> {
@@ -25,16 +25,17 @@ impl Run<'_> {
         let wrong = self
             .faults
             .iter()
-            .any(|fault| !matches!(fault.kind, FaultKind::Partition(_)) && fault.is_there(now));
+            .any(|fault| !matches!(fault.kind, FaultKind::Partition(_)) && fault.is_active_at(now));
         let harmed = self.sound().into_iter().any(|node| self.is_harmed(node));
         if open != self.standing.open || wrong || harmed || self.sound().len() < self.world.nodes().len() {
-            self.standing = Standing { open, since: now, looked_until: 0 };
+            self.standing = ActivePartitions { open, since: now, checked_until: 0 };
             return;
         }
         let until = now.saturating_sub(liveness::SIDE_WITHIN);
-        let due = until >= self.standing.since && until >= self.standing.looked_until + liveness::SIDE_WITHIN;
+        let due =
+            until >= self.standing.since && until >= self.standing.checked_until + liveness::SIDE_WITHIN;
         let Some(sides) = self.sides_apart().filter(|_| due) else { return };
-        let from = std::mem::replace(&mut self.standing.looked_until, until);
+        let from = std::mem::replace(&mut self.standing.checked_until, until);
         for side in sides {
             for node in &side {
                 self.side_at(*node, &side, from..until);

@@ -19,7 +19,7 @@ use crate::scenario::Role;
 impl Run<'_> {
     /// Checks a changed document's signatures while any node is hostile, so that a violation is detected close to its
     /// cause. Otherwise only sweeps check signatures.
-    pub(super) fn look_at_authors(&mut self, node: usize, document: &str) {
+    pub(super) fn check_signatures(&mut self, node: usize, document: &str) {
         if !self.is_honest(node) || self.world.nodes().iter().all(|node| node.hostile.is_none()) {
             return;
         }
@@ -106,7 +106,7 @@ impl Run<'_> {
     /// Runs the authenticity check, and adds the claimed author and the hostile sender to any finding.
     fn judged(&self, signed: &Signed, author: AuthorKey) -> Option<Finding> {
         let found = authenticity::check(signed)?;
-        let sender = self.world.forger(&signed.last_hash, &signed.signature).or(self.only_liar());
+        let sender = self.world.forger(&signed.last_hash, &signed.signature).or(self.only_hostile_node());
         let found = found.sent_by(sender);
         Some(match self.world.nodes_of(author).next() {
             Some(place) => found.about(place).since(0),
@@ -115,7 +115,7 @@ impl Run<'_> {
     }
 
     /// Returns the hostile node if there is exactly one.
-    fn only_liar(&self) -> Option<usize> {
+    fn only_hostile_node(&self) -> Option<usize> {
         let mut liars = self.oracle.hostile.iter();
         liars.next().copied().filter(|_| liars.next().is_none())
     }

@@ -153,13 +153,13 @@ impl Run<'_> {
         self.harm.end(node, self.world.now());
         self.faults[fault].churned.remove(&(time, node));
         self.start(node);
-        self.look_if_over(fault, time);
+        self.end_if_complete(fault, time);
         let at = self.world.now() + churn_delay(&self.world.chance(), fault, node, 2 * round + 2, up.0);
         self.put(at, Agenda::ChurnDown { fault, time, node, round: round + 1 });
     }
 
     /// Ends a fault on a node.
-    pub(super) fn relieve(&mut self, fault: usize, node: usize, kind: &FaultKind) {
+    pub(super) fn revert_fault(&mut self, fault: usize, node: usize, kind: &FaultKind) {
         match kind {
             FaultKind::Pause => {
                 self.world.resume(node);

@@ -24,7 +24,7 @@ impl Run<'_> {
             self.look(one);
         }
         for one in seen.drain(..) {
-            self.hear(one);
+            self.dispatch(one);
         }
         self.seen = seen;
     }
@@ -33,17 +33,17 @@ impl Run<'_> {
         match &seen.what {
             Observation::Changed { node, change } => {
                 let name = change.document.as_str();
-                self.look_into(*node, Some(name));
-                self.clothe(*node, seen.at);
-                self.look_at_authors(*node, name);
+                self.inspect_store(*node, Some(name));
+                self.note_resynced(*node, seen.at);
+                self.check_signatures(*node, name);
                 let heads: Vec<Hash> = change.heads.iter().map(|head| head.0).collect();
                 let before = self.oracle.ledger.holding(*node).heads.get(name).cloned();
-                self.went_on(*node, name, &before.unwrap_or_default(), &heads);
+                self.check_monotonic_heads(*node, name, &before.unwrap_or_default(), &heads);
                 self.oracle.ledger.show(*node, name, heads);
                 self.count_check(4);
                 self.count_check(7);
                 self.count_check(8);
-                self.count_anew();
+                self.recount_missing();
                 self.maybe_converged();
             }
             Observation::Started { node } => {
@@ -62,7 +62,7 @@ impl Run<'_> {
         self.harm.unsound.remove(&node);
         let before = self.oracle.restarted(node);
         let destroyed = self.harm.destroyed.remove(&node);
-        self.look_into(node, None);
+        self.inspect_store(node, None);
         if !self.oracle.ledger.holds_founding(node) {
             self.harm.bare.insert(node);
         }
@@ -71,7 +71,7 @@ impl Run<'_> {
             let hostile = &self.oracle.hostile;
             self.oracle.ledger.excuse(&before, |node| !hostile.contains(&node));
         } else {
-            self.went_on_from(node, &before);
+            self.check_monotonic_restart(node, &before);
         }
         self.count_check(8);
         self.count_check(10);
@@ -82,10 +82,15 @@ impl Run<'_> {
     }
 
     /// Checks that a node's heads and frontiers did not move backwards across a restart.
-    fn went_on_from(&mut self, node: usize, before: &Holding) {
+    fn check_monotonic_restart(&mut self, node: usize, before: &Holding) {
         let now = self.oracle.ledger.holding(node).clone();
         for (document, heads) in &before.heads {
-            self.went_on(node, document, heads, now.heads.get(document).map_or(&[], Vec::as_slice));
+            self.check_monotonic_heads(
+                node,
+                document,
+                heads,
+                now.heads.get(document).map_or(&[], Vec::as_slice),
+            );
         }
         for (key, (from, _)) in &before.tips {
             let to = now.tips.get(key).map_or(0, |(to, _)| *to);
@@ -97,8 +102,8 @@ impl Run<'_> {
     }
 
     /// Checks that a document's new heads include or descend from its previous heads.
-    fn went_on(&mut self, node: usize, document: &str, before: &[Hash], after: &[Hash]) {
-        if !self.is_honest(node) || self.is_rotten(node) {
+    fn check_monotonic_heads(&mut self, node: usize, document: &str, before: &[Hash], after: &[Hash]) {
+        if !self.is_honest(node) || self.has_bit_rot(node) {
             return;
         }
         let dropped = self.oracle.ledger.dropped(document, before, after);
@@ -110,7 +115,7 @@ impl Run<'_> {
     }
 
     /// Ends the impairment of a node that lost its disk, once it holds the initial documents again.
-    fn clothe(&mut self, node: usize, at: Time) {
+    fn note_resynced(&mut self, node: usize, at: Time) {
         if self.harm.bare.contains(&node) && self.oracle.ledger.holds_founding(node) {
             self.harm.bare.remove(&node);
             self.harm.note(node, at);
@@ -143,11 +148,11 @@ impl Run<'_> {
             }
             let found = properties::selffork::check(node, &wrong, |author| self.is_honest(author))
                 .or_else(|| properties::sessions::monotonic(node, &wrong))
-                .or_else(|| properties::closure::bare(node, &wrong).filter(|_| !self.is_rotten(node)))
+                .or_else(|| properties::closure::bare(node, &wrong).filter(|_| !self.has_bit_rot(node)))
                 .or_else(|| properties::authenticity::foreign(node, &wrong))
                 .or_else(|| {
                     let hollow = properties::integrity::hollow(node, &wrong);
-                    hollow.filter(|_| !self.is_rotten(node))
+                    hollow.filter(|_| !self.has_bit_rot(node))
                 });
             if let Some(found) = found {
                 self.find(found);
@@ -155,7 +160,7 @@ impl Run<'_> {
         }
     }
 
-    fn hear(&mut self, seen: Seen) {
+    fn dispatch(&mut self, seen: Seen) {
         let at = seen.at;
         match seen.what {
             Observation::Replied { node, ticket, reply } => {

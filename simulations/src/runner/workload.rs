@@ -204,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_writes_is_drawn_from_the_seed() {
+    fn writers_are_drawn_from_the_seed() {
         let text = "version = 1\nname = \"s\"\nsummary = \"s\"\nlearn = \"l\"\nduration = \"1m\"\n\
                     [[group]]\nname = \"n\"\ncount = 6\n[workload]\nwriters = { random = 2 }\n\
                     [expect]\nno_lost_writes = true\n";

@@ -15,7 +15,7 @@ use crate::world::queue::{SECOND, Time};
 /// One in this many writes is preceded by a read of its document, as in a read-modify-write.
 const READ_EVERY: u64 = 16;
 /// Time after a disk fault during which a node is not read. Its store recovers at the next commit.
-const CALM_AFTER: Time = 10 * SECOND;
+const RECOVERY_TIME: Time = 10 * SECOND;
 
 /// A submitted write.
 pub(super) struct AskedWrite {
@@ -45,9 +45,9 @@ pub(super) struct Clients {
 }
 
 impl Run<'_> {
-    /// Returns true if the node's last impairment ended more than `CALM_AFTER` ago.
-    fn is_calm(&self, node: usize) -> bool {
-        self.harm.last(node).is_none_or(|until| until + CALM_AFTER < self.world.now())
+    /// Returns true if the node's last impairment ended more than `RECOVERY_TIME` ago.
+    fn has_recovered(&self, node: usize) -> bool {
+        self.harm.last(node).is_none_or(|until| until + RECOVERY_TIME < self.world.now())
     }
 
     pub(super) fn write(&mut self, planned: usize) {
@@ -59,7 +59,7 @@ impl Run<'_> {
         }
         self.clients.counts.asked += 1;
         let harmed = self.is_harmed(node);
-        if !harmed && write.number.is_multiple_of(READ_EVERY) && self.is_calm(node) {
+        if !harmed && write.number.is_multiple_of(READ_EVERY) && self.has_recovered(node) {
             self.read_locally(node, write.document);
         }
         let request = write.request(self.founding.space, self.scenario.workload.value.0);

@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_come_when_the_file_says() {
+    fn occurrences_follow_the_schedule() {
         let rows: [(&str, &[(u64, u64)]); 7] = [
             ("kind = \"pause\"\nat = \"10s\"\nfor = \"5s\"", &[(10, 15)]),
             ("kind = \"pause\"\nat = \"10s\"\nuntil = \"healed\"", &[(10, 100)]),

@@ -10,13 +10,13 @@ use super::extensions::Extensions;
 use super::fault::{DISK_KINDS, FLAPS_MAX, FaultKind, OCCURRENCES_MAX, Partition, Shape};
 use super::fleet::{DiskKind, Role};
 use super::network::{Latency, Topology};
-use super::shape::instead;
+use super::shape::suggestion;
 use super::tree::{Complaint, Node};
 use super::workload::WRITES_MAX;
 use super::{Expect, Fault, NODES_MAX, Scenario, Selector, Span, Until};
 
 /// Bytes of a change reserved for everything except its value.
-const CHANGE_REST_BYTES: u64 = 48 * 1024;
+const CHANGE_OVERHEAD_BYTES: u64 = 48 * 1024;
 
 /// Returns every error in a scenario whose keys, types and ranges are valid.
 pub(crate) fn lint(scenario: &Scenario, extensions: &Extensions, tree: &Node) -> Vec<Complaint> {
@@ -193,7 +193,7 @@ impl Lint<'_> {
         }
         // Replacing a text costs one operation for each character of the old and the new text.
         let longest =
-            if mix.text > 0 { CHANGE_OPS_MAX / 2 } else { CHANGE_BYTES_MAX as u64 - CHANGE_REST_BYTES };
+            if mix.text > 0 { CHANGE_OPS_MAX / 2 } else { CHANGE_BYTES_MAX as u64 - CHANGE_OVERHEAD_BYTES };
         if workload.value.0 > longest {
             let words = format!("a value of {} is too large: the limit is {longest}B", workload.value);
             self.complain(&["workload", "value"], words);
@@ -228,8 +228,9 @@ impl Lint<'_> {
     fn selector(&mut self, selector: &Selector, path: &[&str]) {
         for name in &selector.of {
             if !self.known.contains(name) {
-                let instead = instead(name, self.known.iter().map(String::as_str));
-                let words = format!("{name:?} selects no nodes: it is neither a group nor a node{instead}");
+                let suggestion = suggestion(name, self.known.iter().map(String::as_str));
+                let words =
+                    format!("{name:?} selects no nodes: it is neither a group nor a node{suggestion}");
                 self.complain(path, words);
             }
         }
@@ -280,7 +281,7 @@ impl Lint<'_> {
                 self.complain(&path("every"), "\"every\" must be longer than \"for\"");
             } else {
                 let left = fault.stops(duration).0.saturating_sub(fault.at.0);
-                self.often(left.div_ceil(every.0), OCCURRENCES_MAX, &path("every"));
+                self.check_repetitions(left.div_ceil(every.0), OCCURRENCES_MAX, &path("every"));
             }
             if fault.lasts.is_none() && fault.kind.lasts() {
                 self.complain(&path("every"), "a repeating fault needs \"for\"");
@@ -295,7 +296,7 @@ impl Lint<'_> {
     }
 
     /// Checks that a number of repetitions is within its limit.
-    fn often(&mut self, times: u64, most: usize, path: &[&str]) {
+    fn check_repetitions(&mut self, times: u64, most: usize, path: &[&str]) {
         if times > most as u64 {
             let words = format!("it would repeat {times} times (limit {most}): use a longer interval");
             self.complain(path, words);
@@ -308,7 +309,7 @@ impl Lint<'_> {
             let turn = flap.cut.0.saturating_add(flap.whole.0).max(1);
             let longest =
                 fault.occurrences(self.scenario.duration).first().map_or(0, |one| one.to.0 - one.from.0);
-            self.often(longest.div_ceil(turn), FLAPS_MAX, &path("flap"));
+            self.check_repetitions(longest.div_ceil(turn), FLAPS_MAX, &path("flap"));
         }
         self.unused(fault, partition, index);
         let nodes = fault.on.candidates(self.scenario).len();

@@ -13,7 +13,7 @@ use sha2::{Digest, Sha256};
 
 use super::extensions::{self, Extensions};
 use super::network::Topology;
-use super::shape::{check, instead};
+use super::shape::{check, suggestion};
 use super::tree::{self, Complaint, Node, Place};
 use super::{Scenario, format, lint, shipped};
 
@@ -54,7 +54,7 @@ pub fn load(path: &Path) -> Result<Loaded, Vec<Complaint>> {
             return load_text(&label, shipped.text, None);
         }
         let known = shipped::SHIPPED.iter().map(|shipped| shipped.name);
-        let words = format!("no such file or built-in scenario{}", instead(&label, known));
+        let words = format!("no such file or built-in scenario{}", suggestion(&label, known));
         return Err(vec![Place::start(&label).complain(words)]);
     }
     let text = read_file(path, &label).map_err(|complaint| vec![complaint])?;
@@ -138,7 +138,7 @@ fn extended(label: &str, text: &str, path: Option<&Path>) -> Result<Node, Compla
                 let known = shipped::SHIPPED.iter().map(|shipped| shipped.name);
                 let words = format!(
                     "{base:?} is neither a file in this directory nor a built-in scenario{}",
-                    instead(&base, known)
+                    suggestion(&base, known)
                 );
                 return Err(place.complain(words));
             }
@@ -233,7 +233,7 @@ converges_within = "30s"
     }
 
     #[test]
-    fn every_mistake_is_named_with_its_place_and_what_would_be_right() {
+    fn every_mistake_is_reported_with_position_and_fix() {
         let rows = [
             ("count = 3", "cuont = 3", "t.toml:10:1: unknown key \"cuont\": did you mean \"count\"?"),
             ("count = 3", "count = 0", "t.toml:10:9: 0 is out of range: 1 to 2000"),
@@ -296,7 +296,7 @@ converges_within = "30s"
     }
 
     #[test]
-    fn one_mistake_is_one_complaint_that_says_what_to_write() {
+    fn one_mistake_gives_one_error_with_a_fix() {
         let second = "[[group]]\nname = \"west\"\ncount = 1\n\n[[fault]]";
         let long = format!("name = \"{}\"", "e".repeat(63));
         let rows = [
@@ -355,7 +355,7 @@ converges_within = "30s"
     }
 
     #[test]
-    fn what_extends_replaces_a_table_of_another_kind_whole() {
+    fn extends_replaces_a_table_with_a_different_tag() {
         let base = "version = 1\n[network]\nlatency = { distribution = \"constant\", mean = \"1ms\" }\n\
                     [topology]\nkind = \"tree\"\nfanout = 3\n";
         let own = "[network]\nlatency = { distribution = \"uniform\", min = \"1ms\", max = \"2ms\" }\n\
@@ -370,7 +370,7 @@ converges_within = "30s"
     }
 
     #[test]
-    fn what_extends_changes_groups_by_name_and_adds_faults() {
+    fn extends_merges_groups_by_name_and_appends_faults() {
         let name = shipped::SHIPPED[0].name;
         let base = load_text("base", shipped::SHIPPED[0].text, None).expect("shipped").scenario;
         let group = &base.groups[0].name;

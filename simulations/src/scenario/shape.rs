@@ -101,7 +101,7 @@ pub(crate) fn check(node: &Node, shape: &Shape, found: &mut Vec<Complaint>) {
             }
         }
         (Shape::Choice(words), Value::Text(text)) if !words.contains(&text.as_str()) => {
-            complain(format!("{text:?} is not a valid value{}", instead(text, words.iter().copied())));
+            complain(format!("{text:?} is not a valid value{}", suggestion(text, words.iter().copied())));
         }
         (Shape::Choice(_), Value::Text(_)) => {}
         (Shape::CountOrAll, Value::Text(text)) if text == "all" => {}
@@ -112,7 +112,7 @@ pub(crate) fn check(node: &Node, shape: &Shape, found: &mut Vec<Complaint>) {
                 complain(words);
             }
         }
-        (Shape::Selector, _) if selects_nobody(&node.value) => {
+        (Shape::Selector, _) if selects_no_nodes(&node.value) => {
             complain("this selects no nodes: write \"all\" for every node".into());
         }
         (Shape::Selector, Value::Text(_)) => {}
@@ -130,10 +130,10 @@ pub(crate) fn check(node: &Node, shape: &Shape, found: &mut Vec<Complaint>) {
 }
 
 /// Returns true if a selector is an empty list, or samples from one.
-fn selects_nobody(selector: &Value) -> bool {
+fn selects_no_nodes(selector: &Value) -> bool {
     match selector {
         Value::List(names) => names.is_empty(),
-        Value::Table(members) => members.get("of").is_some_and(|(_, of)| selects_nobody(&of.value)),
+        Value::Table(members) => members.get("of").is_some_and(|(_, of)| selects_no_nodes(&of.value)),
         _ => false,
     }
 }
@@ -161,7 +161,8 @@ fn check_tagged(
     let Some(variant) = word.text().and_then(|text| variants.iter().find(|variant| variant.name == text))
     else {
         let text = word.text().unwrap_or_default();
-        found.push(word.place.complain(format!("{text:?} is not a valid value{}", instead(text, names()))));
+        found
+            .push(word.place.complain(format!("{text:?} is not a valid value{}", suggestion(text, names()))));
         return;
     };
     let tag_field = [must(tag, Shape::Text, "")];
@@ -187,7 +188,7 @@ fn check_members<'a>(
             (None, _) => {
                 let names = fields.clone().map(|field| field.name);
                 meant.extend(near(key, names.clone()));
-                found.push(place.complain(format!("unknown key {key:?}{}", instead(key, names))));
+                found.push(place.complain(format!("unknown key {key:?}{}", suggestion(key, names))));
             }
         }
     }
@@ -262,7 +263,7 @@ fn join<'a>(words: impl Iterator<Item = &'a str>) -> String {
 }
 
 /// An error suffix that suggests the closest of `words`, or lists them all.
-pub(crate) fn instead<'a>(word: &str, words: impl Iterator<Item = &'a str>) -> String {
+pub(crate) fn suggestion<'a>(word: &str, words: impl Iterator<Item = &'a str>) -> String {
     let words: Vec<&str> = words.collect();
     match near(word, words.iter().copied()) {
         Some(known) => format!(": did you mean {known:?}?"),
@@ -303,8 +304,8 @@ mod tests {
     #[test]
     fn the_nearest_word_is_found_and_a_far_one_lists_all() {
         let words = ["duration", "drain", "seed"];
-        assert_eq!(instead("druation", words.into_iter()), ": did you mean \"duration\"?");
-        assert_eq!(instead("xyzzy-plugh", words.into_iter()), ": expected one of duration, drain, seed");
+        assert_eq!(suggestion("druation", words.into_iter()), ": did you mean \"duration\"?");
+        assert_eq!(suggestion("xyzzy-plugh", words.into_iter()), ": expected one of duration, drain, seed");
     }
 
     #[test]

@@ -223,7 +223,7 @@ impl Node {
     /// Merges this file over the one that it extends. Tables of the same kind merge by key, and groups by name. Faults
     /// and links are appended. Any other value is replaced.
     pub(crate) fn over(self, base: Node) -> Node {
-        if TAGS.iter().any(|tag| self.says_other(&base, tag)) {
+        if TAGS.iter().any(|tag| self.has_different_tag(&base, tag)) {
             return self;
         }
         let place = self.place.clone();
@@ -247,7 +247,7 @@ impl Node {
     }
 
     /// Returns true if both tables set `tag`, to different values.
-    fn says_other(&self, base: &Node, tag: &str) -> bool {
+    fn has_different_tag(&self, base: &Node, tag: &str) -> bool {
         let word = |node: &Node| node.member(tag).and_then(Node::text).map(str::to_owned);
         word(self).zip(word(base)).is_some_and(|(own, below)| own != below)
     }
@@ -305,7 +305,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_is_what_counting_from_the_start_gives() {
+    fn indexed_positions_match_a_full_scan() {
         let text = ["é = 1\n", &"ü".repeat(700), "\n\n", &"a = \"ß\"\n".repeat(200)].concat();
         let source = Source::new("t.toml", &text);
         for offset in (0..=text.len()).filter(|offset| text.is_char_boundary(*offset)) {

@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn streams_of_different_keys_do_not_touch() {
+    fn streams_with_different_keys_are_independent() {
         let chance = Chance::new(7);
         let first = chance.stream(Purpose::Loss, 3, 9).next();
         for (purpose, node, counter) in

@@ -56,7 +56,7 @@ impl Connections {
     }
 
     /// Marks a connection as blocked. Returns its first end and the outage's number.
-    pub(super) fn fall_silent(&mut self, number: u64) -> Option<(usize, u64)> {
+    pub(super) fn mark_blocked(&mut self, number: u64) -> Option<(usize, u64)> {
         self.silences += 1;
         let silence = self.silences;
         let held = self.get_mut(number)?;

@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn a_released_node_is_heard_again() {
+    fn a_released_node_is_reachable_again() {
         let mut cut = Cut::new(0, Hearing::Apart, &[vec![0], vec![1]]);
         cut.release(1);
         assert!(!cut.blocks(0, 1) && !cut.blocks(1, 0));

@@ -27,11 +27,11 @@ const CACHE_BYTES: usize = 1024 * 1024;
 
 /// WAL size per node in a small fleet, in bytes. Kept small so that checkpoints are frequent and a full disk soon
 /// causes commits to fail.
-const LOG_BYTES: usize = 32 * 1024;
+const WAL_BYTES: usize = 32 * 1024;
 
 /// WAL size per node in a large fleet, in bytes. With less, checkpoints dominate the run time. With the real 4 MiB,
 /// hundreds of disks do not fit in memory.
-const LARGE_FLEET_LOG_BYTES: usize = 1024 * 1024;
+const LARGE_FLEET_WAL_BYTES: usize = 1024 * 1024;
 
 /// Minimum number of nodes in a large fleet.
 const LARGE_FLEET: usize = 20;
@@ -75,7 +75,7 @@ impl Disk {
             Self::Memory(store) => Inner::Memory(store.clone()),
             Self::Blocks(disk) => {
                 let sizes = StoreOptions::create(id);
-                let log_bytes = if fleet < LARGE_FLEET { LOG_BYTES } else { LARGE_FLEET_LOG_BYTES };
+                let log_bytes = if fleet < LARGE_FLEET { WAL_BYTES } else { LARGE_FLEET_WAL_BYTES };
                 let options = StoreOptions {
                     cache_bytes: CACHE_BYTES,
                     log_bytes,

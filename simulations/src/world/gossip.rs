@@ -48,7 +48,7 @@ pub(super) struct Neighbourhood {
     /// Offset of this process's heartbeats within the interval. `beats` is true while one is scheduled.
     phase: Time,
     beats: bool,
-    unjudged: BTreeMap<u64, (u32, usize)>,
+    awaiting_verdict: BTreeMap<u64, (u32, usize)>,
     tokens: u64,
 }
 
@@ -144,15 +144,15 @@ impl World {
         self.messages.see(number, node);
         process.gossip.tokens += 1;
         let token = process.gossip.tokens;
-        process.gossip.unjudged.insert(token, (number, from));
+        process.gossip.awaiting_verdict.insert(token, (number, from));
         self.deliver(node, replica::Event::gossip(from_key, MessageToken(token), screened), 1);
     }
 
     /// Handles the core's verdict on a message, and forwards the message if it was accepted.
-    pub(super) fn judged(&mut self, node: usize, token: MessageToken, verdict: Verdict) {
+    pub(super) fn handle_verdict(&mut self, node: usize, token: MessageToken, verdict: Verdict) {
         let now = self.now;
         let Some(process) = self.nodes[node].process.as_mut() else { return };
-        let Some((number, from)) = process.gossip.unjudged.remove(&token.0) else { return };
+        let Some((number, from)) = process.gossip.awaiting_verdict.remove(&token.0) else { return };
         if verdict != Verdict::Reject && self.messages.get(number).is_some_and(|message| message.is_data) {
             self.observe(Observation::Taken { node, from, message: number, verdict });
         }
@@ -301,7 +301,7 @@ impl World {
                 return;
             };
             let event = Event::Offered { node, connection, message: *number };
-            self.send_off(self.now + there + back, event);
+            self.send_in_flight(self.now + there + back, event);
         }
     }
 }

@@ -46,7 +46,7 @@ impl World {
         let mut draws = self.chance.stream(Purpose::Hostile, node as u64 + (1 << 32), id);
         match self.nodes[node].hostile {
             Some(Hostility::Garbage) if draws.happens(300_000) => garbage(&mut draws),
-            Some(Hostility::Alter) if draws.happens(300_000) => bent(body, &mut draws),
+            Some(Hostility::Alter) if draws.happens(300_000) => flip_bit(body, &mut draws),
             _ => body,
         }
     }
@@ -256,7 +256,7 @@ fn garbage(draws: &mut Draws) -> Vec<u8> {
     (0..draws.between(1, GARBAGE_MAX)).map(|_| draws.next() as u8).collect()
 }
 
-fn bent(mut bytes: Vec<u8>, draws: &mut Draws) -> Vec<u8> {
+fn flip_bit(mut bytes: Vec<u8>, draws: &mut Draws) -> Vec<u8> {
     let place = draws.below(bytes.len() as u64) as usize;
     if let Some(byte) = bytes.get_mut(place) {
         *byte ^= 1 << draws.below(8);
@@ -276,7 +276,7 @@ fn forged(frame: Frame, draws: &mut Draws) -> Frame {
 fn altered(frame: Frame, draws: &mut Draws) -> Frame {
     let Frame::Delta { incarnation, mut delta } = frame else { return frame };
     if let Some(change) = delta.changes.last_mut() {
-        *change = rehashed(bent(change.to_vec(), draws)).into();
+        *change = rehashed(flip_bit(change.to_vec(), draws)).into();
     }
     Frame::Delta { incarnation, delta }
 }

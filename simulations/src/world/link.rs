@@ -213,7 +213,7 @@ impl Link {
             _ => None,
         });
         for (fault, share, length) in own.into_iter().chain(added) {
-            if draws.happens(bursts_begin(share, length)) {
+            if draws.happens(burst_start_ppm(share, length)) {
                 way.burst_left = draws.exponential(u64::from(length)) as u32;
                 fare.struck.extend(fault);
                 lost = true;
@@ -254,7 +254,7 @@ impl Link {
 
 /// The probability that a burst starts at a frame outside a burst, chosen so that bursts of mean `length` lose `share`
 /// of all frames. Both are in parts per million.
-fn bursts_begin(share: u32, length: u32) -> u32 {
+fn burst_start_ppm(share: u32, length: u32) -> u32 {
     let (all, share) = (1_000_000, u64::from(share));
     let begin = share * all / (u64::from(length.max(1)) * (all - share) + share);
     (begin as u32).max(u32::from(share > 0))
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn what_faults_add_happens_as_often_as_they_say_and_is_counted_for_them() {
+    fn impairments_match_their_rates_and_are_attributed_to_their_faults() {
         type Seen = fn(&Fare) -> bool;
         let rows: [(Added, Seen); 5] = [
             (Added::Loss(100_000), |fare| fare.arrives.is_none()),
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn bursts_lose_as_much_as_they_say_however_much_that_is() {
+    fn burst_loss_matches_any_configured_rate() {
         let rows = [(100_000, 900, 1_300), (500_000, 4_500, 5_800), (1_000_000, 10_000, 10_000)];
         for (share, least, most) in rows {
             let mut link = plain();
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn a_narrow_link_takes_its_time() {
+    fn low_bandwidth_delays_frames() {
         let mut link = plain();
         link.added.push((0, Added::Narrow(8_000)));
         let mut way = Way::default();

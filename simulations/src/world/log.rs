@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn the_chain_of_hashes_ends_in_the_trace_hash_and_reading_along_changes_nothing() {
+    fn the_last_line_has_the_trace_hash_and_logging_does_not_change_it() {
         let (lines, written, hash) = traced(LINES_MAX);
         assert_eq!(lines[2]["hash"], json!(hash));
         assert_ne!(lines[1]["hash"], lines[2]["hash"]);
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_trace_that_is_too_long_says_what_it_left_out() {
+    fn a_truncated_trace_counts_omitted_events() {
         let (lines, written, _) = traced(2);
         assert_eq!((lines.len(), written.lines, written.left_out), (2, 2, 1));
     }

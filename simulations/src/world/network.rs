@@ -267,7 +267,7 @@ impl World {
         let mut draws = self.chance.stream(Purpose::Detection, other as u64, number);
         let unheard = silent || self.reach.is_cut(node, other);
         let delay = if unheard {
-            let (least, most) = self.patience();
+            let (least, most) = self.detection_window();
             draws.between(least, most)
         } else {
             self.reach.link(node, other).map_or(1, |link| link.latency(&mut draws))
@@ -302,7 +302,7 @@ impl World {
 
     /// Starts timeouts on newly blocked connections and resumes unblocked ones, after partitions or pauses change.
     pub(super) fn reachability_changed(&mut self) {
-        let (least, most) = self.patience();
+        let (least, most) = self.detection_window();
         let mut dead = Vec::new();
         let mut alive = Vec::new();
         for (number, connection) in self.connections.iter() {
@@ -315,7 +315,7 @@ impl World {
             }
         }
         for number in dead {
-            let Some((first, cut)) = self.connections.fall_silent(number) else { continue };
+            let Some((first, cut)) = self.connections.mark_blocked(number) else { continue };
             let delay = self.chance.stream(Purpose::Detection, first as u64, number).between(least, most);
             self.queue.schedule(self.now + delay, Event::Silence { connection: number, cut });
         }
@@ -325,7 +325,7 @@ impl World {
     }
 
     /// The minimum and maximum time to detect a silent connection.
-    fn patience(&self) -> (Time, Time) {
+    fn detection_window(&self) -> (Time, Time) {
         if self.local { SILENCE_LOCAL } else { SILENCE }
     }
 

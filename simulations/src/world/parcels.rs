@@ -48,10 +48,10 @@ impl World {
             Some(arrives) => {
                 if let (Parcel::Gossip { message, .. }, Some(again)) = (&parcel, fare.again) {
                     let parcel = Parcel::Gossip { message: *message, again: true };
-                    self.send_off(again, Event::Arrive { connection: number, way, parcel });
+                    self.send_in_flight(again, Event::Arrive { connection: number, way, parcel });
                 }
                 let parcel = if fare.damaged { Parcel::Damaged } else { parcel };
-                self.send_off(arrives, Event::Arrive { connection: number, way, parcel });
+                self.send_in_flight(arrives, Event::Arrive { connection: number, way, parcel });
             }
         }
     }

@@ -121,7 +121,7 @@ impl World {
     /// Ends a node's process. Returns false if it was not running.
     pub fn end(&mut self, node: usize, death: Death) -> bool {
         if death == Death::InOrder {
-            self.say_farewell(node);
+            self.announce_leave(node);
         }
         let Some(process) = self.nodes[node].process.take() else { return false };
         self.nodes[node].paused = false;
@@ -151,12 +151,12 @@ impl World {
         true
     }
 
-    fn say_farewell(&mut self, node: usize) {
+    fn announce_leave(&mut self, node: usize) {
         let at = self.nodes[node].clock.now(self.now);
         let Some(process) = self.nodes[node].process.as_mut() else { return };
         let number = process.number;
-        let said = catch_unwind(AssertUnwindSafe(|| process.replica.leave(at)));
-        if let Ok(Ok(effects)) = said {
+        let result = catch_unwind(AssertUnwindSafe(|| process.replica.leave(at)));
+        if let Ok(Ok(effects)) = result {
             self.trace.effects(self.now, node, &effects);
             self.release(node, number, effects);
         }

@@ -13,10 +13,10 @@ pub const SECOND: Time = 1_000_000;
 pub const MILLISECOND: Time = 1_000;
 
 /// Width of one time bucket.
-const STRETCH: Time = 512;
+const BUCKET: Time = 512;
 /// Number of buckets in the timing wheel; a multiple of 64. They span just over a second, which covers nearly all
 /// frames in flight.
-const STRETCHES: usize = 2_048;
+const BUCKETS: usize = 2_048;
 
 /// Time, sequence number and the event's index in `events`.
 type Key = (Time, u64, u32);
@@ -33,7 +33,7 @@ pub struct Queue<E> {
     /// The timing wheel: events of the following buckets, indexed by bucket number modulo its length.
     soon: Vec<Vec<Key>>,
     /// Bitmap of the wheel's non-empty slots.
-    filled: [u64; STRETCHES / 64],
+    filled: [u64; BUCKETS / 64],
     far: BinaryHeap<Reverse<Key>>,
     events: Vec<Option<E>>,
     /// Unused indexes in `events`.
@@ -46,8 +46,8 @@ impl<E> Default for Queue<E> {
         Self {
             present: 0,
             near: BinaryHeap::new(),
-            soon: vec![Vec::new(); STRETCHES],
-            filled: [0; STRETCHES / 64],
+            soon: vec![Vec::new(); BUCKETS],
+            filled: [0; BUCKETS / 64],
             far: BinaryHeap::new(),
             events: Vec::new(),
             free: Vec::new(),
@@ -56,12 +56,12 @@ impl<E> Default for Queue<E> {
     }
 }
 
-fn stretch_of(at: Time) -> u64 {
-    at / STRETCH
+fn bucket_of(at: Time) -> u64 {
+    at / BUCKET
 }
 
-fn slot_of(stretch: u64) -> usize {
-    (stretch % STRETCHES as u64) as usize
+fn slot_of(bucket: u64) -> usize {
+    (bucket % BUCKETS as u64) as usize
 }
 
 impl<E> Queue<E> {
@@ -74,11 +74,11 @@ impl<E> Queue<E> {
             None => self.events.push(Some(event)),
         }
         let key = (at, self.sequence, place);
-        let stretch = stretch_of(at);
-        if stretch <= self.present {
+        let bucket = bucket_of(at);
+        if bucket <= self.present {
             self.near.push(Reverse(key));
-        } else if stretch < self.present + STRETCHES as u64 {
-            let slot = slot_of(stretch);
+        } else if bucket < self.present + BUCKETS as u64 {
+            let slot = slot_of(bucket);
             self.soon[slot].push(key);
             self.filled[slot / 64] |= 1 << (slot % 64);
         } else {
@@ -89,7 +89,7 @@ impl<E> Queue<E> {
     /// Takes the next event.
     pub fn pop(&mut self) -> Option<(Time, E)> {
         while self.near.is_empty() {
-            self.enter(self.next_stretch()?);
+            self.enter(self.next_bucket()?);
         }
         let Reverse((at, _, place)) = self.near.pop()?;
         self.free.push(place);
@@ -99,12 +99,12 @@ impl<E> Queue<E> {
     }
 
     /// The first non-empty bucket after the current one.
-    fn next_stretch(&self) -> Option<u64> {
-        let far = self.far.peek().map(|Reverse((at, ..))| stretch_of(*at));
+    fn next_bucket(&self) -> Option<u64> {
+        let far = self.far.peek().map(|Reverse((at, ..))| bucket_of(*at));
         let first = slot_of(self.present + 1);
-        let soon = self.first_filled(first, STRETCHES).or_else(|| self.first_filled(0, first));
+        let soon = self.first_filled(first, BUCKETS).or_else(|| self.first_filled(0, first));
         let soon = soon.map(|slot| {
-            let ahead = (slot + STRETCHES - first) % STRETCHES;
+            let ahead = (slot + BUCKETS - first) % BUCKETS;
             self.present + 1 + ahead as u64
         });
         far.into_iter().chain(soon).min()
@@ -121,13 +121,13 @@ impl<E> Queue<E> {
     }
 
     /// Advances to a later bucket.
-    fn enter(&mut self, stretch: u64) {
-        self.present = stretch;
-        let slot = slot_of(stretch);
+    fn enter(&mut self, bucket: u64) {
+        self.present = bucket;
+        let slot = slot_of(bucket);
         // The slot holds only this bucket's events: later ones that map to the same slot went into `far`.
         self.near.extend(self.soon[slot].drain(..).map(Reverse));
         self.filled[slot / 64] &= !(1 << (slot % 64));
-        while self.far.peek().is_some_and(|Reverse((at, ..))| stretch_of(*at) <= stretch) {
+        while self.far.peek().is_some_and(|Reverse((at, ..))| bucket_of(*at) <= bucket) {
             self.near.extend(self.far.pop());
         }
     }
@@ -160,7 +160,7 @@ mod tests {
         let (mut queue, mut model) = (Queue::default(), Vec::new());
         let mut now = 0;
         for number in 0..20_000_u64 {
-            let furthest = [1, STRETCH, 200 * MILLISECOND, 2 * SECOND, 90 * SECOND][draws.below(5) as usize];
+            let furthest = [1, BUCKET, 200 * MILLISECOND, 2 * SECOND, 90 * SECOND][draws.below(5) as usize];
             let at = now + draws.below(furthest);
             queue.schedule(at, number);
             model.push((at, number));

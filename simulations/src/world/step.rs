@@ -187,7 +187,7 @@ impl World {
                     }
                 }
                 Effect::Publish { topic, payload } => self.publish(node, topic, payload),
-                Effect::Verdict { token, verdict } => self.judged(node, token, verdict),
+                Effect::Verdict { token, verdict } => self.handle_verdict(node, token, verdict),
                 Effect::Ask { peer, id, body } => self.ask(node, peer, id, body),
                 Effect::Answer { peer, id, body } => self.answer(node, peer, id, body),
                 Effect::Dial { target, peer, addresses } => self.dial(node, target, peer, &addresses),
@@ -254,7 +254,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_comes_while_a_store_cannot_be_read_waits_for_it() {
+    fn inputs_stay_queued_while_the_store_is_unreadable() {
         let now = Clock::default().now(0);
         let name = Label::new("n").expect("a name");
         let options =

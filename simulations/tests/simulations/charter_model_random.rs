@@ -229,7 +229,7 @@ proptest! {
     /// In any arrival order, incremental evaluation equals evaluation from scratch after every record. The properties
     /// of a set hold for a random subset and for the whole history.
     #[test]
-    fn random_histories_are_judged_alike_in_any_order(steps in steps(), order in any::<u64>()) {
+    fn random_histories_evaluate_the_same_in_any_order(steps in steps(), order in any::<u64>()) {
         let history = history_of(&steps);
         let charter = Charter::new(&history, Rules::INTENDED);
         let mut dice = Dice(order);
@@ -258,7 +258,7 @@ proptest! {
 
 /// Checks the generator's coverage, so that the property test above cannot pass vacuously.
 #[test]
-fn random_histories_contain_what_matters() {
+fn random_histories_cover_removals_forks_and_reissues() {
     let mut runner = proptest::test_runner::TestRunner::deterministic();
     let (mut standing, mut void, mut forked, mut reissued, mut excluded, mut largest) = (0, 0, 0, 0, 0, 0);
     for _ in 0..400 {

@@ -78,7 +78,7 @@ impl Drop for Place {
 }
 
 #[test]
-fn a_run_that_holds_ends_0_and_every_file_it_is_asked_for_is_there() {
+fn a_run_that_holds_exits_0_and_writes_every_requested_file() {
     let place = Place::new("held");
     place.write("short.toml", SHORT);
     let args = ["run", "short.toml", "--report", "--junit", "j.xml", "--trace", "t.jsonl"];
@@ -110,7 +110,7 @@ fn a_run_that_holds_ends_0_and_every_file_it_is_asked_for_is_there() {
 }
 
 #[test]
-fn a_bound_that_is_missed_ends_8_and_says_how_to_have_it_explained() {
+fn a_missed_bound_exits_8_and_prints_the_explain_command() {
     let place = Place::new("violated");
     place.write("short.toml", &SHORT.replace("no_lost_writes = true", "bytes_max = \"1B\""));
     let ran = place.expect(8, &["run", "short.toml", "--seeds", "2", "--junit", "j.xml"]);
@@ -126,7 +126,7 @@ fn a_bound_that_is_missed_ends_8_and_says_how_to_have_it_explained() {
 }
 
 #[test]
-fn a_fault_that_never_fires_ends_1_with_its_name() {
+fn a_fault_that_never_fires_exits_1_and_is_named() {
     let place = Place::new("undecided");
     let rare = "\n[[fault]]\nkind = \"reorder\"\nrate = 0.000001\nat = \"2s\"\nfor = \"1s\"\n";
     place.write("rare.toml", &SHORT.replace("\n[expect]", &format!("{rare}\n[expect]")));
@@ -137,11 +137,11 @@ fn a_fault_that_never_fires_ends_1_with_its_name() {
 }
 
 #[test]
-fn what_cannot_be_run_is_said_with_place_and_a_word_that_would_do() {
+fn invalid_input_is_reported_with_position_and_suggestion() {
     let place = Place::new("wrong");
     place.write("wrong.toml", &SHORT.replace("count", "cuont"));
-    let said = place.expect(8, &["lint", "wrong.toml"]).out;
-    assert!(said.contains("wrong.toml:11:1: unknown key \"cuont\": did you mean \"count\"?"), "{said}");
+    let printed = place.expect(8, &["lint", "wrong.toml"]).out;
+    assert!(printed.contains("wrong.toml:11:1: unknown key \"cuont\": did you mean \"count\"?"), "{printed}");
     assert!(place.expect(2, &["run", "wrong.toml"]).err.contains("wrong.toml:11:1: "));
     let absent = place.expect(3, &["run", "two-datacentre-split"]).err;
     assert!(absent.contains("did you mean \"two-datacentres-split\"?"), "{absent}");
@@ -156,12 +156,12 @@ fn what_cannot_be_run_is_said_with_place_and_a_word_that_would_do() {
     let memory = SHORT.replace("count = 2", "count = 2\ndisk = { kind = \"memory\" }");
     let full = "\n[[fault]]\nkind = \"disk-full\"\nat = \"2s\"\nfor = \"1s\"\n";
     place.write("memory.toml", &memory.replace("\n[expect]", &format!("{full}\n[expect]")));
-    let said = place.expect(8, &["lint", "memory.toml"]).out;
-    assert!(said.contains("this fault can never fire: these nodes have no disk"), "{said}");
+    let printed = place.expect(8, &["lint", "memory.toml"]).out;
+    assert!(printed.contains("this fault can never fire: these nodes have no disk"), "{printed}");
 }
 
 #[test]
-fn a_scenario_can_be_begun_listed_and_extended() {
+fn a_scenario_can_be_created_listed_and_extended() {
     let place = Place::new("begun");
     place.expect(0, &["new", "mine.toml"]);
     place.expect(2, &["new", "mine.toml"]);

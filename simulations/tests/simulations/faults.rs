@@ -79,7 +79,7 @@ const FAULTS: [(&str, &str); 40] = [
 ];
 
 /// The instantaneous kinds.
-const MOMENTS: [&str; 3] = ["'clone'", "'clock-step'", "'bit-rot'"];
+const INSTANTANEOUS: [&str; 3] = ["'clone'", "'clock-step'", "'bit-rot'"];
 
 fn run(text: &str) -> RunRecord {
     let loaded = load_text("one-fault.toml", text, None).unwrap_or_else(|found| panic!("{text}\n{found:#?}"));
@@ -87,11 +87,11 @@ fn run(text: &str) -> RunRecord {
 }
 
 fn with(fault: &str) -> String {
-    let lasts = if MOMENTS.iter().any(|kind| fault.contains(kind)) { "" } else { "for = '8s'\n" };
+    let lasts = if INSTANTANEOUS.iter().any(|kind| fault.contains(kind)) { "" } else { "for = '8s'\n" };
     format!("{BASE}\n[[fault]]\n{fault}\nat = '5s'\n{lasts}")
 }
 
-fn said(record: &RunRecord) -> String {
+fn details(record: &RunRecord) -> String {
     format!("{:?} {:?} {:#?}", record.undecided, record.faults, record.violations)
 }
 
@@ -99,22 +99,22 @@ fn said(record: &RunRecord) -> String {
 fn every_kind_of_fault_fires_and_is_counted_and_the_invariants_hold() {
     for (fault, counted) in FAULTS {
         let record = run(&with(fault));
-        assert_eq!(record.verdict, Verdict::Held, "{fault}: {}", said(&record));
-        let [told] = record.faults.as_slice() else { panic!("{fault}: one fault is told") };
-        assert!(told.fired > 0 && told.counted == counted, "{fault}: {told:?}");
-        assert_eq!((told.occurrences, told.spans.len()), (1, 1), "{fault}");
-        assert!(fault.contains(&format!("'{}'", told.kind)), "{fault}: {told:?}");
+        assert_eq!(record.verdict, Verdict::Held, "{fault}: {}", details(&record));
+        let [recorded] = record.faults.as_slice() else { panic!("{fault}: one fault is told") };
+        assert!(recorded.fired > 0 && recorded.counted == counted, "{fault}: {recorded:?}");
+        assert_eq!((recorded.occurrences, recorded.spans.len()), (1, 1), "{fault}");
+        assert!(fault.contains(&format!("'{}'", recorded.kind)), "{fault}: {recorded:?}");
     }
 }
 
 #[test]
 fn a_fleet_may_begin_with_nodes_that_only_read() {
     let record = run(&BASE.replace("count = 3", "count = 3\nrole = 'reader'"));
-    assert_eq!(record.verdict, Verdict::Held, "{}", said(&record));
+    assert_eq!(record.verdict, Verdict::Held, "{}", details(&record));
 }
 
 #[test]
-fn a_partition_has_the_sides_its_shape_says() {
+fn a_partition_has_the_sides_of_its_shape() {
     let rows: [(&str, &[usize]); 7] = [
         ("shape = 'halves'\nsides = ['east', 'west']", &[3, 2]),
         ("shape = 'ways'\ncount = 3", &[2, 2, 1]),
@@ -134,7 +134,7 @@ fn a_partition_has_the_sides_its_shape_says() {
 }
 
 #[test]
-fn a_twin_stands_on_the_side_of_the_node_it_is_a_copy_of() {
+fn a_clone_is_on_the_side_of_its_original() {
     let cut = with("kind = 'partition'\nshape = 'halves'\nsides = ['east', 'west']");
     let record = run(&format!("{cut}\n[[fault]]\nkind = 'clone'\non = 'west-0'\nat = '2s'\n"));
     assert_eq!(record.bands[0].sides, [vec![0, 1, 2], vec![3, 4, 5]]);
@@ -144,7 +144,7 @@ fn a_twin_stands_on_the_side_of_the_node_it_is_a_copy_of() {
 }
 
 #[test]
-fn what_a_twin_waits_for_while_it_is_cut_off_is_laid_to_the_cut() {
+fn delays_at_an_isolated_clone_are_attributed_to_the_partition() {
     let cut = with("kind = 'partition'\nshape = 'isolate'\nsides = ['west-0']");
     let twin = "kind = 'clone'\non = 'west-0'\nat = '2s'";
     let slow = "kind = 'slow'\nlatency = { distribution = 'constant', mean = '100ms' }\non = 'east'";
@@ -188,7 +188,7 @@ fn the_last_heal_is_when_nothing_is_left_of_the_last_fault() {
 }
 
 #[test]
-fn a_fault_comes_again_until_it_shall_not_and_everything_ends_when_all_is_healed() {
+fn a_fault_repeats_up_to_its_until_time_and_ends_at_the_final_heal() {
     let times = |text: &str| -> Vec<(u64, u64)> {
         let record = run(&format!("{BASE}\n[[fault]]\nkind = 'pause'\non = 'east-0'\n{text}\n"));
         let spans = record.faults[0].spans.iter();
@@ -209,7 +209,7 @@ fn faults_that_meet_at_a_node_do_not_end_each_other() {
         let restart = "kind = 'restart'\non = 'west-0'\nat = '5s'\nfor = '2s'";
         let record = run(&format!("{}\n[[fault]]\n{restart}\n", with(fault)));
         // The process stopped before the pending power cut, which must not affect the next process.
-        assert!(record.violations.is_empty(), "{fault}: {}", said(&record));
+        assert!(record.violations.is_empty(), "{fault}: {}", details(&record));
         let samples = record.lag.at_us.iter().zip(&record.lag.missing[3]);
         let mut down: Vec<u64> =
             samples.filter(|(_, missing)| **missing < 0).map(|(at, _)| *at / 1_000_000).collect();
@@ -222,7 +222,7 @@ fn faults_that_meet_at_a_node_do_not_end_each_other() {
 fn an_input_that_waits_between_two_samples_counts() {
     let record = run(&BASE.replace("[expect]", "[expect]\nqueue_max = 0"));
     let missed: Vec<&str> = record.violations.iter().map(|violation| violation.name.as_str()).collect();
-    assert_eq!(missed, ["queue_max"], "{}", said(&record));
+    assert_eq!(missed, ["queue_max"], "{}", details(&record));
 }
 
 #[test]
@@ -245,35 +245,39 @@ fn a_node_whose_disk_is_too_small_refuses_writes_and_is_named() {
         .filter(|node| node.disk_full_us.is_some())
         .map(|node| node.name.as_str())
         .collect();
-    assert_eq!(full, ["west-0", "west-1"], "{}", said(&record));
+    assert_eq!(full, ["west-0", "west-1"], "{}", details(&record));
     assert!(record.writes.refused > 0);
     assert_eq!(record.verdict, Verdict::Violated, "they cannot hold what the others wrote");
     let cause = starling_simulations::report::words::cause(&record);
     assert!(cause.contains("The disk of west-"), "{cause}");
-    assert!(record.violations.iter().all(|violation| violation.property != Some(13)), "{}", said(&record));
+    assert!(record.violations.iter().all(|violation| violation.property != Some(13)), "{}", details(&record));
 }
 
 #[test]
 fn a_fault_that_never_fires_makes_the_run_undecided_and_is_named() {
     let record = run(&with("kind = 'duplicate'\nrate = 0.000001"));
-    assert_eq!((record.verdict, record.exit_code()), (Verdict::Undecided, 1), "{}", said(&record));
+    assert_eq!((record.verdict, record.exit_code()), (Verdict::Undecided, 1), "{}", details(&record));
     assert!(record.undecided.iter().any(|why| why.contains("duplicate")), "{:?}", record.undecided);
 }
 
 #[test]
-fn a_run_that_leaves_nothing_to_judge_is_undecided() {
-    let everybody = with("kind = 'hostile'\ndoes = 'garbage'");
+fn a_run_with_nothing_to_check_is_undecided() {
+    let all_hostile = with("kind = 'hostile'\ndoes = 'garbage'");
     // Every process is down while clients write.
-    let nobody = with("kind = 'restart'").replace("rate = 4.0", "rate = 4.0\nfrom = '6s'\nuntil = '12s'");
-    for (text, why) in [(everybody, "no honest node"), (nobody, "no write was acknowledged")] {
+    let all_down = with("kind = 'restart'").replace("rate = 4.0", "rate = 4.0\nfrom = '6s'\nuntil = '12s'");
+    for (text, why) in [(all_hostile, "no honest node"), (all_down, "no write was acknowledged")] {
         let record = run(&text);
-        assert_eq!(record.verdict, Verdict::Undecided, "{why}: {}", said(&record));
-        assert!(record.undecided.iter().any(|said| said.contains(why)), "{why}: {:?}", record.undecided);
+        assert_eq!(record.verdict, Verdict::Undecided, "{why}: {}", details(&record));
+        assert!(
+            record.undecided.iter().any(|details| details.contains(why)),
+            "{why}: {:?}",
+            record.undecided
+        );
     }
 }
 
 #[test]
-fn the_words_of_a_fault_say_whom_it_struck_and_what_really_came_of_it() {
+fn a_fault_description_names_the_affected_nodes_and_the_actual_effect() {
     let words = |fault: &str| run(&with(fault)).faults[0].words.clone();
     let never = words("kind = 'kill-in-io'\nstep = 100000\non = 'west-0'");
     assert_eq!(never, "power cut at west-0: disk operation 100000 did not come in time (5 s at most)");
@@ -283,7 +287,7 @@ fn the_words_of_a_fault_say_whom_it_struck_and_what_really_came_of_it() {
 }
 
 #[test]
-fn every_long_wait_is_counted_by_node_and_fault_whatever_is_kept() {
+fn late_write_totals_are_complete_when_the_list_is_truncated() {
     let full = "kind = 'disk-full'\non = 'east-0'\nat = '2s'\nfor = '15s'";
     let text = with("kind = 'partition'\nshape = 'halves'\nsides = ['east', 'west']")
         .replace("rate = 4.0", "rate = 100.0");

@@ -101,7 +101,7 @@ fn a_confirmation_that_times_out_is_a_violation_only_in_a_healthy_fleet() {
 }
 
 #[test]
-fn what_a_restarted_or_cloned_node_already_has_is_not_a_late_delivery() {
+fn writes_stored_before_a_restart_or_clone_are_not_late_deliveries() {
     let text = STAR.replace("documents = 2", "documents = 2, from = '5s', until = '15s'");
     let record = run(&format!("{text}{HUB_RESTART}[[fault]]\nkind = 'clone'\non = 'shop-0'\nat = '55s'"));
     assert_eq!((record.missed_total, record.propagation.arrivals), (0, 3 * record.writes.acknowledged));

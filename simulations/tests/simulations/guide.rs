@@ -48,10 +48,10 @@ fn words() -> Vec<String> {
 fn the_guide_names_every_key_and_every_word() {
     let guide = guide();
     let is_part = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
-    let said: Vec<&str> = guide.split(|c: char| !is_part(c)).collect();
+    let mentioned: Vec<&str> = guide.split(|c: char| !is_part(c)).collect();
     let words = words();
     assert!(words.len() > 80, "{words:?}");
-    let missing: Vec<String> = words.into_iter().filter(|word| !said.contains(&word.as_str())).collect();
+    let missing: Vec<String> = words.into_iter().filter(|word| !mentioned.contains(&word.as_str())).collect();
     assert_eq!(missing, Vec::<String>::new());
 }
 

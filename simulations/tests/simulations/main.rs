@@ -9,5 +9,5 @@ mod fleets;
 mod fuzz;
 mod fuzzed;
 mod guide;
-mod presence;
+mod membership;
 mod regressions;

@@ -18,7 +18,7 @@ fn files() -> Vec<PathBuf> {
 }
 
 #[test]
-fn everything_that_was_once_found_holds() {
+fn every_regression_scenario_holds() {
     let files = files();
     assert!(!files.is_empty(), "no regression is stored");
     for file in files {
@@ -37,7 +37,7 @@ fn everything_that_was_once_found_holds() {
 }
 
 #[test]
-fn every_regression_says_what_was_wrong() {
+fn every_regression_starts_with_a_description() {
     for file in files() {
         let text = std::fs::read_to_string(&file).expect("a readable file");
         assert!(text.starts_with("# "), "{} does not say what it shows", file.display());

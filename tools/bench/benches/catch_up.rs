@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use starling_bench::history::{History, authors, automerge_alone};
 use starling_bench::support::{
-    Bounds, Clock, Dialogue, Node, Outcome, directory, is_try, join, median, repair, rows,
+    Bounds, Clock, Node, Outcome, SyncCost, directory, is_smoke_test, join, median, rows, sync_from,
 };
 use starling_crdt::id::{SpaceId, StoreId};
 use starling_crdt::store::{MemoryStore, Store, WriteBatch};
@@ -28,8 +28,8 @@ const RUN: u64 = 10;
 /// Number of catch-ups measured.
 const ROUNDS: usize = 5;
 /// Reduced sizes for a smoke test.
-const CHANGES_TRIED: u64 = 20;
-const ROUNDS_TRIED: usize = 1;
+const CHANGES_SMOKE: u64 = 20;
+const ROUNDS_SMOKE: usize = 1;
 /// The size of the document cache, as in a node.
 const VIEWS_BYTES: usize = 128 * 1024 * 1024;
 /// Minimum changes per second, as a fraction of Automerge's rate.
@@ -44,14 +44,14 @@ struct Scene {
 }
 
 /// The measurements of one catch-up.
-struct Taken {
+struct Measurement {
     whole: Duration,
     reading: Duration,
-    dialogue: Dialogue,
+    sync_cost: SyncCost,
 }
 
 fn main() -> Outcome<()> {
-    let (changes, rounds) = if is_try() { (CHANGES_TRIED, ROUNDS_TRIED) } else { (CHANGES, ROUNDS) };
+    let (changes, rounds) = if is_smoke_test() { (CHANGES_SMOKE, ROUNDS_SMOKE) } else { (CHANGES, ROUNDS) };
     let place = tempfile::tempdir_in(directory()?)?;
     let (mut scene, histories) = scene(place.path(), changes)?;
     let count = (DOCUMENTS * changes) as f64;
@@ -70,8 +70,10 @@ fn main() -> Outcome<()> {
         "  automerge, applied document by document      {baseline:>8.0}/s, parsed as well {parsed:.0}/s"
     );
     let mut wholes: Vec<Duration> = all.iter().map(|taken| taken.whole).collect();
-    let mut receiving: Vec<Duration> =
-        all.iter().map(|taken| taken.whole - taken.dialogue.answering - taken.dialogue.screening).collect();
+    let mut receiving: Vec<Duration> = all
+        .iter()
+        .map(|taken| taken.whole - taken.sync_cost.responding - taken.sync_cost.screening)
+        .collect();
     let mut reading: Vec<Duration> = all.iter().map(|taken| taken.reading).collect();
     let (whole, receiving) = (median(&mut wholes), median(&mut receiving));
     let share = |took| rate(took) / baseline;
@@ -86,15 +88,15 @@ fn main() -> Outcome<()> {
         rate(receiving),
         share(receiving) * 100.0,
         SHARE_MIN * 100.0,
-        bounds.judge(share(receiving) >= SHARE_MIN)
+        bounds.check(share(receiving) >= SHARE_MIN)
     );
     if let Some(last) = all.last() {
-        let Dialogue { questions, bytes, fetches, fetched_bytes, answering, screening } = last.dialogue;
+        let SyncCost { requests, bytes, fetches, fetched_bytes, responding, screening } = last.sync_cost;
         println!(
-            "  of {whole:.2?}: answering {answering:.2?}, checking {screening:.2?}, reading {:.2?}",
+            "  of {whole:.2?}: answering {responding:.2?}, checking {screening:.2?}, reading {:.2?}",
             median(&mut reading)
         );
-        println!("  {questions} questions of {bytes} bytes, {fetches} fetches of {fetched_bytes} bytes");
+        println!("  {requests} questions of {bytes} bytes, {fetches} fetches of {fetched_bytes} bytes");
     }
     bounds.end()
 }
@@ -127,14 +129,14 @@ fn scene(place: &Path, changes: u64) -> Outcome<(Scene, Vec<History>)> {
 }
 
 impl Scene {
-    fn catch_up(&mut self, path: &Path) -> Outcome<Taken> {
+    fn catch_up(&mut self, path: &Path) -> Outcome<Measurement> {
         let mut store = RedbStore::open(path, StoreOptions::create(StoreId([3; 16])))?;
         store.commit(&self.blank)?;
         let mut node = Node::open(store, 2, &self.clock)?;
         self.clock.skip(Duration::from_secs(120));
         let wanted = self.source.replica.held();
         let (began, skipped) = (Instant::now(), self.clock.skipped());
-        let dialogue = repair(&mut node, &mut self.source, &self.clock, |_| false)?;
+        let sync_cost = sync_from(&mut node, &mut self.source, &self.clock, |_| false)?;
         let reading = Instant::now();
         let reader = Reader::new(node.replica.store_reader(), VIEWS_BYTES);
         for number in 0..DOCUMENTS {
@@ -148,8 +150,8 @@ impl Scene {
         // Waits that the clock skipped count as elapsed time.
         let whole = began.elapsed() + (self.clock.skipped() - skipped);
         if node.replica.held() != wanted {
-            return Err(format!("{:?} of {wanted:?} after {dialogue:?}", node.replica.held()).into());
+            return Err(format!("{:?} of {wanted:?} after {sync_cost:?}", node.replica.held()).into());
         }
-        Ok(Taken { whole, reading, dialogue })
+        Ok(Measurement { whole, reading, sync_cost })
     }
 }

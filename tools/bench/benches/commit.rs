@@ -25,7 +25,7 @@ const APPENDED: [u8; 400] = [7; 400];
 const NAMES: [&str; 3] = ["append and fdatasync", "into the log", "into redb"];
 
 /// The three write methods and their samples.
-struct Ways {
+struct Methods {
     file: File,
     log: RedbStore,
     redb: RedbStore,
@@ -36,7 +36,7 @@ struct Ways {
 fn main() -> Outcome<()> {
     let place = tempfile::tempdir_in(directory()?)?;
     let options = StoreOptions::create(StoreId([1; 16]));
-    let mut ways = Ways {
+    let mut ways = Methods {
         file: File::create(place.path().join("append"))?,
         log: filled(&place.path().join("log.redb"), options)?,
         redb: filled(&place.path().join("alone.redb"), StoreOptions { log_bytes: 0, ..options })?,
@@ -61,7 +61,7 @@ fn main() -> Outcome<()> {
     Ok(())
 }
 
-impl Ways {
+impl Methods {
     /// Runs each method `count` times, and returns the total time of the `wanted` one.
     fn turns(&mut self, wanted: usize, count: u64) -> Duration {
         let mut spent = Duration::ZERO;

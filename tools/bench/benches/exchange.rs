@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use criterion::{BenchmarkId, Criterion};
 use starling_bench::support::{
-    Bounds, Clock, Dialogue, Node, Outcome, founder, is_try, join, name, put, repair, rows,
+    Bounds, Clock, Node, Outcome, SyncCost, founder, is_smoke_test, join, name, put, rows, sync_from,
 };
 use starling_crdt::id::{SpaceId, StoreId};
 use starling_crdt::store::{MemoryStore, Store};
@@ -36,15 +36,15 @@ struct Pair {
 
 fn main() -> Outcome<()> {
     let mut criterion = Criterion::default().configure_from_args();
-    let mut told = Vec::new();
-    let spaces = if is_try() { &SPACES[..1] } else { &SPACES[..] };
+    let mut results = Vec::new();
+    let spaces = if is_smoke_test() { &SPACES[..1] } else { &SPACES[..] };
     for (documents, differing) in spaces.iter().copied() {
         let mut pair = Pair::new(documents)?;
         let mut group = criterion.benchmark_group(format!("exchange, {documents} documents"));
         group.sample_size(10).warm_up_time(Duration::from_millis(300));
         group.measurement_time(Duration::from_secs(2));
         for differing in differing {
-            let mut last = Dialogue::default();
+            let mut last = SyncCost::default();
             group.bench_function(BenchmarkId::new("differing", differing), |bencher| {
                 bencher.iter_custom(|count| {
                     let mut spent = Duration::ZERO;
@@ -57,24 +57,24 @@ fn main() -> Outcome<()> {
                     spent
                 });
             });
-            told.push((documents, *differing, last));
+            results.push((documents, *differing, last));
         }
         group.finish();
     }
     criterion.final_summary();
     println!("documents differing    bytes   bound  round trips  fetches    bytes fetched");
     let mut bounds = Bounds::default();
-    for (documents, differing, last) in told.into_iter().filter(|(.., last)| last.questions > 0) {
+    for (documents, differing, last) in results.into_iter().filter(|(.., last)| last.requests > 0) {
         let bytes_max = bound(documents, differing);
         let round_trips_max = if differing == 0 { EQUAL_ROUND_TRIPS_MAX } else { ROUND_TRIPS_MAX };
-        let held = last.bytes as f64 <= bytes_max && last.questions <= round_trips_max;
+        let held = last.bytes as f64 <= bytes_max && last.requests <= round_trips_max;
         println!(
             "{documents:>9} {differing:>9} {:>8} {bytes_max:>7.0} {:>12} {:>8} {:>16}  {}",
             last.bytes,
-            last.questions,
+            last.requests,
             last.fetches,
             last.fetched_bytes,
-            if documents == BOUNDED { bounds.judge(held) } else { "" }
+            if documents == BOUNDED { bounds.check(held) } else { "" }
         );
     }
     bounds.end()
@@ -115,13 +115,13 @@ impl Pair {
     }
 
     /// Syncs the two nodes and checks that they converged.
-    fn meet(&mut self) -> Outcome<Dialogue> {
+    fn meet(&mut self) -> Outcome<SyncCost> {
         let wanted = self.ahead.replica.held();
-        let dialogue = repair(&mut self.behind, &mut self.ahead, &self.clock, |_| false)?;
+        let sync_cost = sync_from(&mut self.behind, &mut self.ahead, &self.clock, |_| false)?;
         match self.behind.replica.held() == wanted {
-            true => Ok(dialogue),
+            true => Ok(sync_cost),
             false => {
-                Err(format!("{:?} after {dialogue:?}, not {wanted:?}", self.behind.replica.held()).into())
+                Err(format!("{:?} after {sync_cost:?}, not {wanted:?}", self.behind.replica.held()).into())
             }
         }
     }

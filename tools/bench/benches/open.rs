@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use criterion::{Criterion, SamplingMode};
 use starling_bench::history::{Author, History, author_of, authors};
-use starling_bench::support::{Bounds, Clock, Node, Outcome, directory, identity, is_try, name};
+use starling_bench::support::{Bounds, Clock, Node, Outcome, directory, identity, is_smoke_test, name};
 use starling_crdt::delta::VerifiedDelta;
 use starling_crdt::id::{ChangeHash, SpaceId, StoreId};
 use starling_crdt::store::tables::{
@@ -26,7 +26,7 @@ const DOCUMENTS: u64 = 10_000;
 const CHANGES: u64 = 100;
 const RUN: u64 = 10;
 /// Reduced size for a smoke test.
-const DOCUMENTS_TRIED: u64 = 20;
+const DOCUMENTS_SMOKE: u64 = 20;
 /// Documents per commit while filling the store.
 const COMMITTED: u64 = 500;
 /// The environment variable that passes the store's path to the child process.
@@ -40,7 +40,7 @@ fn main() -> Outcome<()> {
     if let Some(path) = std::env::var_os(OPENED) {
         return alone(Path::new(&path));
     }
-    let documents = if is_try() { DOCUMENTS_TRIED } else { DOCUMENTS };
+    let documents = if is_smoke_test() { DOCUMENTS_SMOKE } else { DOCUMENTS };
     let place = tempfile::tempdir_in(directory()?)?;
     let path = place.path().join("store.redb");
     fill(&path, documents)?;
@@ -88,7 +88,7 @@ fn alone(path: &Path) -> Outcome<()> {
         "{:?} opened in {took:.2?} against {OPEN_MAX:.0?}, peak memory {peak} kB against {PEAK_KIB_MAX}: {}; \
          file of {bytes} bytes",
         node.replica.held(),
-        bounds.judge(took <= OPEN_MAX && peak <= PEAK_KIB_MAX)
+        bounds.check(took <= OPEN_MAX && peak <= PEAK_KIB_MAX)
     );
     bounds.end()
 }

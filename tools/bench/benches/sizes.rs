@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use starling_bench::history::{History, author_of, authors};
 use starling_bench::support::{
-    Bounds, Clock, Node, Outcome, STEP, directory, founder, is_try, join, median, name, put, repair, rows,
-    topic,
+    Bounds, Clock, Node, Outcome, STEP, directory, founder, is_smoke_test, join, median, name, put, rows,
+    sync_from, topic,
 };
 use starling_crdt::id::{AuthorKey, SpaceId, StoreId};
 use starling_crdt::identity::Signature;
@@ -28,7 +28,7 @@ const INCARNATED: u64 = 1_000;
 /// Number of times that such a document is read, written and fetched. The median is reported.
 const ROUNDS: usize = 5;
 /// Reduced size for a smoke test.
-const TRIED: u64 = 20;
+const CHANGES_SMOKE: u64 = 20;
 /// Maximum compaction slices before the benchmark gives up.
 const SLICES_MAX: usize = 100_000;
 const VIEWS_BYTES: usize = 64 * 1024 * 1024;
@@ -43,8 +43,8 @@ const MANY_MAX: f64 = 3.0;
 fn main() -> Outcome<()> {
     let mut bounds = Bounds::default();
     gossip(&mut bounds)?;
-    at_rest(&mut bounds, if is_try() { TRIED } else { CHANGES })?;
-    let changes = if is_try() { TRIED } else { INCARNATED };
+    stored_size(&mut bounds, if is_smoke_test() { CHANGES_SMOKE } else { CHANGES })?;
+    let changes = if is_smoke_test() { CHANGES_SMOKE } else { INCARNATED };
     incarnations(&mut bounds, changes, FEW.min(changes), MANY.min(changes))?;
     bounds.end()
 }
@@ -54,7 +54,7 @@ fn gossip(bounds: &mut Bounds) -> Outcome<()> {
     let clock = Clock::new();
     let (mut writer, space) = founder(&clock)?;
     writer.meet(AuthorKey([2; 32]))?;
-    let mut told = |what: &str| -> Outcome<f64> {
+    let mut report = |what: &str| -> Outcome<f64> {
         let published = writer.write_all(space, [(name(1), put(clock.skipped().as_secs()))])?;
         let payload = published.last().ok_or("nothing was published")?.1.len();
         let (mut change, mut last) = (0, 0);
@@ -71,22 +71,22 @@ fn gossip(bounds: &mut Bounds) -> Outcome<()> {
         );
         Ok(ratio)
     };
-    told("the first change of a process")?;
+    report("the first change of a process")?;
     clock.skip(Duration::from_secs(3_600));
-    let later = told("a later one")?;
-    println!("  bound of the later one {GOSSIP_MAX} x: {}", bounds.judge(later <= GOSSIP_MAX));
+    let later = report("a later one")?;
+    println!("  bound of the later one {GOSSIP_MAX} x: {}", bounds.check(later <= GOSSIP_MAX));
     Ok(())
 }
 
 /// Measures the stored size of small changes, before and after compaction.
-fn at_rest(bounds: &mut Bounds, changes: u64) -> Outcome<()> {
+fn stored_size(bounds: &mut Bounds, changes: u64) -> Outcome<()> {
     let clock = Clock::new();
     let place = tempfile::tempdir_in(directory()?)?;
     let path = place.path().join("store.redb");
     let mut node = Node::open(RedbStore::open(&path, StoreOptions::create(StoreId([1; 16])))?, 1, &clock)?;
     let space = node.create_space()?;
     let authors = authors(&mut node, space, AUTHORS, &clock)?;
-    let empty = weight(node.replica.store())?;
+    let empty = row_bytes(node.replica.store())?;
     let history = History::new(&authors, space, 1, changes, 1)?;
     for deltas in history.deltas.chunks(STEP as usize) {
         let mut inputs = Vec::new();
@@ -100,8 +100,8 @@ fn at_rest(bounds: &mut Bounds, changes: u64) -> Outcome<()> {
     if node.replica.held().1 != changes {
         return Err(format!("{:?} held of {changes}", node.replica.held()).into());
     }
-    let told = |what: &str, store: &dyn StoreRead| -> Outcome<(f64, f64)> {
-        let held = weight(store)?;
+    let report = |what: &str, store: &dyn StoreRead| -> Outcome<(f64, f64)> {
+        let held = row_bytes(store)?;
         let each = |bytes: u64| bytes as f64 / changes as f64;
         let (rows, authenticity) = (each(held.rows - empty.rows), each(held.deltas - held.changes));
         println!(
@@ -110,13 +110,13 @@ fn at_rest(bounds: &mut Bounds, changes: u64) -> Outcome<()> {
         );
         Ok((rows, authenticity))
     };
-    let (rows, _) = told("as they came", node.replica.store())?;
-    println!("  bound {ROWS_MAX} bytes: {}", bounds.judge(rows <= ROWS_MAX));
+    let (rows, _) = report("as they came", node.replica.store())?;
+    println!("  bound {ROWS_MAX} bytes: {}", bounds.check(rows <= ROWS_MAX));
     compact(&mut node)?;
-    let (_, authenticity) = told("compacted", node.replica.store())?;
+    let (_, authenticity) = report("compacted", node.replica.store())?;
     println!(
         "  bound {AUTHENTICITY_MAX} of authenticity: {}",
-        bounds.judge(authenticity <= AUTHENTICITY_MAX)
+        bounds.check(authenticity <= AUTHENTICITY_MAX)
     );
     let Node { replica, .. } = node;
     drop(replica);
@@ -145,7 +145,7 @@ fn compact(node: &mut Node<RedbStore>) -> Outcome<()> {
 
 /// Bytes of rows.
 #[derive(Default)]
-struct Weight {
+struct RowBytes {
     /// Keys and values of all tables.
     rows: u64,
     /// Keys and values of deltas, and of the changes in them.
@@ -153,35 +153,35 @@ struct Weight {
     changes: u64,
 }
 
-fn weight(store: &dyn StoreRead) -> Outcome<Weight> {
-    let mut weight = Weight::default();
+fn row_bytes(store: &dyn StoreRead) -> Outcome<RowBytes> {
+    let mut row_bytes = RowBytes::default();
     for (table, key, value) in rows(store)?.iter() {
         let value = value.unwrap_or_default();
         let bytes = (key.len() + value.len()) as u64;
-        weight.rows += bytes;
+        row_bytes.rows += bytes;
         if table == Table::Deltas {
             let stored: DeltaRecord = record(value, "delta record")?;
-            weight.deltas += bytes;
-            weight.changes += stored.changes.iter().map(|change| change.len() as u64).sum::<u64>();
+            row_bytes.deltas += bytes;
+            row_bytes.changes += stored.changes.iter().map(|change| change.len() as u64).sum::<u64>();
         }
     }
-    Ok(weight)
+    Ok(row_bytes)
 }
 
 /// Compares a document written by many incarnations of a node with one written by few.
 fn incarnations(bounds: &mut Bounds, changes: u64, few: u64, many: u64) -> Outcome<()> {
     let (one, other) = (Incarnated::measure(changes, few)?, Incarnated::measure(changes, many)?);
     println!("a document of {changes} changes by {many} incarnations, beside one by {few}:");
-    let mut told = |what: &str, few: Duration, many: Duration| {
+    let mut report = |what: &str, few: Duration, many: Duration| {
         let ratio = many.as_secs_f64() / few.as_secs_f64();
         println!(
             "  {what:<10} {many:>10.2?} beside {few:>10.2?}, {ratio:.2} x against {MANY_MAX}: {}",
-            bounds.judge(ratio <= MANY_MAX)
+            bounds.check(ratio <= MANY_MAX)
         );
     };
-    told("read", one.read, other.read);
-    told("write", one.write, other.write);
-    told("exchange", one.exchange, other.exchange);
+    report("read", one.read, other.read);
+    report("write", one.write, other.write);
+    report("exchange", one.exchange, other.exchange);
     Ok(())
 }
 
@@ -236,7 +236,7 @@ fn exchange(node: &mut Node<MemoryStore>, space: SpaceId, clock: &Clock) -> Outc
     let wanted = node.replica.held();
     let began = Instant::now();
     join(&mut guest, node, space, clock)?;
-    repair(&mut guest, node, clock, |_| false)?;
+    sync_from(&mut guest, node, clock, |_| false)?;
     let took = began.elapsed();
     match guest.replica.held() == wanted {
         true => Ok(took),

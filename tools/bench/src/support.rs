@@ -29,7 +29,7 @@ pub type Outcome<T> = Result<T, Box<dyn Error>>;
 /// Inputs per step during setup.
 pub const STEP: u64 = 1_024;
 /// Maximum requests in one sync session before the benchmark gives up.
-const QUESTIONS_MAX: u32 = 100_000;
+const REQUESTS_MAX: u32 = 100_000;
 /// The initial monotonic time. It is well above zero, because a replica subtracts from the current time.
 const START_MICROS: u64 = 1_000_000_000;
 
@@ -43,7 +43,7 @@ pub fn directory() -> Outcome<PathBuf> {
 }
 
 /// Returns true in a smoke test, as run by `cargo test --benches`. Small sizes suffice there.
-pub fn is_try() -> bool {
+pub fn is_smoke_test() -> bool {
     let has = |wanted: &str| std::env::args().any(|argument| argument == wanted);
     has("--test") || !has("--bench")
 }
@@ -56,14 +56,14 @@ pub struct Bounds {
 
 impl Bounds {
     /// Records whether one bound held, and returns a label to print.
-    pub fn judge(&mut self, held: bool) -> &'static str {
+    pub fn check(&mut self, held: bool) -> &'static str {
         self.missed |= !held;
         if held { "holds" } else { "MISSED" }
     }
 
     /// The benchmark's result: an error if a bound was missed, except in a smoke test.
     pub fn end(&self) -> Outcome<()> {
-        if self.missed && !is_try() { Err("a figure misses its bound".into()) } else { Ok(()) }
+        if self.missed && !is_smoke_test() { Err("a figure misses its bound".into()) } else { Ok(()) }
     }
 }
 
@@ -259,7 +259,7 @@ pub fn join<A: Store, B: Store>(
     };
     guest.ask(LocalRequest::Join { ticket })?;
     for _ in 0..8 {
-        repair(guest, host, clock, |_| false)?;
+        sync_from(guest, host, clock, |_| false)?;
         if guest.is_member(space)? {
             return Ok(());
         }
@@ -270,65 +270,65 @@ pub fn join<A: Store, B: Store>(
 
 /// The cost of one sync session.
 #[derive(Clone, Copy, Default, Debug)]
-pub struct Dialogue {
+pub struct SyncCost {
     /// Reconciliation requests, and their bytes including responses.
-    pub questions: u32,
+    pub requests: u32,
     pub bytes: u64,
     /// Fetch requests for deltas, and their bytes including responses.
     pub fetches: u32,
     pub fetched_bytes: u64,
     /// Time spent in the responder's steps.
-    pub answering: Duration,
+    pub responding: Duration,
     /// Time spent validating responses, which a real node does on other threads.
     pub screening: Duration,
 }
 
-/// Connects `asker` to `holder` and relays its requests one at a time, until `done` returns true or there are no more.
-/// Then disconnects. `holder` sends no requests of its own.
-pub fn repair<A: Store, B: Store>(
-    asker: &mut Node<A>,
-    holder: &mut Node<B>,
+/// Connects `requester` to `responder` and relays its requests one at a time, until `done` returns true or there are no more.
+/// Then disconnects. `responder` sends no requests of its own.
+pub fn sync_from<A: Store, B: Store>(
+    requester: &mut Node<A>,
+    responder: &mut Node<B>,
     clock: &Clock,
     done: impl Fn(&Node<A>) -> bool,
-) -> Outcome<Dialogue> {
-    let (peer, own) = (holder.key, asker.key);
+) -> Outcome<SyncCost> {
+    let (peer, own) = (responder.key, requester.key);
     let address = Address::new("memory")?;
-    let mut dialogue = Dialogue::default();
+    let mut sync_cost = SyncCost::default();
     let mut inputs = VecDeque::from([Input::PeerUp { peer, address, inbound: false }]);
     while let Some(input) = inputs.pop_front() {
-        for effect in asker.step(vec![input])? {
+        for effect in requester.step(vec![input])? {
             if let Effect::Ask { id, body, .. } = effect {
-                let answer = answered(&mut dialogue, asker, holder, own, id, &body)?;
+                let answer = answered(&mut sync_cost, requester, responder, own, id, &body)?;
                 inputs.push_back(Input::Answered { peer, id, answer: Ok(answer) });
             }
         }
-        if done(asker) || dialogue.questions + dialogue.fetches > QUESTIONS_MAX {
+        if done(requester) || sync_cost.requests + sync_cost.fetches > REQUESTS_MAX {
             break;
         }
-        if inputs.is_empty() && dialogue.questions == 0 {
+        if inputs.is_empty() && sync_cost.requests == 0 {
             // The first request may be scheduled slightly later.
-            let wait = asker.replica.next_wakeup().since(clock.now().monotonic);
+            let wait = requester.replica.next_wakeup().since(clock.now().monotonic);
             clock.skip(wait.min(Duration::from_secs(1)));
             inputs.push_back(Input::Listening { addresses: Vec::new() });
         }
     }
-    asker.step(vec![Input::PeerDown { peer }])?;
-    Ok(dialogue)
+    requester.step(vec![Input::PeerDown { peer }])?;
+    Ok(sync_cost)
 }
 
 fn answered<A: Store, B: Store>(
-    dialogue: &mut Dialogue,
-    asker: &Node<A>,
-    holder: &mut Node<B>,
+    sync_cost: &mut SyncCost,
+    requester: &Node<A>,
+    responder: &mut Node<B>,
     own: AuthorKey,
     id: u64,
     body: &[u8],
 ) -> Outcome<starling_crdt::gossip::ScreenedAnswer> {
     let fetch = matches!(decode_message::<Request>(body), Ok(Request::Fetch { .. }));
     let began = Instant::now();
-    let request = holder.replica.screener().screen_request(body);
-    let effects = holder.step(vec![Input::Asked { peer: own, id, request }])?;
-    dialogue.answering += began.elapsed();
+    let request = responder.replica.screener().screen_request(body);
+    let effects = responder.step(vec![Input::Asked { peer: own, id, request }])?;
+    sync_cost.responding += began.elapsed();
     let answer = effects.into_iter().find_map(|effect| match effect {
         Effect::Answer { body, .. } => Some(body),
         _ => None,
@@ -336,15 +336,15 @@ fn answered<A: Store, B: Store>(
     let answer = answer.ok_or("no answer")?;
     let bytes = (body.len() + answer.len()) as u64;
     if fetch {
-        dialogue.fetches += 1;
-        dialogue.fetched_bytes += bytes;
+        sync_cost.fetches += 1;
+        sync_cost.fetched_bytes += bytes;
     } else {
-        dialogue.questions += 1;
-        dialogue.bytes += bytes;
+        sync_cost.requests += 1;
+        sync_cost.bytes += bytes;
     }
     let began = Instant::now();
-    let answer = asker.replica.screener().screen_answer(&answer);
-    dialogue.screening += began.elapsed();
+    let answer = requester.replica.screener().screen_answer(&answer);
+    sync_cost.screening += began.elapsed();
     Ok(answer)
 }
 

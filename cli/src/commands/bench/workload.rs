@@ -132,8 +132,8 @@ impl Load {
             }
         };
         let mut seen = Vec::new();
-        let patience = tokio::time::Instant::from_std(until + WATCH_TIME_MORE);
-        while let Ok(event) = tokio::time::timeout_at(patience, watch.next()).await {
+        let deadline = tokio::time::Instant::from_std(until + WATCH_TIME_MORE);
+        while let Ok(event) = tokio::time::timeout_at(deadline, watch.next()).await {
             match event {
                 Ok(event) => seen.push((event.name, Instant::now())),
                 Err(error) => {

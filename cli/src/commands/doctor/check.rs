@@ -46,7 +46,7 @@ pub(crate) struct Check {
 
 impl Check {
     /// Replaces the kind's default command with a more specific one.
-    pub(crate) fn mended_by(mut self, command: impl Into<String>) -> Self {
+    pub(crate) fn with_fix(mut self, command: impl Into<String>) -> Self {
         self.command = Some(command.into());
         self
     }
@@ -124,7 +124,7 @@ checks! {
     STORE "store"
         "The store opens or, on a running node, responds.",
         "starling verify";
-    ROOM "room"
+    FREE_SPACE "room"
         "The store's file system has at least 256 MiB free.",
         "df -h DIR";
     CONFIGURATION "configuration"
@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_code_is_one_word_of_its_own_and_stands_in_the_document() {
+    fn check_codes_are_unique_and_documented() {
         let codes: BTreeSet<&str> = ALL.iter().map(|kind| kind.code).collect();
         assert_eq!(codes.len(), ALL.len());
         let document = include_str!("../../../../docs/operating.md");
@@ -174,15 +174,16 @@ mod tests {
     }
 
     #[test]
-    fn what_is_well_names_no_command() {
+    fn a_passed_check_has_no_command() {
         assert_eq!(STORE.ok("x").command, None);
         assert_eq!(STORE.failed("x").command.as_deref(), Some("starling verify"));
-        assert_eq!(STORE.failed("x").mended_by("y").command.as_deref(), Some("y"));
+        assert_eq!(STORE.failed("x").with_fix("y").command.as_deref(), Some("y"));
     }
 
     #[test]
     fn a_command_names_the_directory_it_is_for() {
-        let mut checks = [ROOM.failed("x"), ROOM.failed("x").mended_by("ls DIR"), ROOM.ok("x")];
+        let mut checks =
+            [FREE_SPACE.failed("x"), FREE_SPACE.failed("x").with_fix("ls DIR"), FREE_SPACE.ok("x")];
         checks.iter_mut().for_each(|check| check.name_directory(Path::new("/srv/a")));
         let commands = checks.map(|check| check.command);
         assert_eq!(commands, [Some("df -h /srv/a".to_owned()), Some("ls DIR".to_owned()), None]);

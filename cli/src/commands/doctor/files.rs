@@ -40,7 +40,7 @@ pub(crate) struct Configured {
 }
 
 /// Returns true if the directory holds an identity or a store.
-pub(crate) fn is_of_a_node(directory: &Path) -> bool {
+pub(crate) fn is_data_directory(directory: &Path) -> bool {
     directory.join(IDENTITY_FILE).exists() || store_path(directory).exists()
 }
 
@@ -61,18 +61,18 @@ impl<'a> Directory<'a> {
         let look = format!("ls -ld {shown}");
         let owner = match fs::metadata(self.path) {
             Ok(metadata) if metadata.is_dir() => metadata.uid(),
-            Ok(_) => return DIRECTORY.failed(format!("{shown} is not a directory")).mended_by(look),
-            Err(error) => return DIRECTORY.failed(format!("{shown}: {error}")).mended_by(look),
+            Ok(_) => return DIRECTORY.failed(format!("{shown} is not a directory")).with_fix(look),
+            Err(error) => return DIRECTORY.failed(format!("{shown}: {error}")).with_fix(look),
         };
         let own = rustix::process::geteuid();
         if owner != own.as_raw() && !own.is_root() {
             let message = format!("{shown} belongs to user {owner}, so its contents cannot be checked");
-            return DIRECTORY.warning(message).mended_by("run this as that user, or with sudo");
+            return DIRECTORY.warning(message).with_fix("run this as that user, or with sudo");
         }
         match access(self.path, Access::WRITE_OK | Access::EXEC_OK) {
             Ok(()) => DIRECTORY.ok(format!("{shown} is writable")),
             Err(error) => {
-                DIRECTORY.failed(format!("{shown} is not writable: {}", io::Error::from(error))).mended_by(
+                DIRECTORY.failed(format!("{shown} is not writable: {}", io::Error::from(error))).with_fix(
                     format!("chmod u+rwx {shown}, and check that the file system is not mounted read-only"),
                 )
             }
@@ -89,27 +89,27 @@ impl<'a> Directory<'a> {
                         "{} is missing: the next start would create a new identity",
                         file.display()
                     ))
-                    .mended_by("restore identity.pem from a backup before the next start");
+                    .with_fix("restore identity.pem from a backup before the next start");
             }
             Ok(None) => {
                 return IDENTITY
                     .warning("not created yet; the first start creates it")
-                    .mended_by("starling up");
+                    .with_fix("starling up");
             }
             Err(error @ IdentityError::OpenToOthers { .. }) => {
-                return IDENTITY.failed(error.to_string()).mended_by(format!("chmod 600 {}", file.display()));
+                return IDENTITY.failed(error.to_string()).with_fix(format!("chmod 600 {}", file.display()));
             }
             Err(IdentityError::Io { source, .. }) if source.kind() == io::ErrorKind::PermissionDenied => {
                 return IDENTITY
                     .warning(format!("no permission to read {}", file.display()))
-                    .mended_by("run this as the node's user, or with sudo");
+                    .with_fix("run this as the node's user, or with sudo");
             }
-            Err(error) => return IDENTITY.failed(error.to_string()).mended_by("starling restore FILE"),
+            Err(error) => return IDENTITY.failed(error.to_string()).with_fix("starling restore FILE"),
         };
         match running {
             Some(running) if *running != key.to_string() => IDENTITY
                 .failed(format!("the file contains {key}, but the running node is {running}"))
-                .mended_by(
+                .with_fix(
                     "keep the node running, because its key may exist only in memory; restore its \
                      identity.pem, or first add another admin with starling invite --role admin",
                 ),
@@ -137,12 +137,12 @@ impl<'a> Directory<'a> {
         let path = store_path(self.path);
         if !path.exists() {
             return vec![
-                STORE.warning("not created yet; the first start creates it").mended_by("starling up"),
+                STORE.warning("not created yet; the first start creates it").with_fix("starling up"),
             ];
         }
         let node = match StoppedNode::open(self.path) {
             Ok(node) => node,
-            Err(failure) => return vec![STORE.failed(failure.told())],
+            Err(failure) => return vec![STORE.failed(failure.summary())],
         };
         // The identity check reports errors in the identity.
         let own = id::known(self.path).ok().flatten();
@@ -154,7 +154,7 @@ impl<'a> Directory<'a> {
                 // Membership cannot be checked without a key.
                 checks.extend(spaces.iter().filter(|_| own.is_some()).map(charter));
             }
-            Err(failure) => checks.push(STORE.failed(failure.told()).mended_by("starling verify --repair")),
+            Err(failure) => checks.push(STORE.failed(failure.summary()).with_fix("starling verify --repair")),
         }
         let left = rustix::fs::statvfs(&path).ok().map(|found| found.f_bavail.saturating_mul(found.f_frsize));
         checks.extend(left.map(room));
@@ -165,12 +165,12 @@ impl<'a> Directory<'a> {
     pub(crate) fn configuration(&self) -> (Vec<Check>, Configured) {
         let loaded = ConfigOverrides::from_environment(|name| std::env::var_os(name)).and_then(|overrides| {
             let overrides = ConfigOverrides { data_dir: Some(self.path.to_owned()), ..overrides };
-            let said = |key: &str| Origin::Environment(format!("STARLING_{}", key.to_uppercase()));
-            Explained::load(overrides, said, |name| std::env::var_os(name))
+            let origin_of = |key: &str| Origin::Environment(format!("STARLING_{}", key.to_uppercase()));
+            Explained::load(overrides, origin_of, |name| std::env::var_os(name))
         });
         let explained = match loaded {
             Ok(explained) => explained,
-            Err(error) => return (vec![CONFIGURATION.failed(told(&error))], Configured::default()),
+            Err(error) => return (vec![CONFIGURATION.failed(summary(&error))], Configured::default()),
         };
         let faults = explained.faults();
         let mut checks: Vec<_> = faults.iter().map(|fault| CONFIGURATION.failed(fault.to_string())).collect();
@@ -185,7 +185,7 @@ impl<'a> Directory<'a> {
 }
 
 /// Formats an error and its sources on one line.
-fn told(error: &dyn std::error::Error) -> String {
+fn summary(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {

@@ -8,7 +8,7 @@ use starling_api::space::{JoinState, Space};
 use starling_api::status::Status;
 use starling_api::warning::NOT_JOINED;
 
-use super::check::{CHARTER, Check, MEMBERS, PEERS, ROOM, STORE, State, VERSIONS};
+use super::check::{CHARTER, Check, FREE_SPACE, MEMBERS, PEERS, STORE, State, VERSIONS};
 use super::reach::Target;
 use super::targets::join_targets;
 use crate::commands::{age, counted};
@@ -17,7 +17,7 @@ use crate::commands::{age, counted};
 const DEGREE: usize = 12;
 
 /// Free space below which the check of the store's file system fails.
-pub(super) const ROOM_LOW_BYTES: u64 = 256 * 1024 * 1024;
+pub(super) const FREE_BYTES_MIN: u64 = 256 * 1024 * 1024;
 
 /// Maximum names listed in one message.
 const NAMES_MAX: usize = 4;
@@ -29,23 +29,23 @@ const ADDRESSES_MAX: usize = 2;
 const BROKEN: [&str; 5] = ["no-room", "store-fault", "same-identity", "diverged", "fork"];
 
 /// Checks the store, free space and charter.
-pub(super) fn of_itself(status: &Status) -> Vec<Check> {
+pub(super) fn local_checks(status: &Status) -> Vec<Check> {
     let mut checks =
         vec![STORE.ok(format!("{} bytes, at position {}", status.store.bytes, status.store.position))];
     checks.extend(status.store.room.map(room));
     // Prefer the node's own explanation of a pending join: a new key needs a ticket, not a peer.
     let waits = status.warnings.iter().filter(|warning| warning.code == NOT_JOINED.code);
     let waits: Vec<Check> = waits
-        .map(|warning| CHARTER.failed(warning.message.as_str()).mended_by(warning.command.as_str()))
+        .map(|warning| CHARTER.failed(warning.message.as_str()).with_fix(warning.command.as_str()))
         .collect();
-    let is_told = |space: &&Space| space.state == JoinState::Joined || waits.is_empty();
-    checks.extend(status.spaces.iter().filter(is_told).map(charter));
+    let is_reported = |space: &&Space| space.state == JoinState::Joined || waits.is_empty();
+    checks.extend(status.spaces.iter().filter(is_reported).map(charter));
     checks.extend(waits);
     if status.spaces.is_empty() {
         checks.push(
             CHARTER
                 .warning("this node is not in any space, so it replicates nothing")
-                .mended_by("starling space create NAME, or starling join TICKET"),
+                .with_fix("starling space create NAME, or starling join TICKET"),
         );
     }
     checks
@@ -54,10 +54,10 @@ pub(super) fn of_itself(status: &Status) -> Vec<Check> {
 /// Checks the free space on the store's file system.
 pub(crate) fn room(room: u64) -> Check {
     let left = format!("{} MiB free on the store's file system", room / (1024 * 1024));
-    if room < ROOM_LOW_BYTES {
-        ROOM.failed(format!("{left}; writes fail when the disk is full"))
+    if room < FREE_BYTES_MIN {
+        FREE_SPACE.failed(format!("{left}; writes fail when the disk is full"))
     } else {
-        ROOM.ok(left)
+        FREE_SPACE.ok(left)
     }
 }
 
@@ -80,7 +80,7 @@ pub(crate) fn charter(space: &Space) -> Check {
 }
 
 /// Checks connections, members and their versions.
-pub(super) fn of_others(status: &Status, spaces: &[(&Space, MemberList)], peers: &PeerList) -> Vec<Check> {
+pub(super) fn peer_checks(status: &Status, spaces: &[(&Space, MemberList)], peers: &PeerList) -> Vec<Check> {
     let mut checks = vec![connections(spaces, peers)];
     checks.extend(strangers(spaces, peers));
     for (space, list) in spaces {
@@ -99,7 +99,7 @@ fn strangers(spaces: &[(&Space, MemberList)], peers: &PeerList) -> Option<Check>
     let places = named(found.iter().map(|peer| peer.address.clone().unwrap_or_else(|| peer.peer_id.clone())));
     let count = counted(found.len() as u64, "connected peer");
     let check = PEERS.warning(format!("this node shares no space with {count}: {places}"));
-    (!found.is_empty()).then(|| check.mended_by("starling space list, on each host: the IDs must match"))
+    (!found.is_empty()).then(|| check.with_fix("starling space list, on each host: the IDs must match"))
 }
 
 fn others(list: &MemberList) -> impl Iterator<Item = &Member> {
@@ -132,8 +132,8 @@ fn connections(spaces: &[(&Space, MemberList)], peers: &PeerList) -> Check {
         count => format!("; {} blocked", counted(count as u64, "peer")),
     };
     // If this node has blocked a peer, suggest unblocking it instead of adding an address.
-    let mend = |check: Check| match blocked.first() {
-        Some(peer) => check.mended_by(format!("starling peers unblock {}", peer.peer_id)),
+    let suggest_unblock = |check: Check| match blocked.first() {
+        Some(peer) => check.with_fix(format!("starling peers unblock {}", peer.peer_id)),
         None => check,
     };
     let indirect =
@@ -149,10 +149,12 @@ fn connections(spaces: &[(&Space, MemberList)], peers: &PeerList) -> Check {
         return PEERS.ok(format!("{connected} connected; this node's spaces have no other members{beside}"));
     }
     if connected == 0 {
-        return mend(PEERS.failed(format!("{text}: writes on this node are not being replicated")));
+        return suggest_unblock(
+            PEERS.failed(format!("{text}: writes on this node are not being replicated")),
+        );
     }
     if connected < alive.min(DEGREE) / 2 {
-        return mend(
+        return suggest_unblock(
             PEERS.warning(format!(
                 "{text}, although {alive} are alive: below the target number of connections"
             )),
@@ -184,7 +186,7 @@ fn members(space: &Space, list: &MemberList) -> Vec<Check> {
         checks.push(
             MEMBERS
                 .warning(format!("{}: out of sync at the last heartbeat: {named}", space.name))
-                .mended_by(format!("starling compare {}", keys.join(" "))),
+                .with_fix(format!("starling compare {}", keys.join(" "))),
         );
     }
     if checks.is_empty() && others(list).next().is_some() {
@@ -201,9 +203,10 @@ fn members(space: &Space, list: &MemberList) -> Vec<Check> {
 }
 
 fn versions(status: &Status, spaces: &[(&Space, MemberList)]) -> Option<Check> {
-    let said = || spaces.iter().flat_map(|(_, list)| others(list)).filter(|member| member.version.is_some());
-    said().next()?;
-    let other: BTreeSet<_> = said()
+    let with_version =
+        || spaces.iter().flat_map(|(_, list)| others(list)).filter(|member| member.version.is_some());
+    with_version().next()?;
+    let other: BTreeSet<_> = with_version()
         .filter(|member| member.version.as_deref() != Some(&status.version))
         .map(|member| format!("{} {}", member.name, member.version.as_deref().unwrap_or_default()))
         .collect();
@@ -255,8 +258,8 @@ pub(super) fn unconnected(spaces: &[(&Space, MemberList)], peers: &PeerList) -> 
 /// Converts the node's warnings to checks, except those that an existing check already reports.
 pub(super) fn warnings(status: &Status, checks: &[Check]) -> Vec<Check> {
     let covered: &[(&str, &str)] = &[
-        ("low-room", ROOM.code),
-        ("no-room", ROOM.code),
+        ("low-room", FREE_SPACE.code),
+        ("no-room", FREE_SPACE.code),
         ("not-joined", CHARTER.code),
         ("no-peers", PEERS.code),
         ("members-away", MEMBERS.code),
@@ -381,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_stopped_is_not_said_to_hold_the_same() {
+    fn a_stopped_member_is_not_reported_as_in_sync() {
         let joined = space(JoinState::Joined, Some(Role::Writer));
         let mut left = member("b", MemberState::Left);
         left.in_sync = Some(false);
@@ -409,12 +412,12 @@ mod tests {
     }
 
     #[test]
-    fn a_node_with_a_new_key_is_told_to_get_a_ticket_as_it_says_itself() {
+    fn a_new_key_gets_the_ticket_hint_from_the_node() {
         let mut warning = NOT_JOINED.warn("its key is not among them");
         warning.command = "starling join TICKET".to_owned();
         let mut status = status("0.1.0", vec![warning]);
         status.spaces = vec![space(JoinState::Joining, None), space(JoinState::Joined, Some(Role::Admin))];
-        let checks = of_itself(&status);
+        let checks = local_checks(&status);
         let charters: Vec<_> = checks.iter().filter(|check| check.check == CHARTER.code).collect();
         assert_eq!(charters.iter().map(|check| check.state).collect::<Vec<_>>(), [State::Ok, State::Failed]);
         assert_eq!(charters[1].message, "its key is not among them");
@@ -423,21 +426,22 @@ mod tests {
     }
 
     #[test]
-    fn a_warning_of_the_node_is_told_once() {
+    fn a_node_warning_is_reported_once() {
         let warning = |code: &str| -> starling_api::status::Warning {
             let json = serde_json::json!({ "code": code, "message": "m", "why": "w", "command": "c" });
             serde_json::from_value(json).unwrap()
         };
         let status = status("0.1.0", vec![warning("no-peers"), warning("diverged"), warning("clock")]);
-        let told = warnings(&status, &[PEERS.failed("x")]);
-        let told: Vec<_> = told.iter().map(|check| (check.check.as_str(), check.state)).collect();
-        assert_eq!(told, [("diverged", State::Failed), ("clock", State::Warning)]);
+        let found_checks = warnings(&status, &[PEERS.failed("x")]);
+        let found_checks: Vec<_> =
+            found_checks.iter().map(|check| (check.check.as_str(), check.state)).collect();
+        assert_eq!(found_checks, [("diverged", State::Failed), ("clock", State::Warning)]);
         assert_eq!(warnings(&status, &[PEERS.ok("x")]).len(), 3);
     }
 
     #[test]
-    fn room_is_judged_by_what_a_day_of_writing_takes() {
-        assert_eq!(room(ROOM_LOW_BYTES).state, State::Ok);
-        assert_eq!(room(ROOM_LOW_BYTES - 1).state, State::Failed);
+    fn low_free_space_fails_the_check() {
+        assert_eq!(room(FREE_BYTES_MIN).state, State::Ok);
+        assert_eq!(room(FREE_BYTES_MIN - 1).state, State::Failed);
     }
 }

@@ -51,13 +51,13 @@ pub(crate) struct Target {
 
 /// Host, transport and port of a multiaddr.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Spot {
+struct Endpoint {
     host: String,
     port: u16,
     tcp: bool,
 }
 
-impl Spot {
+impl Endpoint {
     fn read(address: &str) -> Option<Self> {
         let mut parts = address.strip_prefix('/')?.split('/');
         let (kind, host) = (parts.next()?, parts.next()?);
@@ -85,7 +85,7 @@ impl Target {
 
     /// Returns true for a TCP address, the only kind that can be probed.
     pub(crate) fn is_tcp(&self) -> bool {
-        Spot::read(&self.address).is_some_and(|spot| spot.tcp)
+        Endpoint::read(&self.address).is_some_and(|spot| spot.tcp)
     }
 
     fn shown(&self) -> String {
@@ -141,7 +141,7 @@ impl Prober {
             return check;
         }
         let shown = target.shown();
-        let Some(spot) = Spot::read(&target.address).filter(|spot| spot.tcp) else {
+        let Some(spot) = Endpoint::read(&target.address).filter(|spot| spot.tcp) else {
             return SEED.warning(format!("{shown}: not connected; QUIC addresses cannot be probed"));
         };
         let why = match self.reach(&spot).await {
@@ -169,8 +169,8 @@ impl Prober {
         if listen.is_empty() {
             return PORTS.failed("the node is not listening: its ports are in use, or it may not bind them");
         }
-        let spots: Vec<_> = listen.iter().filter_map(|text| Some((text, Spot::read(text)?))).collect();
-        let can_be_tried = |(_, spot): &(_, Spot)| spot.tcp && !spot.is_link_local();
+        let spots: Vec<_> = listen.iter().filter_map(|text| Some((text, Endpoint::read(text)?))).collect();
+        let can_be_tried = |(_, spot): &(_, Endpoint)| spot.tcp && !spot.is_link_local();
         let tcp: Vec<_> = spots.into_iter().filter(can_be_tried).take(LISTENING_MAX).collect();
         if tcp.is_empty() {
             return PORTS.ok("the node listens only on addresses that cannot be probed, such as QUIC");
@@ -178,13 +178,13 @@ impl Prober {
         for (text, spot) in &tcp {
             match self.reach(spot).await {
                 Answer::Node(_) => {}
-                other => return PORTS.failed(format!("{text} is not reachable: {}", told(&other))),
+                other => return PORTS.failed(format!("{text} is not reachable: {}", describe(&other))),
             }
         }
         PORTS.ok(format!("{} of {} TCP addresses accept local connections", tcp.len(), tcp.len()))
     }
 
-    async fn reach(&self, spot: &Spot) -> Answer {
+    async fn reach(&self, spot: &Endpoint) -> Answer {
         let all = async {
             let found = lookup_host((spot.host.as_str(), spot.port)).await;
             let sockets: Vec<SocketAddr> = match found {
@@ -206,7 +206,7 @@ impl Prober {
     }
 }
 
-fn told(answer: &Answer) -> String {
+fn describe(answer: &Answer) -> String {
     match answer {
         Answer::Node(_) => "a node answers".to_owned(),
         Answer::Stranger => "another program answers".to_owned(),
@@ -228,7 +228,7 @@ async fn greet(socket: SocketAddr) -> io::Result<bool> {
 }
 
 fn host(target: &Target) -> Option<(String, u16)> {
-    Spot::read(&target.address).map(|spot| (spot.host, spot.port))
+    Endpoint::read(&target.address).map(|spot| (spot.host, spot.port))
 }
 
 /// Looks up the target's peer ID in the node's peer list. A connected or blocked peer needs no probe.
@@ -238,7 +238,7 @@ fn connected(target: &Target, peers: &PeerList) -> Option<Check> {
     let shown = target.shown();
     if peer.blocked.is_some() {
         let command = format!("starling peers unblock {}", peer.peer_id);
-        return Some(SEED.warning(format!("{shown}: blocked by this node")).mended_by(command));
+        return Some(SEED.warning(format!("{shown}: blocked by this node")).with_fix(command));
     }
     peer.connected.then(|| SEED.ok(format!("{shown}: connected")))
 }
@@ -247,14 +247,14 @@ fn connected(target: &Target, peers: &PeerList) -> Option<Check> {
 fn answers(target: &Target, sockets: &[SocketAddr], peers: &PeerList) -> Check {
     let shown = target.shown();
     let there = peers.items.iter().find(|peer| {
-        let spot = peer.address.as_deref().and_then(Spot::read).and_then(|spot| spot.ip());
+        let spot = peer.address.as_deref().and_then(Endpoint::read).and_then(|spot| spot.ip());
         let dialled = peer.connected && peer.direction == Some(Direction::Outbound);
         dialled && spot.is_some_and(|spot| sockets.contains(&spot))
     });
     match (there, &target.peer_id) {
         (Some(peer), Some(wanted)) if peer.peer_id != *wanted => SEED
             .failed(format!("{shown}: wrong key: {} answers there, not {wanted}", peer.peer_id))
-            .mended_by("correct the address, or create a new ticket with starling invite"),
+            .with_fix("correct the address, or create a new ticket with starling invite"),
         (Some(_), _) => SEED.ok(format!("{shown}: connected")),
         (None, Some(wanted)) => SEED.ok(format!(
             "{shown}: a node answers, but {wanted} is not connected: the key differs, the connection is \
@@ -266,17 +266,18 @@ fn answers(target: &Target, sockets: &[SocketAddr], peers: &PeerList) -> Check {
 
 /// Checks that a stopped node could bind the address.
 pub(crate) fn free(address: &str) -> Check {
-    let Some(socket) = Spot::read(address).and_then(|spot| spot.ip().map(|socket| (socket, spot.tcp))) else {
+    let Some(socket) = Endpoint::read(address).and_then(|spot| spot.ip().map(|socket| (socket, spot.tcp)))
+    else {
         return PORTS.failed(format!("{address} has no IP address and port"));
     };
     let bound = match socket {
         (socket, true) => TcpListener::bind(socket).map(drop),
         (socket, false) => UdpSocket::bind(socket).map(drop),
     };
-    told_bound(address, bound)
+    bind_check(address, bound)
 }
 
-fn told_bound(address: &str, bound: io::Result<()>) -> Check {
+fn bind_check(address: &str, bound: io::Result<()>) -> Check {
     match bound {
         Ok(()) => PORTS.ok(format!("{address} is free")),
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
@@ -325,7 +326,7 @@ fn multicast(probe: impl Fn(Ipv4Addr) -> io::Result<()>) -> Check {
     MDNS.warning(format!(
         "multicast is unavailable ({why}), so local nodes cannot be discovered automatically"
     ))
-    .mended_by("starling peers add HOST, or set join in starling.toml")
+    .with_fix("starling peers add HOST, or set join in starling.toml")
 }
 
 /// Returns one address in each network of the kernel's IPv4 routing table, except the default route.
@@ -389,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn another_program_is_told_from_a_node() {
+    fn another_program_is_distinguished_from_a_node() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = format!("/ip4/127.0.0.1/tcp/{}", listener.local_addr().unwrap().port());
         let server = std::thread::spawn(move || {
@@ -410,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_without_address_is_said_to_be_one() {
+    fn an_unresolved_name_is_reported() {
         let check = one(target("/dns/nowhere.invalid/tcp/4710", None), &PeerList::default(), State::Failed);
         assert!(
             check.message.contains("does not resolve") || check.message.contains("no answer within"),
@@ -471,7 +472,7 @@ mod tests {
 
     #[test]
     fn a_host_without_ipv6_is_no_broken_one() {
-        let state = |error: Errno| told_bound("/ip6/::/tcp/4710", Err(error.into())).state;
+        let state = |error: Errno| bind_check("/ip6/::/tcp/4710", Err(error.into())).state;
         assert_eq!((state(Errno::AFNOSUPPORT), state(Errno::ACCESS)), (State::Warning, State::Failed));
     }
 }

@@ -5,7 +5,7 @@ use starling_api::ExitCode as Exit;
 use starling_api::charter::{InviteItem, Revoke};
 
 use crate::args::Global;
-use crate::commands::revoke::{self, Question, RemovalArgs};
+use crate::commands::revoke::{self, Prompt, RemovalArgs};
 use crate::connect::Session;
 use crate::failure::Outcome;
 use crate::output::Output;
@@ -33,7 +33,7 @@ pub(super) async fn run(global: &Global, command: InviteCommand, out: &mut Outpu
     let InviteCommand::Close { invites, removal } = command else { return list(global, out).await };
     let mut request = Revoke::default();
     request.invites = invites;
-    revoke::remove(global, request, &removal, Question::Skip, out).await
+    revoke::remove(global, request, &removal, Prompt::Skip, out).await
 }
 
 async fn list(global: &Global, out: &mut Output) -> Outcome {

@@ -117,11 +117,9 @@ impl Intent<'_> {
 #[cfg(test)]
 mod tests {
     use starling_api::space::Role;
-    use starling_crdt::charter::{self, Drafts};
+    use starling_crdt::charter::{self, Amendment, Drafts, StatementBody};
     use starling_crdt::id::{AuthorKey, SpaceId};
     use starling_crdt::time::WallTime;
-
-    use starling_crdt::charter::{Amendment, StatementBody};
 
     use super::*;
 

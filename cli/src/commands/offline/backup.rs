@@ -20,7 +20,7 @@ use crate::args::Global;
 use crate::commands::counted;
 use crate::connect::{Session, data_directory};
 use crate::failure::{Failure, Outcome};
-use crate::output::{Output, at_work, note};
+use crate::output::{Output, activity_indicator, note};
 
 /// The file name that means standard output.
 const STDOUT: &str = "-";
@@ -44,7 +44,7 @@ pub(crate) struct BackupArgs {
 pub(crate) async fn run(global: &Global, args: &BackupArgs, out: &mut Output) -> Outcome {
     let to_stdout = args.file.as_os_str() == STDOUT;
     let mut file = if to_stdout { BackupFile::stdout()? } else { BackupFile::create(&args.file)? };
-    let working = at_work("backing up");
+    let working = activity_indicator("backing up");
     match Session::open(global) {
         Ok(session) => session.client.backup(|bytes| file.take(bytes)).await??,
         Err(failure) => of_stopped(&directory_or_own(global, failure)?, &mut file)?,
@@ -270,7 +270,7 @@ mod tests {
         fs::create_dir(at("directory")).unwrap();
         for name in ["pipe", "nowhere", "device", "directory"] {
             let failure = destination(&at(name)).unwrap_err();
-            assert_eq!(failure.exit(), Exit::Usage, "{name}: {}", failure.told());
+            assert_eq!(failure.exit(), Exit::Usage, "{name}: {}", failure.summary());
         }
         assert_eq!(destination(Path::new("/dev/null")).unwrap_err().exit(), Exit::Usage);
         assert_eq!(destination(&at("new")).unwrap(), at("new"));

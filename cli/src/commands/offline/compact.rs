@@ -9,7 +9,7 @@ use super::{directory_or_own, stopped, store_path, verify};
 use crate::args::Global;
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
-use crate::output::{Output, at_work, hint};
+use crate::output::{Output, activity_indicator, hint};
 
 /// Reclaim disk space; keeps all history.
 ///
@@ -23,27 +23,27 @@ pub(crate) async fn run(global: &Global, _args: CompactArgs, out: &mut Output) -
         Ok(session) => session,
         Err(failure) => return stopped_node(global, failure, out),
     };
-    let working = at_work("compacting");
-    let told = session.client.compact().await?;
+    let working = activity_indicator("compacting");
+    let report = session.client.compact().await?;
     drop(working);
     if out.is_json() {
-        out.json(&told)?;
+        out.json(&report)?;
     } else {
         out.fields([
-            ("documents", Some(told.documents.to_string())),
+            ("documents", Some(report.documents.to_string())),
             (
                 out.wording("deltas", "signed runs"),
-                Some(format!("{} before, {} after", told.deltas_before, told.deltas_after)),
+                Some(format!("{} before, {} after", report.deltas_before, report.deltas_after)),
             ),
             (
                 out.wording("delta bytes", "their bytes"),
-                Some(format!("{} before, {} after", told.bytes_before, told.bytes_after)),
+                Some(format!("{} before, {} after", report.bytes_before, report.bytes_after)),
             ),
             (
                 out.wording("damaged, skipped", "damaged, left alone"),
-                (told.refused > 0).then(|| told.refused.to_string()),
+                (report.refused > 0).then(|| report.refused.to_string()),
             ),
-            ("file", Some(format!("{} bytes", told.store_bytes))),
+            ("file", Some(format!("{} bytes", report.store_bytes))),
         ])?;
     }
     hint("to shrink the file, stop the node and run this again");
@@ -67,7 +67,7 @@ fn stopped_node(global: &Global, failure: Failure, out: &mut Output) -> Outcome 
         known.map_err(|error| Failure::failed("cannot read the size of the store").caused_by(&error))
     };
     let before = size()?;
-    let working = at_work("compacting");
+    let working = activity_indicator("compacting");
     let mut store = verify::open(&directory)?;
     finish_leaving(&mut store).map_err(refused)?;
     store.shrink().map_err(refused)?;

@@ -82,10 +82,10 @@ pub(crate) fn usable(global: &Global, settings: &Settings) -> Result<Explained, 
 }
 
 fn explain(global: &Global, settings: &Settings) -> Result<Explained, Failure> {
-    let said = |key: &str| origin(global, key);
+    let origin_of = |key: &str| origin(global, key);
     let explained = settings
         .overrides(global)
-        .and_then(|overrides| Explained::load(overrides, said, |name| std::env::var_os(name)));
+        .and_then(|overrides| Explained::load(overrides, origin_of, |name| std::env::var_os(name)));
     let mut explained = explained.map_err(|error: ConfigError| bad_config().caused_by(&error))?;
     for (key, text) in &settings.extras.0 {
         explained.set_extra(key, text, origin(global, key));

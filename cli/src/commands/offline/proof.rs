@@ -17,8 +17,8 @@ pub(super) fn verify(path: &Path, out: &mut Output) -> Outcome {
         let exit = if error.kind() == std::io::ErrorKind::NotFound { Exit::NotFound } else { Exit::Failed };
         Failure::new(exit, "unreadable-proof", format!("cannot read {}", path.display())).caused_by(&error)
     })?;
-    let judged = ForkProof::from_bytes(&bytes).and_then(|proof| proof.verify());
-    let fork = judged.map_err(|fault| {
+    let verified = ForkProof::from_bytes(&bytes).and_then(|proof| proof.verify());
+    let fork = verified.map_err(|fault| {
         Failure::new(
             Exit::CheckFailed,
             "proves-nothing",

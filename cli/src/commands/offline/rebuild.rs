@@ -10,7 +10,7 @@ use starling_store::{Copied, OpenError, RedbStore, StoreOptions};
 
 use super::{give_to_owner, new_store_id, store_path};
 use crate::failure::Failure;
-use crate::output::at_work;
+use crate::output::activity_indicator;
 
 /// The result of rebuilding a store.
 pub(super) struct Rebuilt {
@@ -20,7 +20,7 @@ pub(super) struct Rebuilt {
 }
 
 /// Verifies a store with corrupt pages. The report has the page damage and any findings in the readable rows.
-pub(super) fn look(directory: &Path, why: &str) -> Report {
+pub(super) fn verify_damaged(directory: &Path, why: &str) -> Report {
     let read = RedbStore::read_damaged(&store_path(directory)).and_then(|salvage| salvage.rows()).ok();
     // If no rows are readable, report only the page damage.
     let mut report = read.and_then(|rows| verify(rows.as_ref(), None).ok()).unwrap_or_default();
@@ -32,7 +32,7 @@ pub(super) fn look(directory: &Path, why: &str) -> Report {
 
 /// Copies the readable rows into a new store, which replaces the old one.
 pub(super) fn rebuild(directory: &Path) -> Result<Rebuilt, Failure> {
-    let _working = at_work("copying readable data");
+    let _working = activity_indicator("copying readable data");
     let (old, new) = (store_path(directory), directory.join("store.redb.rebuilding"));
     let hopeless = |error: &OpenError| {
         Failure::new(Exit::CheckFailed, "store-damaged", "no part of the store is readable")

@@ -31,7 +31,7 @@ use crate::args::Global;
 use crate::commands::counted;
 use crate::connect::data_directory;
 use crate::failure::{Failure, Outcome};
-use crate::output::{Output, at_work, note};
+use crate::output::{Output, activity_indicator, note};
 
 /// Suffix of the staging directory's name, or its whole name if it is inside the data directory.
 const UNFINISHED: &str = ".restoring";
@@ -69,17 +69,17 @@ pub(crate) fn run(global: &Global, args: &RestoreArgs, out: &mut Output) -> Outc
     }
     unfinished.publish(&directory)?;
     let exit = match &damage {
-        Some(damage) => damage.tell(&directory, header.key, out)?,
+        Some(damage) => damage.print_damage(&directory, header.key, out)?,
         None => Exit::Done,
     };
     if out.is_json() {
-        let mut told = serde_json::json!({
+        let mut report = serde_json::json!({
             "data_dir": directory, "rows": rows, "key": header.key.to_string(), "identity": identity.is_some(),
         });
         if let Ok(time) = jiff::Timestamp::from_millisecond(header.created.0) {
-            told["created"] = format!("{time:.3}").into();
+            report["created"] = format!("{time:.3}").into();
         }
-        out.json(&told)?;
+        out.json(&report)?;
     } else {
         out.line(&format!("{}: {} of the node {}", directory.display(), counted(rows, "row"), header.key))?;
     }
@@ -120,7 +120,7 @@ fn read(path: &Path, mut each: impl FnMut(Part) -> Result<(), Failure>) -> Resul
             .caused_by(error)
             .next("nothing was changed; restore another backup")
     };
-    let _working = at_work("reading the backup");
+    let _working = activity_indicator("reading the backup");
     let mut file = File::open(path).map_err(|error| unreadable(&error))?;
     let (mut reader, mut piece) = (BackupReader::new(), vec![0; READ_BYTES]);
     loop {
@@ -139,7 +139,7 @@ fn check(path: &Path) -> Result<(Header, Option<String>), Failure> {
     let (mut header, mut identity) = (None, None);
     read(path, |part| {
         match part {
-            Part::Header(said) => header = Some(said),
+            Part::Header(parsed) => header = Some(parsed),
             Part::Identity(pem) => identity = Some(pem),
             Part::Rows(..) | Part::End { .. } => {}
         }
@@ -172,12 +172,12 @@ struct Damage {
 
 impl Damage {
     /// Reports the damage as `verify --repair` does. `own` is the key of the backup's node.
-    fn tell(&self, directory: &Path, own: AuthorKey, out: &mut Output) -> Outcome {
+    fn print_damage(&self, directory: &Path, own: AuthorKey, out: &mut Output) -> Outcome {
         note("the backup was taken from a damaged store");
         let aside = self.aside.as_deref().and_then(Path::file_name);
         let aside = aside.map(|name| directory.join(name).display().to_string());
         let repaired = Repaired { repaired: verified(&self.found, Some(own)), aside };
-        verify::say_repaired(&repaired, verify::ASKED_LATER, out)?;
+        verify::print_repaired(&repaired, verify::FETCHED_LATER, out)?;
         verify::print(&verified(&self.left, Some(own)), out)?;
         let is_whole = self.found.lost == 0 && self.left.is_sound();
         Ok(if is_whole { Exit::Done } else { Exit::CheckFailed })

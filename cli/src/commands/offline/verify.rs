@@ -17,10 +17,10 @@ use crate::args::Global;
 use crate::commands::counted;
 use crate::connect::Session;
 use crate::failure::{Failure, Outcome};
-use crate::output::{Output, at_work, note};
+use crate::output::{Output, activity_indicator, note};
 
 /// The note on recovering lost changes, for a stopped node.
-pub(super) const ASKED_LATER: &str = "after the next start, lost changes are fetched from other nodes";
+pub(super) const FETCHED_LATER: &str = "after the next start, lost changes are fetched from other nodes";
 
 /// Check the store's signatures, rows and indexes against its history.
 ///
@@ -45,11 +45,11 @@ pub(crate) async fn run(global: &Global, args: &VerifyArgs, out: &mut Output) ->
         Ok(session) => session,
         Err(failure) => return stopped_node(global, args, failure, out),
     };
-    let working = at_work(if args.repair { "repairing" } else { "checking" });
+    let working = activity_indicator(if args.repair { "repairing" } else { "checking" });
     let Verification { found, repair } = session.client.verify(Verify { repair: args.repair }).await?;
     drop(working);
     if let Some(repaired) = repair {
-        say_repaired(&repaired, "lost changes are being fetched from other nodes", out)?;
+        print_repaired(&repaired, "lost changes are being fetched from other nodes", out)?;
     }
     print(&found, out)?;
     Ok(if found.sound { Exit::Done } else { Exit::CheckFailed })
@@ -62,7 +62,7 @@ fn stopped_node(global: &Global, args: &VerifyArgs, failure: Failure, out: &mut 
     let mut store = match RedbStore::open(&store_path(&directory), StoreOptions::existing()) {
         // An unreadable sector counts as damage too: the rest of the file can be salvaged.
         Err(OpenError::Corrupt { why, .. } | OpenError::Io { why, .. }) if !args.repair => {
-            print(&verified(&rebuild::look(&directory, &why), own), out)?;
+            print(&verified(&rebuild::verify_damaged(&directory, &why), own), out)?;
             note("`starling verify --repair` copies the readable data to a new store and keeps the old file");
             return Ok(Exit::CheckFailed);
         }
@@ -88,9 +88,9 @@ fn stopped_node(global: &Global, args: &VerifyArgs, failure: Failure, out: &mut 
         let (report, aside) = repair(&mut store, &directory)?;
         let aside = aside.map(|path| path.display().to_string());
         let repaired = Repaired { repaired: verified(&report, own), aside };
-        say_repaired(&repaired, ASKED_LATER, out)?;
+        print_repaired(&repaired, FETCHED_LATER, out)?;
     }
-    let working = at_work("checking");
+    let working = activity_indicator("checking");
     let report = verify(store.reader().as_ref(), None).map_err(stopped::damaged)?;
     drop(working);
     let found = verified(&report, own);
@@ -110,15 +110,15 @@ pub(super) fn open(directory: &Path) -> Result<RedbStore, Failure> {
 
 /// Repairs the store. Returns the findings and the file of rows that were set aside, if any.
 pub(super) fn repair(store: &mut RedbStore, directory: &Path) -> Result<(Report, Option<PathBuf>), Failure> {
-    let _working = at_work("repairing");
+    let _working = activity_indicator("repairing");
     let mut aside = AsideFile::in_directory(directory);
     let reader = store.reader();
-    let mended = starling_crdt::verify::repair(reader.as_ref(), &mut |wrong| {
+    let outcome = starling_crdt::verify::repair(reader.as_ref(), &mut |wrong| {
         // Make the rows durable in the aside file before removing them from the store.
         aside.keep(&wrong.mend.aside)?;
         store.commit(&wrong.mend.batch)
     });
-    let report = mended.map_err(|error| {
+    let report = outcome.map_err(|error| {
         let what = "the repair stopped early; completed repairs are kept";
         Failure::new(Exit::Failed, "store-failed", what).caused_by(&error)
     })?;
@@ -126,7 +126,7 @@ pub(super) fn repair(store: &mut RedbStore, directory: &Path) -> Result<(Report,
 }
 
 /// Reports the repairs. `asked` is the note on when lost changes will be fetched from other nodes.
-pub(super) fn say_repaired(repaired: &Repaired, asked: &str, out: &mut Output) -> std::io::Result<()> {
+pub(super) fn print_repaired(repaired: &Repaired, asked: &str, out: &mut Output) -> std::io::Result<()> {
     if out.is_json() {
         return out.json_line(repaired);
     }

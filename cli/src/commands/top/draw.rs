@@ -42,7 +42,7 @@ impl Palette {
         self.tinted(Color::Green)
     }
 
-    fn doubtful(self) -> Style {
+    fn warning(self) -> Style {
         self.tinted(Color::Yellow)
     }
 
@@ -206,7 +206,7 @@ fn members(frame: &mut Frame<'_>, area: Rect, state: &State, palette: Palette) {
     let rows = state.members.iter().map(|member| {
         let style = match member.state {
             MemberState::Own | MemberState::Alive => palette.good(),
-            MemberState::Suspect | MemberState::Unknown => palette.doubtful(),
+            MemberState::Suspect | MemberState::Unknown => palette.warning(),
             MemberState::Away => palette.bad(),
             MemberState::Left => Palette::dim(),
         };
@@ -286,7 +286,7 @@ fn offences(frame: &mut Frame<'_>, area: Rect, state: &State, palette: Palette) 
     let rows = state.offences.iter().map(|offence| {
         let ago = age(state.now_ms.saturating_sub(offence.at_ms));
         let count = format!("{}×", offence.count);
-        Row::new([safe(&offence.what), count, ago]).style(palette.doubtful())
+        Row::new([safe(&offence.what), count, ago]).style(palette.warning())
     });
     let rows = rows.collect();
     let columns =
@@ -322,7 +322,7 @@ fn history(frame: &mut Frame<'_>, area: Rect, open: &Open, palette: Palette) {
         return;
     };
     let mut shown: Vec<TextLine<'_>> =
-        lines.iter().skip(open.top).take(room).map(|line| told(line, palette)).collect();
+        lines.iter().skip(open.top).take(room).map(|line| history_line(line, palette)).collect();
     if open.more && shown.len() < room {
         shown.push(TextLine::styled("older changes: starling history", Palette::dim()));
     }
@@ -330,10 +330,10 @@ fn history(frame: &mut Frame<'_>, area: Rect, open: &Open, palette: Palette) {
     frame.render_widget(Paragraph::new(shown).block(block.title_bottom(place)), area);
 }
 
-fn told(line: &Line, palette: Palette) -> TextLine<'static> {
+fn history_line(line: &Line, palette: Palette) -> TextLine<'static> {
     match line {
         Line::Change { change, by, time } => TextLine::from(vec![
-            Span::styled(safe(change), palette.doubtful()),
+            Span::styled(safe(change), palette.warning()),
             Span::raw(format!("  {}", safe(by))),
             Span::styled(format!("  dated {}", safe(time)), Palette::dim()),
         ]),

@@ -12,7 +12,7 @@ use starling_api::past::HistoryQuery;
 use tokio::sync::{mpsc, watch};
 
 use super::event::{Event, Figures};
-use crate::backoff::{Growth, random};
+use crate::backoff::{Backoff, random};
 
 /// Polling interval.
 const ASK_PERIOD: Duration = Duration::from_secs(1);
@@ -21,7 +21,7 @@ const ASK_PERIOD: Duration = Duration::from_secs(1);
 const REFRESH_PERIOD: Duration = Duration::from_secs(10);
 
 /// Backoff while the node is not responding.
-const RETRY: Growth = Growth { first: Duration::from_millis(200), most: Duration::from_secs(5) };
+const RETRY: Backoff = Backoff { first: Duration::from_millis(200), most: Duration::from_secs(5) };
 
 /// Maximum changes shown for a document. `starling history` lists the rest.
 const HISTORY_ITEMS: u32 = 200;
@@ -39,12 +39,12 @@ pub(super) async fn run(
     futures::join!(
         ask(client, space, &to),
         listen(client, space, &to),
-        look(client, space, &to, wanted),
+        fetch_history(client, space, &to, wanted),
         refresh_lag(client, space)
     );
 }
 
-async fn tell(to: &mpsc::Sender<Event>, event: Event) {
+async fn emit(to: &mpsc::Sender<Event>, event: Event) {
     // The receiver closes only when `top` exits.
     let _ = to.send(event).await;
 }
@@ -55,14 +55,14 @@ async fn ask(client: &Client, space: &str, to: &mpsc::Sender<Event>) {
         let pause = match once(client, space, to).await {
             Ok(()) => {
                 if failures > 0 {
-                    tell(to, Event::Back).await;
+                    emit(to, Event::Back).await;
                 }
                 failures = 0;
                 ASK_PERIOD
             }
             Err(error) => {
                 failures += 1;
-                tell(to, Event::Lost { why: error.to_string() }).await;
+                emit(to, Event::Lost { why: error.to_string() }).await;
                 RETRY.pause(failures, random())
             }
         };
@@ -71,11 +71,11 @@ async fn ask(client: &Client, space: &str, to: &mpsc::Sender<Event>) {
 }
 
 async fn once(client: &Client, space: &str, to: &mpsc::Sender<Event>) -> Result<(), ClientError> {
-    tell(to, Event::Status { status: Box::new(client.status().await?) }).await;
-    tell(to, Event::Members { list: client.members(space).await? }).await;
-    tell(to, Event::Peers { list: client.peers().await? }).await;
+    emit(to, Event::Status { status: Box::new(client.status().await?) }).await;
+    emit(to, Event::Members { list: client.members(space).await? }).await;
+    emit(to, Event::Peers { list: client.peers().await? }).await;
     let figures = Figures::read(&client.metrics().await?);
-    tell(to, Event::Figures { figures }).await;
+    emit(to, Event::Figures { figures }).await;
     Ok(())
 }
 
@@ -99,7 +99,7 @@ async fn listen(client: &Client, space: &str, to: &mpsc::Sender<Event>) {
             watch.set_patience(Duration::ZERO);
             failures = 0;
             while let Ok(change) = watch.next().await {
-                tell(to, Event::Change { change }).await;
+                emit(to, Event::Change { change }).await;
             }
         }
         failures += 1;
@@ -108,7 +108,12 @@ async fn listen(client: &Client, space: &str, to: &mpsc::Sender<Event>) {
 }
 
 /// Fetches the open document's history, and refetches it after a change, at most once a second.
-async fn look(client: &Client, space: &str, to: &mpsc::Sender<Event>, mut wanted: watch::Receiver<Wanted>) {
+async fn fetch_history(
+    client: &Client,
+    space: &str,
+    to: &mpsc::Sender<Event>,
+    mut wanted: watch::Receiver<Wanted>,
+) {
     let query = HistoryQuery { limit: Some(HISTORY_ITEMS), ..HistoryQuery::default() };
     while wanted.changed().await.is_ok() {
         let Some((doc, _)) = wanted.borrow_and_update().clone() else { continue };
@@ -116,7 +121,7 @@ async fn look(client: &Client, space: &str, to: &mpsc::Sender<Event>, mut wanted
             Ok(page) => Event::History { doc, page },
             Err(error) => Event::NoHistory { doc, why: error.to_string() },
         };
-        tell(to, event).await;
+        emit(to, event).await;
         tokio::time::sleep(ASK_PERIOD).await;
     }
 }

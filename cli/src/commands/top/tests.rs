@@ -61,13 +61,13 @@ fn every_size_shows_what_matters() {
     let state = played(&[RECORDED]);
     for size in SIZES {
         let shown = text(&drawn(&state, size, true));
-        for said in ["harbour", "no response for 2 s", "config/web", "q quit"] {
-            assert!(shown.contains(said), "{said} at {size:?}:\n{shown}");
+        for expected in ["harbour", "no response for 2 s", "config/web", "q quit"] {
+            assert!(shown.contains(expected), "{expected} at {size:?}:\n{shown}");
         }
     }
     for size in [SIZES[0], SIZES[2]] {
         let shown = text(&drawn(&state, size, true));
-        for said in [
+        for expected in [
             "4 members",
             "away",
             "in sync",
@@ -80,21 +80,21 @@ fn every_size_shows_what_matters() {
             "(deleted)",
             "fleet: 12 documents",
         ] {
-            assert!(shown.contains(said), "{said} at {size:?}:\n{shown}");
+            assert!(shown.contains(expected), "{expected} at {size:?}:\n{shown}");
         }
     }
 }
 
 #[test]
-fn what_does_not_fit_the_first_line_is_left_out_whole_and_bytes_are_told_where_there_is_room() {
+fn header_parts_and_byte_counts_show_only_if_they_fit() {
     let state = played(&[RECORDED]);
     let first = |size| text(&drawn(&state, size, true)).lines().next().map(str::to_owned);
     let start = "harbour  fleet: 12 documents, 340 changes  2 peers";
     assert_eq!(first((50, 24)).as_deref(), Some(start));
     assert_eq!(first((80, 24)), Some(format!("{start}  store 1.2 MiB  free 34.0 GiB")));
     assert_eq!(first((120, 24)), Some(format!("{start}  store 1.2 MiB  free 34.0 GiB  up 1 min 2 s  0.1.0")));
-    let told = |size| text(&drawn(&state, size, true)).contains("1.5 MiB    2.0 KiB");
-    assert!(!told(SIZES[0]) && told(SIZES[2]));
+    let shows_bytes = |size| text(&drawn(&state, size, true)).contains("1.5 MiB    2.0 KiB");
+    assert!(!shows_bytes(SIZES[0]) && shows_bytes(SIZES[2]));
 }
 
 #[test]
@@ -102,9 +102,9 @@ fn a_small_terminal_shows_one_pane_and_tab_leads_to_the_others() {
     let state = played(&[RECORDED]);
     let mut seen = Vec::new();
     let mut now = state;
-    for said in ["documents that change", "4 members", "mesh:", "offences", "changes a second"] {
+    for expected in ["documents that change", "4 members", "mesh:", "offences", "changes a second"] {
         let shown = text(&drawn(&now, SIZES[1], true));
-        assert!(shown.contains(said), "{said}:\n{shown}");
+        assert!(shown.contains(expected), "{expected}:\n{shown}");
         seen.push(now.pane);
         now = pressed(now, &[Key::NextPane]);
     }
@@ -146,8 +146,8 @@ fn a_history_is_opened_scrolled_refreshed_and_closed() {
     assert_eq!(state.wanted(), Some(("config/web".to_owned(), 0)));
     for size in SIZES {
         let shown = text(&drawn(&state, size, true));
-        for said in ["history of config/web", "c0c0c0c0c0c0  ship", "set /colour to", "Esc back"] {
-            assert!(shown.contains(said), "{said} at {size:?}:\n{shown}");
+        for expected in ["history of config/web", "c0c0c0c0c0c0  ship", "set /colour to", "Esc back"] {
+            assert!(shown.contains(expected), "{expected} at {size:?}:\n{shown}");
         }
     }
     assert!(text(&drawn(&state, SIZES[0], true)).contains("older changes: starling history"));

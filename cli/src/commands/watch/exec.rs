@@ -15,11 +15,11 @@ use starling_api::ExitCode as Exit;
 use starling_api::feed::Change;
 use tokio::sync::{mpsc, watch};
 
-use super::follow::{Follower, Told};
+use super::follow::{Delivery, Follower};
 use super::hook::{Ending, Hook};
-use super::place::Place;
+use super::place::SavedPosition;
 use super::queue::{Bounds, Queue, Run, Verdict};
-use super::{TOLD_MAX, until};
+use super::{DELIVERIES_MAX, until};
 use crate::backoff::random;
 use crate::failure::{Failure, Outcome};
 use crate::output::{Output, note};
@@ -49,7 +49,7 @@ struct Done {
 /// The event loop's state.
 struct Work<'a> {
     queue: Queue,
-    place: Option<Place>,
+    place: Option<SavedPosition>,
     out: &'a mut Output,
     bounds: Bounds,
 }
@@ -58,14 +58,14 @@ struct Work<'a> {
 /// its attempts under `--resume`.
 pub(super) async fn run(
     follower: Follower<'_>,
-    place: Option<Place>,
+    place: Option<SavedPosition>,
     hook: &Hook,
     bounds: Bounds,
     out: &mut Output,
 ) -> Outcome {
     let mut signals = Signals::listen().map_err(|error| Failure::failed("cannot start").caused_by(&error))?;
     let (stop, stopped) = watch::channel(false);
-    let (to, mut told) = mpsc::channel(TOLD_MAX);
+    let (to, mut deliveries) = mpsc::channel(DELIVERIES_MAX);
     let mut follow = pin!(follower.run(to));
     let mut running = FuturesUnordered::new();
     let mut work = Work { queue: Queue::new(bounds), place, out, bounds };
@@ -73,14 +73,15 @@ pub(super) async fn run(
         while let Some(run) = work.queue.start(Instant::now()) {
             running.push(one(hook, run, stopped.clone()));
         }
-        let (wakeup, save_due) = (work.queue.next_wakeup(), work.place.as_ref().and_then(Place::save_due));
+        let (wakeup, save_due) =
+            (work.queue.next_wakeup(), work.place.as_ref().and_then(SavedPosition::save_due));
         tokio::select! {
-            change = told.recv(), if !work.queue.is_full() => work.take(change),
+            change = deliveries.recv(), if !work.queue.is_full() => work.take(change),
             refused = &mut follow => break refused.map(|()| Exit::Done),
             Some(done) = running.next() => if let Err(failure) = work.end(done) { break Err(failure) },
             () = until(wakeup), if wakeup.is_some() => {}
             () = until(save_due), if save_due.is_some() => work.save()?,
-            () = signals.heard() => break Ok(Exit::Interrupted),
+            () = signals.received() => break Ok(Exit::Interrupted),
         }
     };
     stop.send_replace(true);
@@ -101,11 +102,11 @@ async fn one(hook: &Hook, run: Run, stopped: watch::Receiver<bool>) -> Done {
 }
 
 impl Work<'_> {
-    fn take(&mut self, told: Option<Told>) {
-        match told {
-            Some(Told::Change(event)) => self.queue.push(event),
-            Some(Told::Reached(position)) => self.queue.reached(position),
-            Some(Told::Synced(_)) | None => {}
+    fn take(&mut self, deliveries: Option<Delivery>) {
+        match deliveries {
+            Some(Delivery::Change(event)) => self.queue.push(event),
+            Some(Delivery::Reached(position)) => self.queue.reached(position),
+            Some(Delivery::Synced(_)) | None => {}
         }
         self.keep();
     }
@@ -156,11 +157,11 @@ impl Work<'_> {
     }
 
     fn save(&mut self) -> Result<(), Failure> {
-        self.place.as_mut().map_or(Ok(()), Place::save)
+        self.place.as_mut().map_or(Ok(()), SavedPosition::save)
     }
 }
 
-fn given_up(done: &Done, place: &Place) -> Failure {
+fn given_up(done: &Done, place: &SavedPosition) -> Failure {
     Failure::new(
         Exit::Failed,
         "command-failed",

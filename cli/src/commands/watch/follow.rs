@@ -12,17 +12,17 @@ use starling_api::listing::{Item, ListingQuery};
 use starling_api::{Client, Code, Position};
 use tokio::sync::mpsc::Sender;
 
-use crate::backoff::{Growth, comes_back, random};
+use crate::backoff::{Backoff, is_transient, random};
 use crate::connect::Session;
 use crate::failure::Failure;
 use crate::output::note;
 
 /// Backoff between reconnection attempts.
-const RETRY: Growth = Growth { first: Duration::from_millis(200), most: Duration::from_secs(5) };
+const RETRY: Backoff = Backoff { first: Duration::from_millis(200), most: Duration::from_secs(5) };
 
 /// An update for the consumer.
 #[derive(Debug)]
-pub(super) enum Told {
+pub(super) enum Delivery {
     /// A document changed, or is being resent.
     Change(Change),
     /// The initial state is complete. Sent once, and only with `--initial`.
@@ -37,7 +37,7 @@ pub(super) enum OtherStore {
     /// Fail with the node's error.
     End,
     /// Resend every document, including deleted ones, then continue.
-    TellAll,
+    ResendAll,
 }
 
 /// A watch that reconnects.
@@ -48,7 +48,7 @@ pub(super) struct Follower<'session> {
     other_store: OtherStore,
     watch: Watch<'session>,
     /// Set when every document must be resent before the watch continues.
-    tell_all: bool,
+    resend_all: bool,
 }
 
 impl<'session> Follower<'session> {
@@ -59,21 +59,21 @@ impl<'session> Follower<'session> {
         query: FeedQuery,
         other_store: OtherStore,
     ) -> Result<Self, Failure> {
-        let (watch, tell_all) = match watch(&session.client, &space, query.clone()).await {
-            Err(error) if other_store == OtherStore::TellAll && is_of_another_store(&error) => {
-                say_all_is_told(&error);
+        let (watch, resend_all) = match watch(&session.client, &space, query.clone()).await {
+            Err(error) if other_store == OtherStore::ResendAll && is_of_another_store(&error) => {
+                report_resend(&error);
                 (watch(&session.client, &space, from_now(&query)).await?, true)
             }
             outcome => (outcome?, false),
         };
-        Ok(Self { session, space, query, other_store, watch, tell_all })
+        Ok(Self { session, space, query, other_store, watch, resend_all })
     }
 
     /// Sends updates until the receiver closes or the node returns a permanent error.
-    pub(super) async fn run(mut self, to: Sender<Told>) -> Result<(), Failure> {
+    pub(super) async fn run(mut self, to: Sender<Delivery>) -> Result<(), Failure> {
         let (mut begins, mut marker_due) = (true, self.query.initial);
         loop {
-            if std::mem::take(&mut self.tell_all) {
+            if std::mem::take(&mut self.resend_all) {
                 if !self.list(&to).await? {
                     return Ok(());
                 }
@@ -81,15 +81,15 @@ impl<'session> Follower<'session> {
             }
             if std::mem::take(&mut begins)
                 && let Some(position) = self.watch.position()
-                && to.send(Told::Reached(position.clone())).await.is_err()
+                && to.send(Delivery::Reached(position.clone())).await.is_err()
             {
                 return Ok(());
             }
             match self.watch.next_update().await {
                 Ok(Update::Synced(position)) if marker_due => {
                     marker_due = false;
-                    if to.send(Told::Synced(position.clone())).await.is_err()
-                        || to.send(Told::Reached(position)).await.is_err()
+                    if to.send(Delivery::Synced(position.clone())).await.is_err()
+                        || to.send(Delivery::Reached(position)).await.is_err()
                     {
                         return Ok(());
                     }
@@ -98,28 +98,28 @@ impl<'session> Follower<'session> {
                     // Only the last event of a commit carries its position.
                     let reached =
                         self.watch.position().filter(|position| **position == event.position).cloned();
-                    if to.send(Told::Change(event)).await.is_err() {
+                    if to.send(Delivery::Change(event)).await.is_err() {
                         return Ok(());
                     }
                     if let Some(position) = reached
-                        && to.send(Told::Reached(position)).await.is_err()
+                        && to.send(Delivery::Reached(position)).await.is_err()
                     {
                         return Ok(());
                     }
                 }
                 Ok(_) => {}
-                Err(error) => self.come_back(error).await?,
+                Err(error) => self.reconnect_with_backoff(error).await?,
             }
         }
     }
 
     /// Reconnects with backoff until it succeeds or the error is permanent.
-    async fn come_back(&mut self, mut error: ClientError) -> Result<(), Failure> {
+    async fn reconnect_with_backoff(&mut self, mut error: ClientError) -> Result<(), Failure> {
         let mut failures = 0;
         loop {
-            if self.other_store == OtherStore::TellAll && is_of_another_store(&error) {
-                say_all_is_told(&error);
-                self.tell_all = true;
+            if self.other_store == OtherStore::ResendAll && is_of_another_store(&error) {
+                report_resend(&error);
+                self.resend_all = true;
                 match watch(&self.session.client, &self.space, from_now(&self.query)).await {
                     Ok(watch) => self.watch = watch,
                     Err(refused) => {
@@ -129,7 +129,7 @@ impl<'session> Follower<'session> {
                 }
                 return Ok(());
             }
-            if !comes_back(&error) {
+            if !is_transient(&error) {
                 return Err(error.into());
             }
             failures += 1;
@@ -149,7 +149,7 @@ impl<'session> Follower<'session> {
     }
 
     /// Sends every document, including deleted ones. Returns false if the receiver has closed.
-    async fn list(&mut self, to: &Sender<Told>) -> Result<bool, Failure> {
+    async fn list(&mut self, to: &Sender<Delivery>) -> Result<bool, Failure> {
         let Some(position) = self.watch.position().cloned() else { return Ok(true) };
         let space = self.session.client.space(&self.space).await?.id;
         let mut query = ListingQuery::default();
@@ -158,7 +158,7 @@ impl<'session> Follower<'session> {
         let mut failures = 0;
         loop {
             let page = match self.session.client.list(&self.space, &query).await {
-                Err(error) if comes_back(&error) => {
+                Err(error) if is_transient(&error) => {
                     failures += 1;
                     if failures == 1 {
                         note(&format!("watch: {error}; reconnecting"));
@@ -170,7 +170,7 @@ impl<'session> Follower<'session> {
             };
             failures = 0;
             for item in page.items {
-                if to.send(Told::Change(event(&space, item, &position))).await.is_err() {
+                if to.send(Delivery::Change(event(&space, item, &position))).await.is_err() {
                     return Ok(false);
                 }
             }
@@ -216,7 +216,7 @@ fn is_of_another_store(error: &ClientError) -> bool {
     error.problem().is_some_and(|problem| problem.code == Code::PositionOfAnotherStore)
 }
 
-fn say_all_is_told(error: &ClientError) {
+fn report_resend(error: &ClientError) {
     note(&format!("watch: {error}"));
     note("watch: cannot resume from that position; reporting every document again, including deleted ones");
 }

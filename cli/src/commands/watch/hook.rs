@@ -23,7 +23,7 @@ use super::queue::Run;
 const GRACE: Duration = Duration::from_secs(5);
 
 /// Polling interval while waiting for the process group to exit.
-const LOOK_PAUSE: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The command and its settings.
 pub(super) struct Hook {
@@ -187,7 +187,7 @@ async fn end(child: &mut Child, group: Option<Pid>) {
         let _ = child.wait().await;
         // A group's ID cannot be reused while any of its processes is alive.
         while test_kill_process_group(group).is_ok() {
-            tokio::time::sleep(LOOK_PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     if timeout(GRACE, gone).await.is_err() {
@@ -203,7 +203,7 @@ mod tests {
     use starling_api::document::WatchEvent;
 
     #[test]
-    fn what_a_change_does_not_say_is_not_inherited_from_an_earlier_one() {
+    fn absent_fields_unset_their_variables() {
         let event = WatchEvent {
             space: "s".to_owned(),
             name: "a b".to_owned(),

@@ -32,7 +32,7 @@ struct Kept {
 }
 
 /// The saved position of one named watch.
-pub(super) struct Place {
+pub(super) struct SavedPosition {
     path: PathBuf,
     kept: Kept,
     unsaved_since: Option<Instant>,
@@ -66,7 +66,7 @@ pub(super) fn directory(given: Option<PathBuf>) -> Result<PathBuf, Failure> {
     })
 }
 
-impl Place {
+impl SavedPosition {
     /// Locks the name and loads its position, if one was saved.
     pub(super) fn open(
         directory: &Path,
@@ -171,8 +171,8 @@ fn of_something_else(path: &Path, name: &str, kept: &Kept) -> Failure {
 mod tests {
     use super::*;
 
-    fn open(directory: &Path, prefix: Option<&str>) -> Result<Place, Failure> {
-        Place::open(directory, "n", "space", prefix)
+    fn open(directory: &Path, prefix: Option<&str>) -> Result<SavedPosition, Failure> {
+        SavedPosition::open(directory, "n", "space", prefix)
     }
 
     #[test]

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use starling_api::Position;
 use starling_api::feed::Change;
 
-use crate::backoff::Growth;
+use crate::backoff::Backoff;
 
 /// Maximum documents waiting or running. At the limit, reading pauses and the node holds further changes.
 const DOCUMENTS_MAX: usize = 1_024;
@@ -21,7 +21,7 @@ const DOCUMENTS_MAX: usize = 1_024;
 const MARKS_MAX: usize = 4_096;
 
 /// Backoff after a document's command fails.
-const RETRY: Growth = Growth { first: Duration::from_millis(400), most: Duration::from_secs(60) };
+const RETRY: Backoff = Backoff { first: Duration::from_millis(400), most: Duration::from_secs(60) };
 
 /// Concurrency and retry limits.
 #[derive(Debug, Clone, Copy)]
@@ -85,13 +85,13 @@ pub(super) struct Queue {
     bounds: Bounds,
     documents: BTreeMap<String, Entry>,
     marks: VecDeque<(u64, Position)>,
-    told: u64,
+    pushed: u64,
     running: usize,
 }
 
 impl Queue {
     pub(super) const fn new(bounds: Bounds) -> Self {
-        Self { bounds, documents: BTreeMap::new(), marks: VecDeque::new(), told: 0, running: 0 }
+        Self { bounds, documents: BTreeMap::new(), marks: VecDeque::new(), pushed: 0, running: 0 }
     }
 
     /// Returns true if the caller should stop reading changes.
@@ -101,8 +101,8 @@ impl Queue {
 
     /// Adds a change, coalescing it with any waiting change to the same document.
     pub(super) fn push(&mut self, event: Change) {
-        let number = self.told;
-        self.told += 1;
+        let number = self.pushed;
+        self.pushed += 1;
         let entry = self.documents.entry(event.name.clone()).or_default();
         let oldest = entry.waiting.as_ref().map_or(number, |work| work.oldest);
         entry.waiting = Some(Work { event, oldest });
@@ -113,7 +113,7 @@ impl Queue {
         if self.marks.len() == MARKS_MAX {
             self.marks.pop_back();
         }
-        self.marks.push_back((self.told, position));
+        self.marks.push_back((self.pushed, position));
     }
 
     /// Returns the next run, if one is ready and a job slot is free.
@@ -162,9 +162,9 @@ impl Queue {
 
     /// Returns the latest position up to which all changes are handled. Each position is returned at most once.
     pub(super) fn handled(&mut self) -> Option<Position> {
-        let oldest = self.documents.values().filter_map(Entry::oldest).min().unwrap_or(self.told);
+        let oldest = self.documents.values().filter_map(Entry::oldest).min().unwrap_or(self.pushed);
         let mut last = None;
-        while self.marks.front().is_some_and(|(told, _)| *told <= oldest) {
+        while self.marks.front().is_some_and(|(pushed, _)| *pushed <= oldest) {
             last = self.marks.pop_front().map(|(_, position)| position);
         }
         last
@@ -206,7 +206,7 @@ mod tests {
         Queue::new(Bounds { jobs, tries: NonZeroU32::new(tries) })
     }
 
-    fn tell(queue: &mut Queue, name: &str, commit: u64) {
+    fn push_commit(queue: &mut Queue, name: &str, commit: u64) {
         queue.push(event(name, commit));
         queue.reached(at(commit));
     }
@@ -214,10 +214,10 @@ mod tests {
     #[test]
     fn one_document_runs_once_at_a_time_and_then_with_its_last_state() {
         let (mut queue, now) = (queue(4, 3), Instant::now());
-        tell(&mut queue, "a", 1);
+        push_commit(&mut queue, "a", 1);
         assert_eq!(queue.start(now).map(|run| run.event.position.clone()), Some(at(1)));
-        tell(&mut queue, "a", 2);
-        tell(&mut queue, "a", 3);
+        push_commit(&mut queue, "a", 2);
+        push_commit(&mut queue, "a", 3);
         assert_eq!(queue.start(now), None, "it runs already");
         assert_eq!(queue.handled(), None);
         assert_eq!(queue.succeeded("a"), Verdict::Handled);
@@ -232,7 +232,7 @@ mod tests {
     fn no_more_run_at_once_than_may_and_the_longest_waiting_goes_first() {
         let (mut queue, now) = (queue(2, 3), Instant::now());
         for (commit, name) in [(1, "c"), (2, "b"), (3, "a")] {
-            tell(&mut queue, name, commit);
+            push_commit(&mut queue, name, commit);
         }
         let started: Vec<_> =
             std::iter::from_fn(|| queue.start(now)).map(|run| run.event.name.clone()).collect();
@@ -247,8 +247,8 @@ mod tests {
     #[test]
     fn a_failure_waits_and_others_go_on_meanwhile() {
         let (mut queue, now) = (queue(1, 3), Instant::now());
-        tell(&mut queue, "a", 1);
-        tell(&mut queue, "b", 2);
+        push_commit(&mut queue, "a", 1);
+        push_commit(&mut queue, "b", 2);
         queue.start(now).expect("a");
         let Verdict::Again(pause) = queue.failed("a", now, 7) else { panic!("it may be tried again") };
         assert_eq!(queue.next_wakeup(), Some(now + pause));
@@ -265,11 +265,11 @@ mod tests {
     #[test]
     fn a_newer_state_takes_the_place_of_the_one_that_failed() {
         let (mut queue, now) = (queue(1, 3), Instant::now());
-        tell(&mut queue, "a", 1);
+        push_commit(&mut queue, "a", 1);
         queue.start(now).expect("a");
-        tell(&mut queue, "a", 2);
+        push_commit(&mut queue, "a", 2);
         queue.failed("a", now, 0);
-        tell(&mut queue, "a", 3);
+        push_commit(&mut queue, "a", 3);
         let run = queue.start(now + RETRY.most).expect("again");
         assert_eq!((run.event.position.clone(), run.attempt), (at(3), 2));
         assert_eq!(queue.handled(), None, "the first was never handled");
@@ -278,16 +278,16 @@ mod tests {
     }
 
     #[test]
-    fn what_fails_as_often_as_it_may_is_given_up_and_its_next_change_starts_anew() {
+    fn attempts_are_limited_and_reset_by_the_next_change() {
         let (mut queue, mut now) = (queue(1, 2), Instant::now());
-        tell(&mut queue, "a", 1);
+        push_commit(&mut queue, "a", 1);
         queue.start(now).expect("a");
         assert!(matches!(queue.failed("a", now, 0), Verdict::Again(_)));
         now += RETRY.most;
         queue.start(now).expect("again");
         assert_eq!(queue.failed("a", now, 0), Verdict::GivenUp);
         assert_eq!(queue.start(now), None);
-        tell(&mut queue, "a", 2);
+        push_commit(&mut queue, "a", 2);
         assert_eq!(queue.start(now).map(|run| run.attempt), Some(1));
     }
 
@@ -311,7 +311,7 @@ mod tests {
         let mut queue = queue(1, 3);
         for number in 0..DOCUMENTS_MAX {
             assert!(!queue.is_full());
-            tell(&mut queue, &format!("d{number}"), number as u64);
+            push_commit(&mut queue, &format!("d{number}"), number as u64);
         }
         assert!(queue.is_full());
         for commit in 0..2 * MARKS_MAX as u64 {

@@ -77,10 +77,10 @@ pub(super) fn conflict_shown(world: &mut World) -> Checking<'_> {
                 }
             }
         }
-        let said = first.unwrap_or_default().into_iter().map(|(shown, value, author)| {
+        let details = first.unwrap_or_default().into_iter().map(|(shown, value, author)| {
             format!("{} {value} by {author}", if shown { "shown" } else { "kept " })
         });
-        Ok(said.collect::<Vec<_>>().join("\n"))
+        Ok(details.collect::<Vec<_>>().join("\n"))
     })
 }
 

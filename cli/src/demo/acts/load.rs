@@ -12,30 +12,30 @@ const PER_NODE: usize = 100;
 
 pub(super) fn served(world: &mut World) -> Checking<'_> {
     Box::pin(async move {
-        let mut said = Vec::new();
+        let mut details = Vec::new();
         for side in &SIDES {
-            let mut figures = Figures::default();
+            let mut stats = LoadStats::default();
             for node in side.nodes {
-                serve(world, *node, &mut figures).await?;
+                serve(world, *node, &mut stats).await?;
             }
-            if figures.reads < 200 || figures.writes < 200 {
+            if stats.reads < 200 || stats.writes < 200 {
                 return Err(Refuted::because(format!("{}: too few requests were made", side.name)));
             }
-            said.push(format!(
+            details.push(format!(
                 "{}: {} writes, slowest {:.1} ms; {} reads, slowest {:.1} ms; none failed",
                 side.name,
-                figures.writes,
-                milliseconds(figures.slowest_write),
-                figures.reads,
-                milliseconds(figures.slowest_read),
+                stats.writes,
+                milliseconds(stats.slowest_write),
+                stats.reads,
+                milliseconds(stats.slowest_read),
             ));
         }
-        Ok(said.join("\n"))
+        Ok(details.join("\n"))
     })
 }
 
 #[derive(Default)]
-struct Figures {
+struct LoadStats {
     writes: usize,
     reads: usize,
     slowest_write: Duration,
@@ -43,18 +43,18 @@ struct Figures {
 }
 
 /// Writes documents and reads each back on the same node. Stops at the first failure.
-async fn serve(world: &World, node: usize, figures: &mut Figures) -> Result<(), Refuted> {
+async fn serve(world: &World, node: usize, stats: &mut LoadStats) -> Result<(), Refuted> {
     for number in 0..PER_NODE {
         let name = format!("load/{}/{number:03}", world.node(node).name);
         let value: Value = json!({ "number": number, "by": world.node(node).name });
         let started = Instant::now();
         world.put(node, &name, &value).await?;
-        figures.writes += 1;
-        figures.slowest_write = figures.slowest_write.max(started.elapsed());
+        stats.writes += 1;
+        stats.slowest_write = stats.slowest_write.max(started.elapsed());
         let started = Instant::now();
         let read = world.value(node, &name).await?;
-        figures.reads += 1;
-        figures.slowest_read = figures.slowest_read.max(started.elapsed());
+        stats.reads += 1;
+        stats.slowest_read = stats.slowest_read.max(started.elapsed());
         if read != value {
             return Err(Refuted::because(format!("{} wrote {value} and read {read}", world.node(node).name)));
         }

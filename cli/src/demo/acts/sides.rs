@@ -28,7 +28,7 @@ pub(super) const WORK: [Work; 2] = [
 
 pub(super) fn written(world: &mut World) -> Checking<'_> {
     Box::pin(async move {
-        let mut said = Vec::new();
+        let mut details = Vec::new();
         for (side, work) in SIDES.iter().zip(&WORK) {
             let colour = Operation::Set { pointer: "/colour".to_owned(), value: json!(work.colour) };
             world.operate(work.node, PLAN, colour).await?;
@@ -39,7 +39,7 @@ pub(super) fn written(world: &mut World) -> Checking<'_> {
             let (member, amount) = work.stock;
             let stock = Operation::Set { pointer: format!("/{member}"), value: json!(amount) };
             world.operate(work.node, STOCK, stock).await?;
-            said.push(format!(
+            details.push(format!(
                 "{} ({}): colour {}, {} visits, {member} {amount}",
                 side.name,
                 world.node(work.node).name,
@@ -47,13 +47,13 @@ pub(super) fn written(world: &mut World) -> Checking<'_> {
                 work.visits.iter().sum::<i64>()
             ));
         }
-        Ok(said.join("\n"))
+        Ok(details.join("\n"))
     })
 }
 
 pub(super) fn each_sees_its_own(world: &mut World) -> Checking<'_> {
     Box::pin(async move {
-        let mut said = Vec::new();
+        let mut details = Vec::new();
         for (side, work) in SIDES.iter().zip(&WORK) {
             let is_own = |plan: &Value| plan["colour"] == work.colour;
             let plan = world.agree_on(side.nodes, PLAN, is_own).await?;
@@ -62,24 +62,24 @@ pub(super) fn each_sees_its_own(world: &mut World) -> Checking<'_> {
                 world.agree_on(side.nodes, VISITS, |visits| visits["count"]["$counter"] == own).await?;
             let (member, amount) = work.stock;
             let stock = world.agree_on(side.nodes, STOCK, |stock| stock[member] == amount).await?;
-            said.push(format!("{}: {plan} {visits} {stock}", side.name));
+            details.push(format!("{}: {plan} {visits} {stock}", side.name));
         }
-        Ok(said.join("\n"))
+        Ok(details.join("\n"))
     })
 }
 
 pub(super) fn absence_noticed(world: &mut World) -> Checking<'_> {
     Box::pin(async move {
-        let mut said = Vec::new();
+        let mut details = Vec::new();
         for (side, other) in [(&SIDES[0], &SIDES[1]), (&SIDES[1], &SIDES[0])] {
             for node in side.nodes {
                 let states = absent_states(world, *node, other.nodes).await?;
                 if *node == side.nodes[0] {
-                    said.push(format!("{} sees {states}", world.node(*node).name));
+                    details.push(format!("{} sees {states}", world.node(*node).name));
                 }
             }
         }
-        Ok(said.join("\n"))
+        Ok(details.join("\n"))
     })
 }
 
@@ -94,11 +94,11 @@ async fn absent_states(world: &mut World, node: usize, others: &[usize]) -> Resu
                 .ok_or_else(|| Refuted::because(format!("{} is not a member", world.node(*other).name)))?;
             states.push((world.node(*other).name, member.state));
         }
-        let said: Vec<_> = states.iter().map(|(name, state)| format!("{name} as {state}")).collect();
+        let details: Vec<_> = states.iter().map(|(name, state)| format!("{name} as {state}")).collect();
         if states.iter().all(|(_, state)| matches!(state, MemberState::Suspect | MemberState::Away)) {
-            return Ok(said.join(", "));
+            return Ok(details.join(", "));
         }
-        world.observe(format!("{} sees {}", world.node(node).name, said.join(", ")));
+        world.observe(format!("{} sees {}", world.node(node).name, details.join(", ")));
         world.pause().await;
     }
 }

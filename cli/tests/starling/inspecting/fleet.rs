@@ -17,7 +17,7 @@ use crate::member::{Hostile, Member, address};
 use crate::support::{Node, run_with_input, until, wait_for};
 use starling_testkit::mesh::rogue::{no_signature, poison, put};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The seed of the hostile member's key.
 const BUOY: u8 = 66;
@@ -51,9 +51,9 @@ impl Fleet {
         for node in [&laptop, &fleet.island] {
             fleet.join(node);
         }
-        until("its word of what it holds is heard", PATIENCE, || {
-            let told = |member: &Value| member["name"] == "island" && member["changes_behind"] == 0;
-            members(&fleet.shore).iter().any(told)
+        until("its word of what it holds is heard", TIMEOUT, || {
+            let has_reported = |member: &Value| member["name"] == "island" && member["changes_behind"] == 0;
+            members(&fleet.shore).iter().any(has_reported)
         });
         fleet.leave(laptop);
         fleet.cut_off(&fleet.island);
@@ -66,7 +66,7 @@ impl Fleet {
     fn join(&self, node: &Node) {
         let ticket = self.shore.run(&["invite", "--role", "writer"]).expect(0);
         run_with_input(node.command(&["join", "-"]), &ticket.stdout).expect(0);
-        until("it holds what there is", PATIENCE, || self.equal(node));
+        until("it holds what there is", TIMEOUT, || self.equal(node));
     }
 
     /// Returns true if `node` and `shore` are in sync, apart from forks, and know each other's names.
@@ -91,13 +91,13 @@ impl Fleet {
         let (shore_client, ship_client) = (client(shore), client(ship));
         let joins = Member::join(&shore_client, "buoy", BUOY, Role::Writer);
         let mut buoy = self.runtime.block_on(joins);
-        until("both know the third", PATIENCE, || members(ship).len() == 3);
+        until("both know the third", TIMEOUT, || members(ship).len() == 3);
         ship.run(&["inc", "config/web", "/visits", "3"]).expect(0);
-        until("the visits arrive", PATIENCE, || shore.run(&["get", "config/web", "/visits"]).code == Some(0));
+        until("the visits arrive", TIMEOUT, || shore.run(&["get", "config/web", "/visits"]).code == Some(0));
 
         let key = peer(shore, "ship");
         shore.run(&["peers", "block", &key]).expect(0);
-        until("the link is cut", PATIENCE, || !is_connected(shore, "ship") && !is_connected(ship, "shore"));
+        until("the link is cut", TIMEOUT, || !is_connected(shore, "ship") && !is_connected(ship, "shore"));
         shore.run(&["set", "config/web", "/colour", "\"green\""]).expect(0);
         // The colour is `ship`'s second change, so it wins the conflict regardless of actor order.
         ship.run(&["set", "config/web", "/limits/cpu", "4"]).expect(0);
@@ -130,8 +130,8 @@ impl Fleet {
         });
         shore.run(&["peers", "unblock", &key]).expect(0);
         for node in [shore, ship] {
-            until("the conflict shows", PATIENCE, || node.run(&["conflicts"]).stdout.lines().count() == 2);
-            until("the fork is proven", PATIENCE, || node.run(&["forks"]).stdout.lines().count() == 1);
+            until("the conflict shows", TIMEOUT, || node.run(&["conflicts"]).stdout.lines().count() == 2);
+            until("the fork is proven", TIMEOUT, || node.run(&["forks"]).stdout.lines().count() == 1);
         }
     }
 
@@ -139,7 +139,7 @@ impl Fleet {
     fn leave(&self, mut node: Node) {
         let pid = node.process().id().to_string();
         assert!(Command::new("kill").args(["-TERM", &pid]).status().expect("kill runs").success());
-        wait_for(node.process(), PATIENCE).expect("it ends");
+        wait_for(node.process(), TIMEOUT).expect("it ends");
     }
 
     /// Partitions a node from the others.
@@ -158,7 +158,7 @@ impl Fleet {
             ("laptop", "left", false),
             ("ship", "alive", true),
         ];
-        until("everybody stands as they do", PATIENCE, || {
+        until("everybody stands as they do", TIMEOUT, || {
             let members = members(&self.shore);
             wanted.iter().all(|(name, state, heard)| {
                 members.iter().any(|member| {
@@ -209,8 +209,8 @@ fn is_connected(node: &Node, name: &str) -> bool {
 async fn wait(mut holds: impl AsyncFnMut() -> bool) {
     let held = async {
         while !holds().await {
-            tokio::time::sleep(crate::support::LOOK_PAUSE).await;
+            tokio::time::sleep(crate::support::POLL_INTERVAL).await;
         }
     };
-    tokio::time::timeout(PATIENCE, held).await.expect("it happens in time");
+    tokio::time::timeout(TIMEOUT, held).await.expect("it happens in time");
 }

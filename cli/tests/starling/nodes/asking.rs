@@ -10,7 +10,7 @@ use starling_api::{Client, NodeAddress};
 use crate::support::{Node, until};
 
 /// A timeout long enough for any step on a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn json(node: &Node, args: &[&str]) -> Value {
     let args: Vec<&str> = ["--output", "json"].iter().chain(args).copied().collect();
@@ -25,7 +25,7 @@ pub fn items(node: &Node, args: &[&str]) -> Vec<Value> {
 /// Waits until a node listens, and returns its addresses with the assigned ports.
 pub fn listening(node: &Node) -> Vec<String> {
     let mut found = Vec::new();
-    until("the node listens", PATIENCE, || {
+    until("the node listens", TIMEOUT, || {
         let status = json(node, &["status"]);
         found = texts(&status["listen"]);
         !found.is_empty()
@@ -51,7 +51,7 @@ pub fn ticket(node: &Node, role: &str) -> String {
 
 /// Waits until a node is a member of the space it joined.
 pub fn until_joined(node: &Node) {
-    until("the node is a member", PATIENCE, || {
+    until("the node is a member", TIMEOUT, || {
         items(node, &["space", "list"]).iter().any(|space| space["state"] == "joined")
     });
 }
@@ -92,7 +92,7 @@ pub fn state(node: &Node, key: &str) -> String {
 }
 
 /// Returns a metric's value, by its full name with labels.
-pub fn figure(node: &Node, name: &str) -> f64 {
+pub fn metric(node: &Node, name: &str) -> f64 {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let client = Client::new(NodeAddress::Unix(node.directory.join(SOCKET_FILE)));
     let text = runtime.block_on(client.metrics()).expect("the node serves its figures");

@@ -118,6 +118,6 @@ fn ip(args: &[&str]) -> Result<(), String> {
 }
 
 /// Runs a command against a node with this on its standard input.
-pub fn tell(node: &Node, args: &[&str], input: &str) {
+pub fn run_with_stdin(node: &Node, args: &[&str], input: &str) {
     run_with_input(node.command(args), input).expect(0);
 }

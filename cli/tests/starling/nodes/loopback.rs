@@ -8,7 +8,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use super::asking::{
-    PATIENCE, connected, figure, items, join, key, listening, state, ticket, until_equal, until_joined,
+    TIMEOUT, connected, items, join, key, listening, metric, state, ticket, until_equal, until_joined,
 };
 use crate::support::{Node, run_with_input, until, wait_for};
 
@@ -50,16 +50,16 @@ fn three_nodes_that_met_by_ticket_hold_what_each_of_them_writes() {
     for (node, name) in [(&a, "of-a"), (&b, "of-b"), (&c, "of-c")] {
         node.run(&["put", name, "{\"n\":1}"]).expect(0);
     }
-    until_equal(&[&a, &b, &c], &["of-a", "of-b", "of-c"], PATIENCE);
+    until_equal(&[&a, &b, &c], &["of-a", "of-b", "of-c"], TIMEOUT);
     assert_eq!(c.run(&["get", "of-a"]).expect(0).json(), json!({ "n": 1 }));
     a.run(&["wait", "--nodes", "all", "--timeout", "30s"]).expect(0);
     for other in [&b, &c] {
         assert_eq!(state(&a, &key(other)), "alive");
     }
-    assert!(figure(&a, "starling_commits_total") >= 1.0);
-    assert_eq!(figure(&b, "starling_documents"), 3.0);
-    assert_eq!(figure(&b, "starling_changes"), 3.0);
-    assert!(figure(&c, "starling_deltas_admitted_total") >= 2.0);
+    assert!(metric(&a, "starling_commits_total") >= 1.0);
+    assert_eq!(metric(&b, "starling_documents"), 3.0);
+    assert_eq!(metric(&b, "starling_changes"), 3.0);
+    assert!(metric(&c, "starling_deltas_admitted_total") >= 2.0);
 }
 
 #[test]
@@ -71,10 +71,10 @@ fn a_seed_is_enough_where_no_address_of_the_ticket_answers() {
     let port = address.rsplit('/').next().expect("a port");
     for (name, seed) in [("b", address.clone()), ("c", format!("127.0.0.1:{port}"))] {
         let node = Node::start(&directory.path().join(name), &["--join", &seed]);
-        until("the seed is connected", PATIENCE, || connected(&node, &key(&a)));
+        until("the seed is connected", TIMEOUT, || connected(&node, &key(&a)));
         join(&node, &ticket);
         node.run(&["put", name, "{}"]).expect(0);
-        until("the founder has it", PATIENCE, || a.run(&["get", name]).code == Some(0));
+        until("the founder has it", TIMEOUT, || a.run(&["get", name]).code == Some(0));
     }
 }
 
@@ -89,9 +89,9 @@ fn a_change_above_the_gossip_limit_is_announced_and_fetched() {
     let numbers: Vec<u64> = (0..20_000_u64).map(|n| n.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 12).collect();
     let value = json!({ "text": text, "numbers": numbers.iter().map(u64::to_string).collect::<String>() });
     run_with_input(a.command(&["put", "large", "-"]), &value.to_string()).expect(0);
-    until("it arrives", PATIENCE, || b.run(&["get", "large"]).code == Some(0));
+    until("it arrives", TIMEOUT, || b.run(&["get", "large"]).code == Some(0));
     assert_eq!(b.run(&["get", "large"]).expect(0).json(), value);
-    let fetched = figure(&b, "starling_exchange_bytes_total{direction=\"in\"}");
+    let fetched = metric(&b, "starling_exchange_bytes_total{direction=\"in\"}");
     assert!(fetched > 300.0 * 1024.0, "it came by exchange: {fetched}");
 }
 
@@ -102,7 +102,7 @@ fn a_node_away_for_longer_than_gossip_remembers_is_repaired() {
     let b = Node::start(&directory.path().join("b"), &[]);
     join(&b, &ticket(&a, "writer"));
     b.run(&["put", "of-b", "{}"]).expect(0);
-    until_equal(&[&a, &b], &["of-b"], PATIENCE);
+    until_equal(&[&a, &b], &["of-b"], TIMEOUT);
     let (place, addresses) = (b.directory.clone(), listening(&b));
     b.kill();
     let records: String = (0..400).map(|n| format!("{{\"id\":\"r-{n:03}\",\"n\":{n}}}\n")).collect();
@@ -115,7 +115,7 @@ fn a_node_away_for_longer_than_gossip_remembers_is_repaired() {
     let names: Vec<String> =
         std::iter::once("of-b".to_owned()).chain((0..400).map(|n| format!("r-{n:03}"))).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    until_equal(&[&a, &b], &names, PATIENCE);
+    until_equal(&[&a, &b], &names, TIMEOUT);
     assert_eq!(b.run(&["get", "of-b", "/seen"]).expect(0).line(), "true");
 }
 
@@ -131,9 +131,9 @@ fn all_nodes_restart_without_seeds_with_everything_and_find_each_other() {
         node.run(&["put", name, "{}"]).expect(0);
         nodes.push(node);
     }
-    until_equal(&nodes.iter().collect::<Vec<_>>(), &["b", "c"], PATIENCE);
+    until_equal(&nodes.iter().collect::<Vec<_>>(), &["b", "c"], TIMEOUT);
     let keys: Vec<String> = nodes.iter().map(key).collect();
-    until("all are connected with all", PATIENCE, || {
+    until("all are connected with all", TIMEOUT, || {
         nodes
             .iter()
             .zip(&keys)
@@ -143,11 +143,11 @@ fn all_nodes_restart_without_seeds_with_everything_and_find_each_other() {
     thread::sleep(PEERS_STORED_WITHIN);
     let places: Vec<_> = nodes.iter().map(|node| (node.directory.clone(), listening(node))).collect();
     // Stop one node cleanly and kill the others.
-    let mut told = nodes.remove(0);
-    let pid = rustix::process::Pid::from_child(told.process());
+    let mut terminated = nodes.remove(0);
+    let pid = rustix::process::Pid::from_child(terminated.process());
     rustix::process::kill_process(pid, rustix::process::Signal::TERM).expect("a signal can be sent");
-    let status = wait_for(told.process(), Duration::from_secs(20)).expect("it stops");
-    assert!(status.success(), "{}", told.log());
+    let status = wait_for(terminated.process(), Duration::from_secs(20)).expect("it stops");
+    assert!(status.success(), "{}", terminated.log());
     nodes.into_iter().for_each(Node::kill);
 
     let nodes: Vec<Node> = places.iter().map(|(place, addresses)| again(place, addresses)).collect();
@@ -156,7 +156,7 @@ fn all_nodes_restart_without_seeds_with_everything_and_find_each_other() {
         node.run(&["get", "c"]).expect(0);
     }
     nodes[0].run(&["put", "after", "{}"]).expect(0);
-    until_equal(&nodes.iter().collect::<Vec<_>>(), &["after", "b", "c"], PATIENCE);
+    until_equal(&nodes.iter().collect::<Vec<_>>(), &["after", "b", "c"], TIMEOUT);
     for (node, own) in nodes.iter().zip(&keys) {
         assert_eq!(&key(node), own);
     }
@@ -169,10 +169,10 @@ fn a_block_cuts_two_nodes_apart_and_an_unblock_brings_them_together() {
     let b = Node::start(&directory.path().join("b"), &[]);
     join(&b, &ticket(&a, "writer"));
     a.run(&["put", "doc", "{\"colour\":\"blue\",\"visits\":{\"$counter\":0}}"]).expect(0);
-    until_equal(&[&a, &b], &["doc"], PATIENCE);
+    until_equal(&[&a, &b], &["doc"], TIMEOUT);
     let (key_a, key_b) = (key(&a), key(&b));
     a.run(&["peers", "block", &key_b]).expect(0);
-    until("both see the cut", PATIENCE, || !connected(&a, &key_b) && !connected(&b, &key_a));
+    until("both see the cut", TIMEOUT, || !connected(&a, &key_b) && !connected(&b, &key_a));
     for (node, colour, visits) in [(&a, "\"green\"", "2"), (&b, "\"red\"", "40")] {
         node.run(&["set", "doc", "/colour", colour]).expect(0);
         node.run(&["inc", "doc", "/visits", visits]).expect(0);
@@ -183,7 +183,7 @@ fn a_block_cuts_two_nodes_apart_and_an_unblock_brings_them_together() {
     a.run(&["wait", "--nodes", "2", "--timeout", "500ms"]).expect(6);
 
     a.run(&["peers", "unblock", &key_b]).expect(0);
-    until_equal(&[&a, &b], &["doc", "of-b"], PATIENCE);
+    until_equal(&[&a, &b], &["doc", "of-b"], TIMEOUT);
     for node in [&a, &b] {
         assert_eq!(node.run(&["get", "doc", "/visits"]).expect(0).json(), json!({ "$counter": 42 }));
     }
@@ -202,12 +202,12 @@ fn a_reader_who_writes_is_refused_and_reads_on() {
     let refused = b.run(&["--output", "json", "put", "doc", "{}"]).expect(4);
     assert_eq!(refused.failure()["code"], "not-allowed", "{}", refused.stderr);
     let status_403 = "starling_http_requests_total{route=\"/v1/spaces/{space}/docs/{*name}\",status=\"403\"}";
-    assert_eq!(figure(&b, status_403), 1.0);
+    assert_eq!(metric(&b, status_403), 1.0);
     a.run(&["put", "doc", "{\"n\":1}"]).expect(0);
-    until_equal(&[&a, &b], &["doc"], PATIENCE);
+    until_equal(&[&a, &b], &["doc"], TIMEOUT);
     b.run(&["set", "doc", "/n", "2"]).expect(4);
     assert_eq!(b.run(&["get", "doc", "/n"]).expect(0).line(), "1");
-    assert_eq!(figure(&b, "starling_writes_total"), 0.0);
+    assert_eq!(metric(&b, "starling_writes_total"), 0.0);
 }
 
 #[test]
@@ -219,7 +219,7 @@ fn tcp_alone_and_quic_alone_carry_everything() {
         join(&b, &ticket(&a, "writer"));
         a.run(&["put", "of-a", "{}"]).expect(0);
         b.run(&["put", "of-b", "{}"]).expect(0);
-        until_equal(&[&a, &b], &["of-a", "of-b"], PATIENCE);
+        until_equal(&[&a, &b], &["of-a", "of-b"], TIMEOUT);
         let peers = items(&b, &["peers"]);
         assert!(
             peers.iter().all(|peer| peer["transport"].as_str().is_some_and(|name| name.contains(transport))),

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use super::asking::{PATIENCE, connected, items, key, listening, state, until_equal, until_joined};
-use super::hosts::{Link, address, tell};
-use crate::support::{LOOK_PAUSE, Node, until};
+use super::asking::{TIMEOUT, connected, items, key, listening, state, until_equal, until_joined};
+use super::hosts::{Link, address, run_with_stdin};
+use crate::support::{Node, POLL_INTERVAL, until};
 
 /// Duration of the link failure.
 const CUT: Duration = Duration::from_secs(20);
@@ -34,7 +34,7 @@ fn hosts_on_one_link_find_each_other_and_a_ticket_is_enough() {
         nodes.push(node);
     }
     nodes[2].run(&["put", "doc", "{}"]).expect(0);
-    until_equal(&nodes.iter().collect::<Vec<_>>(), &["doc"], PATIENCE);
+    until_equal(&nodes.iter().collect::<Vec<_>>(), &["doc"], TIMEOUT);
 }
 
 #[test]
@@ -56,13 +56,13 @@ fn tour(listen: &str, transport: &str) {
     let all = [a, b, c];
     let keys = all.map(key);
     let own = format!("/ip4/{}/", address(0));
-    until("the address others can dial is known", PATIENCE, || {
+    until("the address others can dial is known", TIMEOUT, || {
         listening(a).iter().any(|found| found.starts_with(&own))
     });
     a.run(&["space", "create", "tour"]).expect(0);
     let ticket = a.run(&["invite", "--role", "admin", "--uses", "2", "--expires", "1h"]).expect(0);
     for node in [b, c] {
-        tell(node, &["join", "-"], ticket.line());
+        run_with_stdin(node, &["join", "-"], ticket.line());
         until_joined(node);
     }
     let document = r#"{"colour": "blue", "replicas": 3, "visits": {"$counter": 0}}"#;
@@ -70,12 +70,12 @@ fn tour(listen: &str, transport: &str) {
     a.run(&["wait"]).expect(0);
     b.run(&["set", "config/web", "/replicas", "4"]).expect(0);
     b.run(&["inc", "config/web", "/visits"]).expect(0);
-    until_equal(&all, &["config/web"], PATIENCE);
+    until_equal(&all, &["config/web"], TIMEOUT);
     assert_eq!(c.run(&["get", "config/web", "/replicas"]).expect(0).line(), "4");
     for peer in items(c, &["peers"]) {
         assert!(peer["transport"].as_str().is_some_and(|name| name.contains(transport)), "{peer}");
     }
-    until("all are connected with all", PATIENCE, || {
+    until("all are connected with all", TIMEOUT, || {
         all.iter()
             .zip(&keys)
             .all(|(node, own)| keys.iter().filter(|other| *other != own).all(|other| connected(node, other)))
@@ -95,7 +95,7 @@ fn tour(listen: &str, transport: &str) {
     let noticed = cut.elapsed();
     assert_eq!(state(a, &keys[1]), "alive");
     while cut.elapsed() < CUT {
-        thread::sleep(LOOK_PAUSE);
+        thread::sleep(POLL_INTERVAL);
     }
     assert_eq!(state(a, &keys[2]), "away");
     link.heal(2);

@@ -22,8 +22,9 @@ pub(super) fn decide(
         while later.first().is_some_and(|(floor, _)| *floor <= level) {
             pending.extend(later.pop_first().map(|(_, at)| at));
         }
-        let faces = |&at: &usize| Face::of(&authority.statements[at].act).iter().map(move |face| (at, *face));
-        let open = pending.iter().flat_map(faces).collect();
+        let facets =
+            |&at: &usize| Facet::of(&authority.statements[at].act).iter().map(move |facet| (at, *facet));
+        let open = pending.iter().flat_map(facets).collect();
         Stratum { authority, level, outcome: &mut outcome, open }.decide();
         pending.retain(|at| !outcome.links.contains_key(at) && !outcome.removals.contains_key(at));
         if level == MEMBER_LEVEL || (pending.is_empty() && later.is_empty()) {
@@ -36,12 +37,12 @@ pub(super) fn decide(
 /// One effect of a statement: removing rights or granting them. A succession has both, and in a cycle its removal can
 /// stand alone.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Face {
+enum Facet {
     Removes,
     Gives,
 }
 
-impl Face {
+impl Facet {
     fn of(act: &Act) -> &'static [Self] {
         match act {
             Act::Succession { .. } => &[Self::Removes, Self::Gives],
@@ -51,7 +52,7 @@ impl Face {
     }
 }
 
-type Question = (usize, Face);
+type Question = (usize, Facet);
 type Edges = BTreeMap<Question, Vec<Question>>;
 
 enum Answer {
@@ -112,18 +113,18 @@ impl Stratum<'_> {
 
     /// Breaks a dependency cycle. All its removals stand, and a cycle without removals grants nothing.
     fn resolve(&mut self, cycle: &BTreeSet<Question>) {
-        let mut removals = cycle.iter().filter(|(_, face)| *face == Face::Removes).peekable();
+        let mut removals = cycle.iter().filter(|(_, facet)| *facet == Facet::Removes).peekable();
         if removals.peek().is_none() {
             self.open.retain(|question| !cycle.contains(question));
         }
         removals.for_each(|removal| self.stand(*removal));
     }
 
-    fn stand(&mut self, (at, face): Question) {
-        self.open.remove(&(at, face));
-        match face {
-            Face::Removes => self.outcome.removals.insert(at, self.level),
-            Face::Gives => self.outcome.links.insert(at, self.level),
+    fn stand(&mut self, (at, facet): Question) {
+        self.open.remove(&(at, facet));
+        match facet {
+            Facet::Removes => self.outcome.removals.insert(at, self.level),
+            Facet::Gives => self.outcome.links.insert(at, self.level),
         };
         if self.level != MEMBER_LEVEL {
             self.outcome.depth = self.outcome.depth.max(self.level + 1);
@@ -138,7 +139,7 @@ impl Stratum<'_> {
         let closes =
             closes.filter(|close| self.authority.may_close(self.outcome, self.level_of(*close), *invite));
         Answer::all([
-            self.stands((*invite, Face::Gives)),
+            self.stands((*invite, Facet::Gives)),
             any_holds(&statement.support),
             any_holds(witness),
             self.survives(at, closes),
@@ -156,7 +157,7 @@ impl Stratum<'_> {
         let threats = self.authority.threats(title);
         let threats =
             threats.filter(|removal| self.authority.outranks(*removal, self.level_of(*removal), acting));
-        let links = title.links().map(|link| self.stands((link, Face::Gives)));
+        let links = title.links().map(|link| self.stands((link, Facet::Gives)));
         Answer::all(links.chain([acts_here, self.survives(at, threats)]))
     }
 
@@ -171,7 +172,7 @@ impl Stratum<'_> {
                 {
                     Answer::Yes
                 }
-                Act::Succession { .. } => self.stands((link, Face::Gives)),
+                Act::Succession { .. } => self.stands((link, Facet::Gives)),
                 _ => Answer::No,
             }
         }))
@@ -180,23 +181,23 @@ impl Stratum<'_> {
     /// Checks that no standing removal in `removals` strikes the statement `at`.
     fn survives(&self, at: usize, removals: impl Iterator<Item = usize>) -> Answer {
         let striking = removals.filter(|removal| *removal != at && !self.authority.is_ordered(*removal, at));
-        Answer::any(striking.map(|removal| self.stands((removal, Face::Removes)))).negated()
+        Answer::any(striking.map(|removal| self.stands((removal, Facet::Removes)))).negated()
     }
 
     fn level_of(&self, removal: usize) -> Level {
         self.outcome.removals.get(&removal).copied().unwrap_or(self.level)
     }
 
-    fn stands(&self, (at, face): Question) -> Answer {
-        let decided = match face {
-            Face::Removes => &self.outcome.removals,
-            Face::Gives => &self.outcome.links,
+    fn stands(&self, (at, facet): Question) -> Answer {
+        let decided = match facet {
+            Facet::Removes => &self.outcome.removals,
+            Facet::Gives => &self.outcome.links,
         };
         // An outcome that is being extended already has the later levels.
         if decided.get(&at).is_some_and(|level| *level <= self.level) {
             Answer::Yes
-        } else if self.open.contains(&(at, face)) {
-            Answer::Waits(vec![(at, face)])
+        } else if self.open.contains(&(at, facet)) {
+            Answer::Waits(vec![(at, facet)])
         } else {
             Answer::No
         }

@@ -5,7 +5,7 @@ use super::*;
 #[test]
 fn a_changed_statement_is_refused() {
     let charter = charter();
-    let good = say(&charter, 1, grant(2, Role::Reader, "a/"));
+    let good = sign_unchecked(&charter, 1, grant(2, Role::Reader, "a/"));
     let bytes = good.to_bytes();
     assert_eq!(VerifiedStatement::from_bytes(&bytes), Ok(good));
     for byte in 0..bytes.len() {
@@ -20,9 +20,9 @@ fn a_changed_statement_is_refused() {
 }
 
 #[test]
-fn statements_of_newer_versions_are_named_not_garbled() {
+fn newer_statement_kinds_are_reported_and_unknown_fields_skipped() {
     let charter = charter();
-    let bytes = say(&charter, 1, grant(2, Role::Reader, "")).to_bytes();
+    let bytes = sign_unchecked(&charter, 1, grant(2, Role::Reader, "")).to_bytes();
     // Key 4 is the kind: replace kind 0 by kind 9.
     let at = bytes.windows(2).position(|pair| pair == [4, 0]).unwrap();
     let mut newer = bytes.clone();
@@ -62,7 +62,7 @@ fn the_longest_statement_fits_its_bound() {
 #[test]
 fn lists_that_are_unsorted_or_too_long_do_not_decode() {
     let charter = charter();
-    let mut statement = (*say(&charter, 1, grant(2, Role::Reader, ""))).clone();
+    let mut statement = (*sign_unchecked(&charter, 1, grant(2, Role::Reader, ""))).clone();
     statement.tips = vec![StatementId([2; 32]), StatementId([1; 32])];
     assert!(matches!(Statement::from_bytes(&statement.to_bytes()), Err(StatementError::Codec(_))));
     statement.tips = vec![StatementId([2; 32]); 2];
@@ -73,7 +73,7 @@ fn lists_that_are_unsorted_or_too_long_do_not_decode() {
 }
 
 #[test]
-fn a_ticket_survives_white_space_and_says_what_is_wrong_otherwise() {
+fn ticket_parsing_ignores_white_space_and_reports_each_error() {
     let mut charter = charter();
     let id = add(&mut charter, 1, invite(50, Role::Reader, "", None));
     let ticket = ticket(&charter, id, 50);
@@ -155,7 +155,7 @@ fn a_genesis_needs_founders_and_obeys_its_bounds() {
 #[test]
 fn unsigned_bytes_are_no_statement() {
     let charter = charter();
-    let mut statement = (*say(&charter, 1, grant(2, Role::Reader, ""))).clone();
+    let mut statement = (*sign_unchecked(&charter, 1, grant(2, Role::Reader, ""))).clone();
     statement.signature = Signature([0; 64]);
     assert_eq!(statement.clone().verify(), Err(BadSignature));
     statement.issuer = AuthorKey([0xff; 32]);

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_join_is_witnessed_and_says_who_invited_and_who_witnessed() {
+fn a_join_records_its_inviter_and_witness() {
     let mut charter = charter();
     add(&mut charter, 1, grant(2, Role::Writer, ""));
     let id = add(&mut charter, 1, invite(50, Role::Writer, "", Some(2)));
@@ -73,7 +73,7 @@ fn a_witness_refuses_with_the_reason() {
 }
 
 #[test]
-fn joins_without_ground_are_void() {
+fn unauthorised_joins_are_void() {
     let mut charter = charter();
     add(&mut charter, 1, grant(2, Role::Reader, ""));
     let before_invite = charter.tips();
@@ -81,13 +81,13 @@ fn joins_without_ground_are_void() {
     let closed = add(&mut charter, 1, invite(51, Role::Reader, "", None));
     add(&mut charter, 1, StatementBody::CloseInvite(CloseInvite { invite: closed }));
     let blind = Statement::sign(&who(1), charter.space(), before_invite, TIME, join(&charter, once, 50, 3));
-    let weak = say(&charter, 2, join(&charter, once, 50, 3));
-    let wrong_key = say(&charter, 1, join(&charter, once, 51, 3));
-    let own_key = say(&charter, 1, join(&charter, once, 50, 50));
-    let too_late = say(&charter, 1, join(&charter, closed, 51, 3));
-    let unknown = say(&charter, 1, join(&charter, StatementId([1; 32]), 50, 3));
+    let weak = sign_unchecked(&charter, 2, join(&charter, once, 50, 3));
+    let wrong_key = sign_unchecked(&charter, 1, join(&charter, once, 51, 3));
+    let own_key = sign_unchecked(&charter, 1, join(&charter, once, 50, 50));
+    let too_late = sign_unchecked(&charter, 1, join(&charter, closed, 51, 3));
+    let unknown = sign_unchecked(&charter, 1, join(&charter, StatementId([1; 32]), 50, 3));
     let no_invite =
-        say(&charter, 1, StatementBody::CloseInvite(CloseInvite { invite: StatementId([1; 32]) }));
+        sign_unchecked(&charter, 1, StatementBody::CloseInvite(CloseInvite { invite: StatementId([1; 32]) }));
     for (statement, expected) in [
         (blind.verify().unwrap(), VoidReason::UnknownInvite),
         (weak, VoidReason::WitnessTooWeak),
@@ -101,7 +101,7 @@ fn joins_without_ground_are_void() {
     }
     let first = join(&charter, once, 50, 3);
     add(&mut charter, 1, first);
-    let second = say(&charter, 1, join(&charter, once, 50, 4));
+    let second = sign_unchecked(&charter, 1, join(&charter, once, 50, 4));
     assert_eq!(void_reason(&mut charter, second), VoidReason::InviteUsedUp);
     // A repeated join by the same member consumes no use.
     let again = join(&charter, once, 50, 3);
@@ -114,8 +114,8 @@ fn concurrent_joins_overrun_an_invite_visibly() {
     add(&mut here, 1, grant(2, Role::Writer, ""));
     let id = add(&mut here, 1, invite(50, Role::Writer, "", Some(1)));
     let mut there = here.clone();
-    let mine = say(&here, 1, join(&here, id, 50, 3));
-    let theirs = say(&there, 2, join(&there, id, 50, 4));
+    let mine = sign_unchecked(&here, 1, join(&here, id, 50, 3));
+    let theirs = sign_unchecked(&there, 2, join(&there, id, 50, 4));
     here.insert(mine.clone()).unwrap();
     there.insert(theirs.clone()).unwrap();
     here.insert(theirs).unwrap();
@@ -128,7 +128,7 @@ fn concurrent_joins_overrun_an_invite_visibly() {
 }
 
 #[test]
-fn a_join_that_another_member_repeats_keeps_no_later_right_from_being_cited() {
+fn repeated_joins_do_not_displace_a_later_grant_from_the_cited_tips() {
     let mut charter = charter();
     let open = add(&mut charter, 1, invite(50, Role::Reader, "", None));
     let other = join(&charter, open, 50, 3);

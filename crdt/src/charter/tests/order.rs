@@ -7,7 +7,7 @@ use super::*;
 
 /// One generated statement. Its issuer may lack the right to issue it.
 #[derive(Debug, Clone)]
-struct Saying {
+struct Action {
     replica: usize,
     issuer: u8,
     what: u8,
@@ -15,7 +15,7 @@ struct Saying {
     role: usize,
     prefix: usize,
     /// Cite something arbitrary instead of the replica's tips.
-    astray: bool,
+    cites_arbitrary: bool,
     /// Afterwards, copy all statements from the replica with this index.
     sync: Option<usize>,
 }
@@ -23,65 +23,59 @@ struct Saying {
 const REPLICAS: usize = 3;
 const PREFIXES: [&str; 4] = ["", "a/", "a/b/", "c/"];
 
-fn sayings() -> impl Strategy<Value = Vec<Saying>> {
-    let one = (
-        0..REPLICAS,
-        prop_oneof![3 => Just(1_u8), 3 => 2..6_u8],
-        0..8_u8,
-        0..64_usize,
-        0..3_usize,
-        0..4_usize,
-        prop::bool::weighted(0.1),
-        prop::option::weighted(0.3, 0..REPLICAS),
-    )
-        .prop_map(|(replica, issuer, what, target, role, prefix, astray, sync)| Saying {
-            replica,
-            issuer,
-            what,
-            target,
-            role,
-            prefix,
-            astray,
-            sync,
-        });
+fn actions() -> impl Strategy<Value = Vec<Action>> {
+    let one =
+        (
+            0..REPLICAS,
+            prop_oneof![3 => Just(1_u8), 3 => 2..6_u8],
+            0..8_u8,
+            0..64_usize,
+            0..3_usize,
+            0..4_usize,
+            prop::bool::weighted(0.1),
+            prop::option::weighted(0.3, 0..REPLICAS),
+        )
+            .prop_map(|(replica, issuer, what, target, role, prefix, cites_arbitrary, sync)| {
+                Action { replica, issuer, what, target, role, prefix, cites_arbitrary, sync }
+            });
     prop::collection::vec(one, 1..40)
 }
 
-fn body(charter: &Charter, saying: &Saying) -> StatementBody {
+fn body(charter: &Charter, action: &Action) -> StatementBody {
     let invites: Vec<&InviteState> = charter.invites().collect();
-    let role = Role::ALL[saying.role];
-    let member = (saying.target % 7) as u8 + 1;
-    let chosen = invites.get(saying.target % invites.len().max(1));
-    match (saying.what, chosen) {
-        (0..3, _) | (_, None) if saying.what < 5 => grant(member, role, PREFIXES[saying.prefix]),
-        (5, _) | (_, None) => invite(50, role, PREFIXES[saying.prefix], Some(saying.target as u32 % 3)),
+    let role = Role::ALL[action.role];
+    let member = (action.target % 7) as u8 + 1;
+    let chosen = invites.get(action.target % invites.len().max(1));
+    match (action.what, chosen) {
+        (0..3, _) | (_, None) if action.what < 5 => grant(member, role, PREFIXES[action.prefix]),
+        (5, _) | (_, None) => invite(50, role, PREFIXES[action.prefix], Some(action.target as u32 % 3)),
         (6, Some(invite)) => StatementBody::CloseInvite(CloseInvite { invite: invite.statement() }),
         (_, Some(invite)) => join(charter, invite.statement(), 50, member),
     }
 }
 
-fn play(sayings: &[Saying]) -> Vec<VerifiedStatement> {
+fn play(actions: &[Action]) -> Vec<VerifiedStatement> {
     let mut replicas = vec![charter(); REPLICAS];
-    let mut said: Vec<VerifiedStatement> = Vec::new();
-    for (index, saying) in sayings.iter().enumerate() {
-        let replica = &replicas[saying.replica];
-        let tips = match said.get(saying.target % said.len().max(1)) {
-            Some(other) if saying.astray => vec![other.id()],
-            _ => replica.tips_for(who(saying.issuer).key()),
+    let mut signed: Vec<VerifiedStatement> = Vec::new();
+    for (index, action) in actions.iter().enumerate() {
+        let replica = &replicas[action.replica];
+        let tips = match signed.get(action.target % signed.len().max(1)) {
+            Some(other) if action.cites_arbitrary => vec![other.id()],
+            _ => replica.tips_for(who(action.issuer).key()),
         };
-        let body = body(replica, saying);
+        let body = body(replica, action);
         let time = WallTime(index as i64);
-        let statement = Statement::sign(&who(saying.issuer), replica.space(), tips, time, body).verify();
-        said.push(statement.unwrap());
-        replicas[saying.replica].insert(said[index].clone()).unwrap();
-        if let Some(from) = saying.sync {
+        let statement = Statement::sign(&who(action.issuer), replica.space(), tips, time, body).verify();
+        signed.push(statement.unwrap());
+        replicas[action.replica].insert(signed[index].clone()).unwrap();
+        if let Some(from) = action.sync {
             let known: Vec<_> = replicas[from].statements().cloned().collect();
             for statement in known {
-                replicas[saying.replica].insert(statement).unwrap();
+                replicas[action.replica].insert(statement).unwrap();
             }
         }
     }
-    said
+    signed
 }
 
 type View = (
@@ -202,9 +196,9 @@ impl Model<'_> {
                         _ => {}
                     }
                 }
-                let room = i.uses.is_none_or(|uses| joined.len() < uses as usize);
+                let has_uses_left = i.uses.is_none_or(|uses| joined.len() < uses as usize);
                 !closed
-                    && (room || joined.contains(&j.member))
+                    && (has_uses_left || joined.contains(&j.member))
                     && i.invite_key == j.invite_key
                     && self.holds(issuer, i.role, &text(&i.prefix), &seen)
             }),
@@ -217,30 +211,30 @@ proptest! {
 
     #[test]
     fn equal_sets_give_equal_charters_in_any_order(
-        sayings in sayings(),
+        actions in actions(),
         order in any::<prop::sample::Index>(),
         seed in any::<[u8; 32]>(),
     ) {
         use rand_chacha::rand_core::SeedableRng;
-        let said = play(&sayings);
-        let expected = view(&charter_of(&said));
+        let signed = play(&actions);
+        let expected = view(&charter_of(&signed));
         let mut rng = rand_chacha::ChaCha8Rng::from_seed(seed);
         for _ in 0..4 {
-            let mut shuffled = said.clone();
+            let mut shuffled = signed.clone();
             // Deliver one statement twice.
-            shuffled.push(said[order.index(said.len())].clone());
+            shuffled.push(signed[order.index(signed.len())].clone());
             crate::jitter::shuffle(&mut rng, &mut shuffled);
             prop_assert_eq!(&view(&charter_of(&shuffled)), &expected);
         }
     }
 
     #[test]
-    fn verdicts_agree_with_the_plain_model(sayings in sayings()) {
-        let said = play(&sayings);
-        let charter = charter_of(&said);
-        let all = said.iter().map(|statement| (statement.id(), statement)).collect();
+    fn verdicts_agree_with_the_plain_model(actions in actions()) {
+        let signed = play(&actions);
+        let charter = charter_of(&signed);
+        let all = signed.iter().map(|statement| (statement.id(), statement)).collect();
         let model = Model { all, genesis: charter.genesis() };
-        for statement in said.iter().filter(|statement| !model.is_contested(statement.id())) {
+        for statement in signed.iter().filter(|statement| !model.is_contested(statement.id())) {
             let id = statement.id();
             prop_assert_eq!(charter.statement(id).is_some(), model.effective(id), "{:?}", statement);
             if model.effective(id) {
@@ -274,7 +268,7 @@ proptest! {
         to in any::<u8>(),
     ) {
         let source = charter();
-        let good = say(&source, 1, grant(2, Role::Reader, "a/"));
+        let good = sign_unchecked(&source, 1, grant(2, Role::Reader, "a/"));
         let mut bytes = good.to_bytes();
         let at = at.index(bytes.len());
         bytes[at] = to;
@@ -292,8 +286,8 @@ fn the_random_histories_exercise_every_verdict() {
     let mut reasons = BTreeSet::new();
     let (mut kinds, mut overrun) = (BTreeSet::new(), false);
     for _ in 0..150 {
-        let said = play(&sayings().new_tree(&mut runner).unwrap().current());
-        let charter = charter_of(&said);
+        let signed = play(&actions().new_tree(&mut runner).unwrap().current());
+        let charter = charter_of(&signed);
         reasons.extend(charter.void().map(|(_, reason)| reason.code()));
         kinds.extend(charter.statements().map(|statement| statement.body.kind()));
         overrun |= charter.invites().any(InviteState::is_overrun);

@@ -81,7 +81,7 @@ fn a_stranger_at_a_former_hubs_address_is_dialled_unless_a_neighbour_is_a_hub() 
 }
 
 #[test]
-fn a_private_address_at_which_a_neighbour_answered_is_not_dialled_for_other_shops() {
+fn a_neighbours_private_address_is_not_dialled_for_peers_at_other_sites() {
     let (mut leaf, both) = (ConnectPolicy::new(OWN), [address("private:1"), address("public:1")]);
     connect(&mut leaf, 0.0, 1);
     for (peer, count) in [(1, 1), (2, 1), (3, 2)] {

@@ -164,7 +164,7 @@ impl Network {
 }
 
 #[test]
-fn a_small_cut_of_hours_heals_within_a_minute_without_a_storm() {
+fn a_long_partition_heals_within_a_minute_without_a_storm() {
     let mut network = Network::new(5);
     network.run(at(30.0), Network::is_whole);
     assert!(network.is_whole());

@@ -46,7 +46,7 @@ fn members_that_reach_nobody_else_are_closed_once_a_day_and_strangers_each_time(
 }
 
 #[test]
-fn where_places_run_out_members_take_turns() {
+fn members_take_turns_when_connection_slots_run_out() {
     let mut hub = hub(CONNECTIONS_INBOUND_MAX as u64);
     for begin in [0, 2_200] {
         let closed = closed(&mut hub, begin..begin + 2_200).len();

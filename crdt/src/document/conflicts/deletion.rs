@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use super::{Conflict, ConflictValue, TOLD_BYTES_MAX, written};
+use super::{Conflict, ConflictValue, REPORT_BYTES_MAX, written};
 use crate::document::index::NodeRef;
 use crate::document::merge::Scope;
 use crate::document::pointer::Pointer;
@@ -81,7 +81,7 @@ impl Revival {
         let (mut bytes, mut omitted) = (shown.weight(), self.deletions.len().saturating_sub(VERSIONS_MAX));
         let mut values: Vec<ConflictValue> = vec![written(view.scope, Some(shown), self.edits[0], 0)];
         for (rank, edit) in self.edits.iter().enumerate().filter(|_| self.is_cleared) {
-            if rank >= VERSIONS_MAX || bytes >= TOLD_BYTES_MAX {
+            if rank >= VERSIONS_MAX || bytes >= REPORT_BYTES_MAX {
                 omitted += 1;
                 continue;
             }

@@ -130,14 +130,14 @@ impl<R: ReadDoc> View<'_, R> {
             }
         }
         if self.scope.has_copies(lists) {
-            let doubtful = self.doubtful_elements(lists, &shown, items)?.into_iter();
-            findings.alternatives.extend(doubtful.filter(|found| is_open(&[found.change, found.winner])));
+            let ambiguous = self.ambiguous_elements(lists, &shown, items)?.into_iter();
+            findings.alternatives.extend(ambiguous.filter(|found| is_open(&[found.change, found.winner])));
         }
         Ok(findings)
     }
 
     /// Finds visible elements that were concurrently replaced and removed, or that may be duplicates.
-    fn doubtful_elements(
+    fn ambiguous_elements(
         &self,
         lists: &[ObjId],
         shown: &[&Element],
@@ -146,7 +146,7 @@ impl<R: ReadDoc> View<'_, R> {
         let (scope, index) = (self.scope, self.scope.index);
         let ops: Vec<OpRef> = self.elements(lists)?.iter().filter_map(|entry| scope.op(&entry.id)).collect();
         let (mut found, mut named) = (Vec::new(), BTreeMap::new());
-        let mut doubt = |position: usize, rival: OpRef| {
+        let mut add_alternative = |position: usize, rival: OpRef| {
             found.push(Alternative {
                 change: scope.change(rival),
                 winner: scope.change(ops[position]),
@@ -160,7 +160,7 @@ impl<R: ReadDoc> View<'_, R> {
                 let is_removal =
                     |other: &OpRef| index.op(*other).effect == Effect::Delete && !scope.saw(*other, op);
                 if let Some(removal) = unseen.into_iter().find(is_removal) {
-                    doubt(position, removal);
+                    add_alternative(position, removal);
                 }
             }
             // One side overwrote an element with the same value that the other side inserted next to it.
@@ -174,9 +174,9 @@ impl<R: ReadDoc> View<'_, R> {
                 && scope.is_declared(ops[other])
                 && scope.concurrent(op, ops[other])
             {
-                doubt(position, ops[other]);
+                add_alternative(position, ops[other]);
                 if items[other] != items[position] {
-                    doubt(other, op);
+                    add_alternative(other, op);
                 }
             }
         }

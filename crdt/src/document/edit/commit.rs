@@ -52,7 +52,7 @@ impl Document {
     ) -> Result<Option<Outcome>, EditError> {
         let exists = self.index.heads_count() > 0 && !self.is_deleted(None);
         let counters_left = self.counters_left();
-        let room = self.room.left_in(&self.index, matches!(edit, Edit::Remove));
+        let capacity = self.capacity.left_in(&self.index, matches!(edit, Edit::Remove));
         self.automerge.set_actor(bridge::actor_id(commit.actor));
         let mut tx = self.automerge.transaction();
         let mut scope = Scope::new(&self.index, None);
@@ -95,7 +95,7 @@ impl Document {
             return Ok(None);
         }
         // An empty change counts as one operation.
-        if ops.max(1) as u64 > room {
+        if ops.max(1) as u64 > capacity {
             tx.rollback();
             return Err(EditError::Exhausted);
         }
@@ -146,7 +146,7 @@ impl Document {
             aliases.committed(&change.chunk, *hash);
         }
         if verdict.is_err() {
-            self.take_back(&[bridge::hash(hash)]);
+            self.roll_back(&[bridge::hash(hash)]);
         }
         verdict
     }
@@ -168,7 +168,7 @@ impl Document {
         let mut merges = Vec::new();
         while self.index.heads_count() > MERGED_HEADS_MAX {
             // A full document accepts only deletions, so the merge changes must be marked as deletions too.
-            let deletes = matches!(edit, Edit::Remove) && self.room.left_in(&self.index, false) == 0;
+            let deletes = matches!(edit, Edit::Remove) && self.capacity.left_in(&self.index, false) == 0;
             let tip = self.index.tip(commit.actor);
             let mut dependencies: BTreeSet<ChangeHash> =
                 self.heads().into_iter().take(MERGED_HEADS_MAX).collect();
@@ -193,7 +193,7 @@ impl Document {
             match ChangeChunk::parse(&bytes).ok().filter(|_| refused.is_none()) {
                 Some(chunk) => merges.push(LocalChange { chunk, bytes }),
                 None => {
-                    self.take_back(&hashes(&merges));
+                    self.roll_back(&hashes(&merges));
                     let is_full = refused == Some(PoisonReason::NoRoom);
                     return Err(if is_full { EditError::Exhausted } else { EditError::Crash });
                 }
@@ -210,7 +210,7 @@ impl Document {
 
     /// Rolls back the latest changes by rebuilding the document without them. Needed only for the rare edit that turns
     /// out to be too large after automerge has encoded it.
-    pub(super) fn take_back(&mut self, changes: &[ChangeHash]) {
+    pub(super) fn roll_back(&mut self, changes: &[ChangeHash]) {
         // Automerge does not hold the real changes of a trimmed document.
         self.damaged |= !changes.is_empty() && self.index.base().is_some();
         if changes.is_empty() || self.damaged {

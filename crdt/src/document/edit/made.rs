@@ -29,7 +29,7 @@ pub(in crate::document) struct Made {
 
 impl Made {
     /// Returns true if another operation can be recorded.
-    pub(in crate::document) fn has_room(&self) -> bool {
+    pub(in crate::document) fn can_record(&self) -> bool {
         !self.lost && self.operations.len() < OPERATIONS_MAX
     }
 
@@ -40,7 +40,7 @@ impl Made {
             id => op_id(id).map(ObjectId::Id),
         };
         let pred = values.iter().map(op_id).collect::<Option<Vec<_>>>();
-        match obj.zip(pred).filter(|_| self.has_room()) {
+        match obj.zip(pred).filter(|_| self.can_record()) {
             Some((obj, pred)) => {
                 let key = Key::Map(key.into());
                 self.operations.push(Op { action, obj, key, pred: pred.into(), insert: false });
@@ -92,14 +92,14 @@ pub(in crate::document) fn change_of(
 /// Runs a receiver's checks on a local change and adds it to the index. On failure the index is unchanged.
 pub(in crate::document) fn admit(change: &Change, index: &mut Index) -> Result<LocalChange, EditError> {
     let bytes = change.raw_bytes().to_vec();
-    let chunk = ChangeChunk::parse(&bytes).map_err(of_limit)?;
+    let chunk = ChangeChunk::parse(&bytes).map_err(limit_error)?;
     check_form(&chunk, &bytes).map_err(|_| EditError::Crash)?;
     validate::admit(index, &chunk, &bytes).map_err(|_| EditError::Crash)?;
     Ok(LocalChange { chunk, bytes })
 }
 
 /// Maps a parse error to the limit that the edit exceeded. Any other parse error is a bug.
-fn of_limit(error: ChunkError) -> EditError {
+fn limit_error(error: ChunkError) -> EditError {
     match error {
         ChunkError::TooLong { .. }
         | ChunkError::TooManyOps
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_about_members_of_maps_alone_is_collected() {
+    fn sequence_edits_and_large_changes_are_collected() {
         let mut document = Document::new();
         edit(&mut document, 1, &put(r#"{"list":[{"$counter":1}]}"#));
         edit(&mut document, 1, &increment("/list/0", 5));

@@ -25,7 +25,7 @@ impl Index {
         }
         let mut clock = Clock::default();
         for tip in tips {
-            self.keep_clock(tip);
+            self.cache_clock(tip);
             if let Some(known) = self.clocks.get(&tip) {
                 clock.merge(known);
             }
@@ -65,14 +65,15 @@ impl Index {
     }
 
     /// Computes and caches a change's clock. A long traversal caches intermediate clocks too.
-    fn keep_clock(&mut self, tip: NodeRef) {
+    fn cache_clock(&mut self, tip: NodeRef) {
         let mut wanted = vec![tip];
         while let Some(node) = wanted.pop() {
             if self.clocks.contains_key(&node) {
                 continue;
             }
-            let room = (2 * VALIDATOR_FAR_CLOCKS_MAX).saturating_sub(self.far_clocks.len() + wanted.len());
-            let stops = |passed: usize, branches: usize| branches <= room.min(passed / PASSED_PER_CLOCK);
+            let capacity =
+                (2 * VALIDATOR_FAR_CLOCKS_MAX).saturating_sub(self.far_clocks.len() + wanted.len());
+            let stops = |passed: usize, branches: usize| branches <= capacity.min(passed / PASSED_PER_CLOCK);
             match self.walk(BTreeSet::from([node]), stops) {
                 Ok(clock) => {
                     self.clocks.insert(node, clock);
@@ -117,7 +118,7 @@ impl Index {
     }
 
     /// Evicts the clock that leaves the window of recent changes, unless it is cached permanently.
-    pub(super) fn forget_clock(&mut self, newest: NodeRef) {
+    pub(super) fn evict_clock(&mut self, newest: NodeRef) {
         if let Some(old) = newest.checked_sub(VALIDATOR_CLOCKS_MAX as NodeRef)
             && !(old as usize).is_multiple_of(CLOCK_STEP)
         {
@@ -154,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_way_that_keeps_out_of_the_places_of_clocks_is_gone_once() {
+    fn a_long_path_without_cached_clocks_is_traversed_once() {
         let mut index = Index::new();
         let mut rungs: Vec<[ChangeHash; 2]> = Vec::new();
         // Two branches; each change depends on the latest change of both.
@@ -179,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_is_the_same_whatever_is_kept() {
+    fn clocks_do_not_depend_on_the_cache() {
         let mut index = Index::new();
         let mut hashes: Vec<ChangeHash> = Vec::new();
         // Knuth's linear congruential generator.

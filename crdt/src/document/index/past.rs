@@ -89,8 +89,8 @@ impl Index {
         let mut shown = vec![false; self.nodes.len()];
         let mut covered = vec![false; self.nodes.len()];
         for (place, node) in self.nodes.iter().enumerate() {
-            let rests = node.dependencies.iter().all(|below| shown[*below as usize]);
-            shown[place] = node.time <= time_seconds && rests;
+            let has_dependencies = node.dependencies.iter().all(|below| shown[*below as usize]);
+            shown[place] = node.time <= time_seconds && has_dependencies;
             if shown[place] {
                 node.dependencies.iter().for_each(|below| covered[*below as usize] = true);
             }

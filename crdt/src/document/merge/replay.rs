@@ -127,7 +127,7 @@ impl<R: ReadDoc> Replay<'_, R> {
             return Ok(());
         }
         self.work_left.set(self.work_left.get().saturating_add(own.len() * WORK_PER_OP));
-        for other in self.wrote_the_same(change, &own) {
+        for other in self.concurrent_equal_writes(change, &own) {
             self.join_copies(&self.sides([change, other]), &own)?;
         }
         let latest = self.writers.values().filter_map(|writer| writer.ops[..writer.finished].last());
@@ -145,7 +145,7 @@ impl<R: ReadDoc> Replay<'_, R> {
     }
 
     /// Records the values that a change declared, and returns concurrent changes that declared any of them too.
-    fn wrote_the_same(&mut self, change: NodeRef, own: &[OpRef]) -> Vec<NodeRef> {
+    fn concurrent_equal_writes(&mut self, change: NodeRef, own: &[OpRef]) -> Vec<NodeRef> {
         let (scope, index, is_text) = (self.scope, self.scope.index, self.is_text);
         let mut found = BTreeSet::new();
         for run in own.chunk_by(|one, next| is_text && index.op(*next).link == *one) {
@@ -387,8 +387,8 @@ impl<R: ReadDoc> Replay<'_, R> {
         let winner = usize::from(strength(1) > strength(0));
         let changes = [sides[winner].change, sides[1 - winner].change];
         if !rewrote[1 - winner]
-            || self.went_on(changes[0], changes[1])
-            || self.went_on(changes[1], changes[0])
+            || self.was_edited_further(changes[0], changes[1])
+            || self.was_edited_further(changes[1], changes[0])
         {
             return;
         }
@@ -403,7 +403,7 @@ impl<R: ReadDoc> Replay<'_, R> {
     }
 
     /// Returns true if any writer edited the version of `change` further without having seen `other`.
-    fn went_on(&self, change: NodeRef, other: NodeRef) -> bool {
+    fn was_edited_further(&self, change: NodeRef, other: NodeRef) -> bool {
         let scope = self.scope;
         self.spend(self.writers.len());
         self.writers.values().any(|Writer { ops, .. }| {

@@ -73,7 +73,7 @@ impl Twins {
     }
 
     /// Applies another actor's change that is concurrent with the last edit.
-    fn hear(&mut self, before: &mut Document, actor: u8, edit: &Edit) {
+    fn receive_concurrent(&mut self, before: &mut Document, actor: u8, edit: &Edit) {
         let Ok(edited) = before.edit(by(actor), edit) else { return };
         let changes: Vec<&[u8]> = edited.changes.iter().map(|change| change.bytes.as_slice()).collect();
         let refused: Vec<PoisonReason> =
@@ -93,7 +93,7 @@ proptest! {
             let mut before = twins.whole.clone();
             twins.edit(actor, &edit)?;
             if let Some(concurrent) = concurrent {
-                twins.hear(&mut before, ACTORS, &concurrent);
+                twins.receive_concurrent(&mut before, ACTORS, &concurrent);
             }
         }
     }
@@ -104,7 +104,7 @@ fn put(text: &str) -> Edit {
 }
 
 #[test]
-fn ordinary_writes_never_take_the_whole_document() {
+fn ordinary_writes_stay_on_the_fast_path() {
     let mut twins = Twins { plain: Some(PlainDocument::new()), ..Twins::default() };
     let pointer = |text: &str| text.parse().expect("a pointer");
     let edits = [
@@ -128,16 +128,16 @@ fn ordinary_writes_never_take_the_whole_document() {
 }
 
 #[test]
-fn a_full_document_is_left_to_the_whole_one() {
-    let room = Room { ops: 2, ..Room::new() };
-    let mut plain = PlainDocument { room, ..PlainDocument::new() };
+fn the_fast_path_declines_at_the_size_limit() {
+    let capacity = Capacity { ops: 2, ..Capacity::new() };
+    let mut plain = PlainDocument { capacity, ..PlainDocument::new() };
     for (text, taken) in [(r#"{"a": 1}"#, true), (r#"{"a": 2}"#, true), (r#"{"a": 3}"#, false)] {
         assert_eq!(plain.edit(by(1), &put(text)).expect("an edit").is_some(), taken, "{text}");
     }
 }
 
 #[test]
-fn what_takes_more_than_members_takes_the_whole_document() {
+fn the_fast_path_declines_unsupported_edits() {
     let mut document = Document::new();
     document.edit(by(1), &put(r#"{"list": [1], "deep": {"list": []}}"#)).expect("an edit");
     let plain = || PlainDocument::take(&mut document.clone()).expect("it has no concurrent values");

@@ -3,8 +3,8 @@
 use super::prune::prune;
 use super::{Aliases, KeptAction, Snapshot, extract};
 use crate::chunk::{Action, ChangeChunk, Scalar};
+use crate::document::capacity::Capacity;
 use crate::document::index::{Clock, Index, Kind, NodeRef, OpRef};
-use crate::document::room::Room;
 use crate::document::{PoisonReason, validate};
 use crate::history::Held;
 use crate::id::ChangeHash;
@@ -62,7 +62,7 @@ impl Compactor {
     }
 
     pub(crate) fn add(&mut self, chunk: ChangeChunk, bytes: Vec<u8>) -> Result<(), PoisonReason> {
-        if !Room::new().takes(self.index.working(), &chunk) {
+        if !Capacity::new().takes(self.index.working(), &chunk) {
             return Err(PoisonReason::NoRoom);
         }
         validate::admit(&mut self.index, &chunk, &bytes)?;

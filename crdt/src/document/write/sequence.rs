@@ -56,7 +56,7 @@ impl Writer<'_, '_> {
 
     /// Returns true if the client's version of a list or text can be applied as a diff. Otherwise it replaces the
     /// object.
-    pub(super) fn takes_difference(&self, read: &[ObjId], now: &[ObjId]) -> Result<bool, WriteError> {
+    pub(super) fn can_apply_diff(&self, read: &[ObjId], now: &[ObjId]) -> Result<bool, WriteError> {
         let is_sound = |layout: &Layout| {
             let copies: usize = layout.elements.iter().map(|element| element.spots.len() - 1).sum();
             !layout.is_partial && copies as u64 <= CHANGE_OPS_MAX / 2

@@ -18,12 +18,12 @@ fn items(numbers: impl Iterator<Item = (u64, u64)>) -> Items {
 }
 
 fn reconcile(mine: &Items, theirs: &Items) -> (Reconciliation, usize) {
-    let (run, rounds, _) = weighed(mine, theirs);
+    let (run, rounds, _) = reconcile_measured(mine, theirs);
     (run, rounds)
 }
 
 /// Runs a reconciliation. Returns it with its number of rounds and the total bytes of requests and responses.
-fn weighed(mine: &Items, theirs: &Items) -> (Reconciliation, usize, f64) {
+fn reconcile_measured(mine: &Items, theirs: &Items) -> (Reconciliation, usize, f64) {
     let mut run = Reconciliation::new(mine, 99);
     let (mut rounds, mut bytes) = (0, 0);
     while let Some(ranges) = run.next_ranges() {
@@ -88,7 +88,7 @@ fn one_document_is_compared_alone_and_a_bound_ends_early() {
 }
 
 #[test]
-fn the_other_sides_number_is_known_of_what_it_has_less_of() {
+fn offers_carry_the_peers_sequence_number() {
     let mine = items((0..40).map(|n| (n, 5)));
     let theirs = items((1..40).map(|n| (n, if n == 7 { 2 } else { 5 })));
     let (run, _) = reconcile(&mine, &theirs);
@@ -98,13 +98,13 @@ fn the_other_sides_number_is_known_of_what_it_has_less_of() {
 }
 
 #[test]
-fn few_bytes_tell_what_differs_of_many() {
+fn a_small_difference_in_a_large_set_costs_few_bytes() {
     let bound = |d: f64, count: f64| 64.0 * d * (count / d + 2.0).log2();
     for (count, differing, most) in [(1_000, 1, 4), (20_000, 1, 4), (20_000, 20, 4), (20_000, 200, 4)] {
         let mine = items((0..count).map(|n| (n, 1)));
         let stride = count / differing;
         let theirs = items((0..count).map(|n| (n, if n % stride == 3 { 2 } else { 1 })));
-        let (run, rounds, bytes) = weighed(&mine, &theirs);
+        let (run, rounds, bytes) = reconcile_measured(&mine, &theirs);
         assert_eq!(run.wants.len() as u64, differing);
         assert!(rounds <= most, "{rounds} rounds for {differing} of {count}");
         assert!(bytes < bound(differing as f64, count as f64), "{bytes} for {differing} of {count}");
@@ -112,11 +112,11 @@ fn few_bytes_tell_what_differs_of_many() {
 }
 
 #[test]
-fn who_holds_nothing_is_told_much_at_once() {
+fn an_empty_requester_receives_long_item_lists() {
     let (none, many) = (items(std::iter::empty()), items((0..5_000).map(|n| (n, 1))));
-    let (run, rounds, _) = weighed(&none, &many);
+    let (run, rounds, _) = reconcile_measured(&none, &many);
     assert_eq!((run.wants.len(), rounds), (5_000, 4));
-    let (run, rounds, _) = weighed(&many, &none);
+    let (run, rounds, _) = reconcile_measured(&many, &none);
     assert_eq!((run.offers.len(), rounds), (5_000, 1));
 }
 
@@ -133,7 +133,7 @@ fn many_that_differ_are_asked_about_whole_and_within_the_bound() {
 }
 
 #[test]
-fn what_the_other_side_lacks_does_not_hide_what_it_has_more_of() {
+fn excess_offers_do_not_hide_wants() {
     let count = 10_000;
     let key = |n: u64| ItemKey::of(&DocumentName::new(format!("d/{n}")).unwrap(), Actor([1; 16]));
     // The lowest key is compared last.
@@ -141,7 +141,7 @@ fn what_the_other_side_lacks_does_not_hide_what_it_has_more_of() {
     let mine = items((0..count).filter(|n| *n != lowest).map(|n| (n, 1)));
     let theirs = items((0..count).filter(|n| n % 4 != 0 || *n == lowest).map(|n| (n, 1)));
     let mut run = Reconciliation::new(&mine, 99);
-    run.each_most = 100;
+    run.per_direction_max = 100;
     while let Some(ranges) = run.next_ranges() {
         run.take_answers(&mine, answer_ranges(&theirs, 99, &ranges));
     }
@@ -150,21 +150,21 @@ fn what_the_other_side_lacks_does_not_hide_what_it_has_more_of() {
 }
 
 #[test]
-fn a_question_is_about_no_more_than_the_items_in_its_ranges() {
+fn a_request_costs_only_the_items_in_its_ranges() {
     let mine = items((0..20_000).map(|n| (n, 1)));
     let theirs = items((0..20_000).map(|n| (n, if n % 10 == 3 { 2 } else { 1 })));
     let mut run = Reconciliation::new(&mine, 99);
-    let (mut questions, mut looked_at) = (0, 0);
+    let (mut request_ranges, mut looked_at) = (0, 0);
     while let Some(ranges) = run.next_ranges() {
-        (questions, looked_at) = (questions + 1, looked_at + items_asked(&theirs, &ranges));
+        (request_ranges, looked_at) = (request_ranges + 1, looked_at + items_asked(&theirs, &ranges));
         run.take_answers(&mine, answer_ranges(&theirs, 99, &ranges));
     }
     assert_eq!(run.wants.len(), 2_000);
-    assert!(looked_at < 3 * theirs.len(), "{looked_at} items in {questions} questions");
+    assert!(looked_at < 3 * theirs.len(), "{looked_at} items in {request_ranges} questions");
 }
 
 #[test]
-fn answers_that_lie_lead_nowhere() {
+fn dishonest_responses_are_ignored() {
     let mine = items((0..10_000).map(|n| (n, 1)));
     let key = |byte: u8| ItemKey([byte; 16]);
     let split = |cuts: &[u8]| RangeAnswer::Parts(Tiles::split(1, cuts.iter().map(|cut| (key(*cut), 1))));
@@ -198,7 +198,7 @@ fn answers_that_lie_lead_nowhere() {
 }
 
 #[test]
-fn parts_that_differ_for_ever_end_the_reconciliation() {
+fn endlessly_differing_parts_end_the_reconciliation() {
     let mine = items((0..100).map(|n| (n, 1)));
     let mut run = Reconciliation::new(&mine, 1);
     let mut rounds = 0;

@@ -86,7 +86,7 @@ impl DocumentHistory {
     pub(crate) fn exclude_only(&mut self, hashes: impl IntoIterator<Item = ChangeHash>) {
         self.excluded.clear();
         if self.exclude(hashes).is_empty() {
-            self.look_over_view();
+            self.recompute_view();
         }
     }
 }

@@ -57,13 +57,13 @@ impl Core {
         step.effects.push(Effect::Subscribe(space.topic));
         self.spaces.insert(id, space);
         self.peers.members_changed();
-        for (peer, spoke) in
-            self.repair.peers().iter().map(|(key, peer)| (*key, peer.spoke)).collect::<Vec<_>>()
+        for (peer, has_sent) in
+            self.anti_entropy.peers().iter().map(|(key, peer)| (*key, peer.has_sent)).collect::<Vec<_>>()
         {
-            if spoke {
+            if has_sent {
                 self.membership().presence_up(step, id, peer);
             }
-            self.sessions().repair_now(step.now.monotonic, peer);
+            self.sessions().sync_now(step.now.monotonic, peer);
         }
         Ok(())
     }
@@ -86,8 +86,8 @@ impl Core {
                 step.transaction.put(Table::Spaces, space.0.to_vec(), &record);
             }
         }
-        for peer in self.repair.peers().keys().copied().collect::<Vec<_>>() {
-            self.sessions().repair_now(step.now.monotonic, peer);
+        for peer in self.anti_entropy.peers().keys().copied().collect::<Vec<_>>() {
+            self.sessions().sync_now(step.now.monotonic, peer);
         }
         let joined = self.spaces.get(&space).is_some_and(|space| space.ticket.is_none());
         Ok(Reply::Joining { space, joined })
@@ -109,7 +109,7 @@ impl Core {
         let mut addresses = self.peers.announced_addresses();
         // Relays serve only members, but the ticket holder can join at the relay itself.
         addresses.iter_mut().for_each(Address::strip_circuit);
-        let members = || self.repair.peers().iter().filter(|(key, _)| held.charter.is_member(**key));
+        let members = || self.anti_entropy.peers().iter().filter(|(key, _)| held.charter.is_member(**key));
         // No member has dialled this node, so it may be behind NAT. Add other members' addresses.
         if members().all(|(_, peer)| !peer.inbound) {
             let dialled = members().map(|(_, peer)| &peer.address).filter(|address| !address.is_relayed());
@@ -159,10 +159,10 @@ impl Core {
             self.issue(step, request.space, body).map_err(|_| WitnessFault::Failed)?;
         }
         let space = self.spaces.get(&request.space).ok_or(WitnessFault::UnknownSpace)?;
-        let mut room = EXCHANGE_CHUNK_BYTES;
+        let mut bytes_left = EXCHANGE_CHUNK_BYTES;
         let fitting = space.charter.statements().map(|statement| statement.to_bytes()).take_while(|bytes| {
-            let fits = bytes.len() <= room;
-            room = room.saturating_sub(bytes.len());
+            let fits = bytes.len() <= bytes_left;
+            bytes_left = bytes_left.saturating_sub(bytes.len());
             fits
         });
         Ok(fitting.collect())
@@ -179,7 +179,7 @@ impl Core {
         }
         step.touched.retain(|(space, _), _| *space != id);
         if is_member {
-            self.membership().speak(step, id, true);
+            self.membership().send_heartbeat(step, id, true);
         }
         step.effects.push(Effect::Unsubscribe(topic));
         step.transaction.make_room();
@@ -189,7 +189,7 @@ impl Core {
         self.spaces.remove(&id);
         self.documents.forget_space(id, index);
         self.screener.forget_space(topic);
-        self.repair.forget_space(id);
+        self.anti_entropy.forget_space(id);
 
         self.peers.members_changed();
         Ok(())

@@ -58,8 +58,8 @@ impl Core {
         });
         let bytes = (space.proof_bytes + proof.len() as u64).saturating_sub(replaced_bytes);
         // A proof can be much larger than the change it contradicts, so proofs are limited to the unused quota.
-        let room = self.options.space_bytes_max.map(|most| most.saturating_sub(space.bytes));
-        if bytes > PROOF_BYTES_WITHOUT_ROOM_MAX && room.is_some_and(|room| bytes > room) {
+        let bytes_left = self.options.space_bytes_max.map(|most| most.saturating_sub(space.bytes));
+        if bytes > PROOF_BYTES_WITHOUT_ROOM_MAX && bytes_left.is_some_and(|bytes_left| bytes > bytes_left) {
             step.count(Counted::Refused("proofs_full"), 1);
             return Ok(false);
         }
@@ -68,7 +68,7 @@ impl Core {
         space.proof_bytes = bytes;
         space.forks.set_cut(document.clone(), actor, seq);
         space.forks.fresh.insert(document.clone());
-        self.repair.peers().keys().for_each(|peer| space.forks.owe(*peer, document, actor));
+        self.anti_entropy.peers().keys().for_each(|peer| space.forks.queue_proof(*peer, document, actor));
         step.count(Counted::Forks, 1);
         step.note(Note::Fork { space: id, document: document.clone(), author, seq });
         self.mark_for_review(step, id, document);
@@ -115,7 +115,7 @@ impl Core {
                 .forks
                 .cuts(document)
                 .into_iter()
-                .for_each(|(actor, _)| space.forks.owe(from, document, actor));
+                .for_each(|(actor, _)| space.forks.queue_proof(from, document, actor));
         }
         // Until the pinned change arrives, a longer rival branch is more likely to be the pinned one.
         let tip = history.tip(actor).map_or(0, |(seq, _)| seq);
@@ -134,7 +134,7 @@ impl Core {
             .values()
             .filter_map(|space| space.forks.wakeup())
             .min()
-            .map(|due| self.repair.after_backoff(due))
+            .map(|due| self.anti_entropy.after_backoff(due))
     }
 
     /// Sends pending proofs, and recovers at most one document per space.
@@ -145,12 +145,13 @@ impl Core {
         for id in forked {
             self.send_proofs(step, id)?;
             let Some(space) = self.spaces.get_mut(&id) else { continue };
-            let due = if self.repair.after_backoff(now) <= now { space.forks.take_due(now) } else { None };
+            let due =
+                if self.anti_entropy.after_backoff(now) <= now { space.forks.take_due(now) } else { None };
             for document in std::mem::take(&mut space.forks.fresh) {
-                self.sessions().ask_again(now, id, &document);
+                self.sessions().resync_document(now, id, &document);
             }
             let Some((document, losers)) = due else { continue };
-            if self.fullness(id).is_some() {
+            if self.quota_refusal(id).is_some() {
                 // The space is full. The next sweep finds the document again.
                 self.spaces.entry(id).and_modify(|space| space.review.retry_later(now));
                 continue;
@@ -161,7 +162,7 @@ impl Core {
                 self.spaces.entry(id).and_modify(|space| space.review.retry_later(now));
                 return Err(store_error(refusal));
             }
-            self.sessions().ask_again(now, id, &document);
+            self.sessions().resync_document(now, id, &document);
         }
         Ok(())
     }
@@ -170,14 +171,14 @@ impl Core {
     fn send_proofs(&mut self, step: &Step<'_>, id: SpaceId) -> Result<(), StoreError> {
         let Some(space) = self.spaces.get_mut(&id) else { return Ok(()) };
         let mut due = Vec::new();
-        space.forks.owed.retain(|peer, owed| {
+        space.forks.unsent.retain(|peer, unsent| {
             let Some(queued) = self.notices.queued(*peer).filter(|_| space.charter.is_member(*peer)) else {
                 return false;
             };
             if queued == 0 {
-                due.extend(owed.pop_first().map(|fork| (*peer, fork)));
+                due.extend(unsent.pop_first().map(|fork| (*peer, fork)));
             }
-            !owed.is_empty()
+            !unsent.is_empty()
         });
         for (peer, (document, actor)) in due {
             if let Some(cut) = space.forks.cut(&document, actor)

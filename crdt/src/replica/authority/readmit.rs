@@ -11,7 +11,7 @@ use crate::gossip::ScreenedDelta;
 use crate::id::{ChangeHash, DocumentName, SpaceId};
 use crate::incarnation::VerifiedIncarnation;
 use crate::replica::core::Core;
-use crate::replica::documents::receive::Taken;
+use crate::replica::documents::receive::DeltaOutcome;
 use crate::replica::effect::Refusal;
 use crate::replica::step::Step;
 use crate::store::tables::{QuarantineRecord, REVOKED, record};
@@ -26,7 +26,7 @@ impl Core {
         change: ChangeHash,
     ) -> Result<(), Refusal> {
         self.check_writer(id, &document)?;
-        self.fullness(id).map_or(Ok(()), Err)?;
+        self.quota_refusal(id).map_or(Ok(()), Err)?;
         self.load_history_for(step, (id, &document), &[], &[change])?;
         self.review_if_due(step, id, &document)?;
         let row = step
@@ -52,7 +52,7 @@ impl Core {
             extra_bytes: Vec::new(),
             author: None,
         });
-        self.write_beside(step, document, &incarnation, endorsement.raw_bytes().to_vec())
+        self.write_single_use(step, document, &incarnation, endorsement.raw_bytes().to_vec())
     }
 
     /// Creates an actor for changes that build on only part of the view. The regular actor's changes must build on all
@@ -63,7 +63,7 @@ impl Core {
     }
 
     /// Signs a change by a single-use actor, admits it like a remote change and publishes it.
-    pub(crate) fn write_beside(
+    pub(crate) fn write_single_use(
         &mut self,
         step: &mut Step<'_>,
         document: DocumentName,
@@ -74,7 +74,7 @@ impl Core {
         let delta = VerifiedDelta::sign(&self.identity, id, document, actor, vec![change]);
         let delta = delta.map_err(|_| Refusal::Internal)?;
         let screened = ScreenedDelta::Verified(delta.clone(), Some(incarnation.clone()));
-        if self.take_delta(step, id, self.identity.key(), screened)? != Taken::Whole {
+        if self.take_delta(step, id, self.identity.key(), screened)? != DeltaOutcome::Whole {
             return Err(Refusal::Internal);
         }
         self.space(id)?.publish(step, &delta, Some(incarnation.certificate().clone()));

@@ -6,14 +6,14 @@
 //! A document is reviewed before this node writes to it (invariant 15), at the end of a step that admitted a late
 //! change, and by a background sweep after the removals change.
 
-mod judge;
+mod evaluate;
 pub(crate) mod state;
 mod sweep;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use self::judge::Judgement;
+use self::evaluate::Exclusions;
 use crate::document::RULES;
 use crate::id::{ChangeHash, DocumentName, SpaceId, StatementId};
 use crate::replica::core::{Core, store_error};
@@ -94,7 +94,7 @@ impl Core {
 
     pub(crate) fn sweep_wakeup(&self) -> Option<Moment> {
         let due = self.spaces.values().filter_map(|space| space.review.wakeup(self.now)).min();
-        due.map(|due| self.repair.after_backoff(due))
+        due.map(|due| self.anti_entropy.after_backoff(due))
     }
 
     pub(crate) fn sweep_tick(&mut self, step: &mut Step<'_>) {
@@ -145,7 +145,8 @@ impl Core {
         }
         let space = self.spaces.get_mut(&id).ok_or(Refusal::UnknownSpace(id))?;
         let history = self.documents.history(&(space.index, document.clone())).ok_or(Refusal::Internal)?;
-        let Judgement { excluded, withheld, losers } = space.judge(&step.transaction, document, history)?;
+        let Exclusions { excluded, withheld, losers } =
+            space.evaluate(&step.transaction, document, history)?;
         if is_forked {
             space.items.replace(&Arc::new(document.clone()), &history.tips_without(&withheld));
             if !losers.is_empty() || excluded.keys().any(|hash| history.shows(hash)) {
@@ -200,7 +201,11 @@ impl Core {
         }
         for returned in rows.into_keys() {
             step.transaction.remove(Table::Quarantine, index.quarantined(document, returned));
-            self.documents.unchecked().note(step.now.monotonic, step.commit, (index, document.clone()));
+            self.documents.validation_queue().note(
+                step.now.monotonic,
+                step.commit,
+                (index, document.clone()),
+            );
         }
         if is_changed { self.view_changed(step, id, document) } else { Ok(()) }
     }

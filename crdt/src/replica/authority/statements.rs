@@ -49,7 +49,7 @@ impl Core {
         let id = statement.id();
         let inserted = self.insert_statement(step, space, statement);
         if !matches!(inserted, Ok(Inserted::Known)) {
-            step.brought_by.insert(from);
+            step.source_peers.insert(from);
         }
         let has_effect = self.spaces.get(&space).is_some_and(|held| held.charter.statement(id).is_some());
         match inserted {
@@ -61,7 +61,7 @@ impl Core {
             Ok(Inserted::Known) if !has_effect => Verdict::Ignore,
             Ok(Inserted::Known | Inserted::New { .. }) => Verdict::Accept,
             Ok(Inserted::Waiting { .. }) => {
-                self.sessions().repair_soon(step.now.monotonic, from);
+                self.sessions().sync_soon(step.now.monotonic, from);
                 Verdict::Ignore
             }
             Err(_) => Verdict::Ignore,
@@ -86,7 +86,7 @@ impl Core {
                     }) {
                         continue;
                     }
-                    step.brought_by.insert(from);
+                    step.source_peers.insert(from);
                     if let Err(StatementFault::Store(error)) = self.insert_statement(step, space, statement) {
                         step.note(Note::StoreFault { error });
                     }
@@ -98,7 +98,7 @@ impl Core {
     }
 
     /// Handles statements that a peer pushes. The peer need not be a member yet.
-    pub(crate) fn take_brought(
+    pub(crate) fn take_pushed_statements(
         &mut self,
         step: &mut Step<'_>,
         space: SpaceId,
@@ -189,7 +189,7 @@ impl Core {
             step.note(Note::VoidStatement { space: space_id, reason: *reason });
         }
         if removes || revision > 0 {
-            self.sessions().show_charter_again(space_id, |peer| removes || admitted.contains(peer));
+            self.sessions().resync_charter(space_id, |peer| removes || admitted.contains(peer));
         }
         let effective = effective.clone();
         for id in effective {
@@ -202,14 +202,14 @@ impl Core {
     /// Stores rotated gossip keys and sends them to members.
     pub(crate) fn rekey_tick(&mut self, step: &mut Step<'_>) {
         for space in self.spaces.values_mut() {
-            if !self.doubted {
+            if !self.commit_uncertain {
                 space.key.store(step, space.index);
             }
             if space.charter.is_member(self.identity.key()) {
                 space.key.distribute(
                     step.now.monotonic,
                     &space.charter,
-                    self.repair.peers(),
+                    self.anti_entropy.peers(),
                     &mut self.notices,
                 );
             }
@@ -221,7 +221,7 @@ impl Core {
         let now = self.now;
         let Some(space) = self.spaces.get_mut(&id) else { return };
         match space.key.on_offer(id, member, covers, key) {
-            KeyOffer::OtherRemovals => self.sessions().repair_soon(now, member),
+            KeyOffer::OtherRemovals => self.sessions().sync_soon(now, member),
             KeyOffer::Adopted => {
                 self.screener.learn_key(space.topic, id, space.key.current().clone());
                 // The last heartbeat may have been unreadable to others.
@@ -232,14 +232,14 @@ impl Core {
     }
 
     /// Handles gossip that does not decrypt. Returns true if a key rotation explains it.
-    pub(crate) fn excuse_other_key(&mut self, id: SpaceId, from: AuthorKey) -> bool {
+    pub(crate) fn on_key_mismatch(&mut self, id: SpaceId, from: AuthorKey) -> bool {
         let now = self.now;
         let Some(space) = self.spaces.get_mut(&id) else { return false };
         match space.key.on_mismatch(now, &space.charter, from) {
             KeyMismatch::Unexplained => false,
             KeyMismatch::KeyNotSent => true,
             KeyMismatch::KeySent => {
-                self.sessions().repair_later(now, from);
+                self.sessions().sync_later(now, from);
                 true
             }
         }

@@ -4,11 +4,11 @@
 //! writes to the store nor reads the charter.
 
 mod scan;
-mod unchecked;
+mod validation_queue;
 
 use std::time::Duration;
 
-use self::unchecked::Unchecked;
+use self::validation_queue::ValidationQueue;
 use crate::admission::{Orphan, Orphans, Waiting};
 use crate::delta::VerifiedDelta;
 use crate::history::{DocumentHistory, Pending};
@@ -42,8 +42,8 @@ pub(crate) struct Documents {
     large: LargeDocuments,
     orphans: Orphans,
     /// Stored deltas whose dependencies have arrived. The step that found them admits them before it ends.
-    ripe: Vec<VerifiedDelta>,
-    unchecked: Unchecked,
+    unblocked: Vec<VerifiedDelta>,
+    validation_queue: ValidationQueue,
     drop_idle_at: Moment,
 }
 
@@ -60,8 +60,8 @@ impl Documents {
             views: ViewCache::new(DOCUMENTS_BYTES_MAX / 2),
             large: LargeDocuments::default(),
             orphans: Orphans::default(),
-            ripe: Vec::new(),
-            unchecked: Unchecked::default(),
+            unblocked: Vec::new(),
+            validation_queue: ValidationQueue::default(),
             drop_idle_at: now + DROP_IDLE_EVERY,
         }
     }
@@ -75,12 +75,12 @@ impl Documents {
         now: Moment,
     ) -> Result<(), StoreError> {
         // Every field is named, so that a new one cannot be missed. `large` only feeds a warning.
-        let Self { histories, views, large: _, orphans, ripe, unchecked, drop_idle_at: _ } = self;
-        unchecked.reload(store, spaces, meta, now)?;
+        let Self { histories, views, large: _, orphans, unblocked, validation_queue, drop_idle_at: _ } = self;
+        validation_queue.reload(store, spaces, meta, now)?;
         histories.clear();
         views.clear();
         *orphans = Orphans::default();
-        ripe.clear();
+        unblocked.clear();
         Ok(())
     }
 
@@ -111,7 +111,7 @@ impl Documents {
     /// Forgets a space. Its cached documents are left to age out, which is safe because its index is never reused.
     pub(crate) fn forget_space(&mut self, id: SpaceId, index: SpaceIndex) {
         self.large.forget(index);
-        self.ripe.retain(|delta| delta.delta().space != id);
+        self.unblocked.retain(|delta| delta.delta().space != id);
     }
 
     /// Returns a cached history and marks it as most recently used.
@@ -134,7 +134,7 @@ impl Documents {
                 Some(missing) => {
                     self.orphans.hold(Waiting::Change(missing), Orphan { delta, from });
                 }
-                None => self.ripe.push(delta),
+                None => self.unblocked.push(delta),
             }
         }
     }
@@ -198,8 +198,8 @@ impl Documents {
     }
 
     /// Takes a stored delta whose remaining changes can now be admitted.
-    pub(crate) fn take_ripe(&mut self) -> Option<VerifiedDelta> {
-        self.ripe.pop()
+    pub(crate) fn take_unblocked(&mut self) -> Option<VerifiedDelta> {
+        self.unblocked.pop()
     }
 
     pub(crate) fn orphans(&self) -> &Orphans {
@@ -207,13 +207,17 @@ impl Documents {
     }
 
     /// The queue of documents to validate.
-    pub(crate) fn unchecked(&mut self) -> &mut Unchecked {
-        &mut self.unchecked
+    pub(crate) fn validation_queue(&mut self) -> &mut ValidationQueue {
+        &mut self.validation_queue
     }
 
     /// Time of the next validation or eviction.
     pub(crate) fn wakeup(&self) -> Option<Moment> {
-        self.unchecked.wakeup().into_iter().chain(self.may_drop_idle().then_some(self.drop_idle_at)).min()
+        self.validation_queue
+            .wakeup()
+            .into_iter()
+            .chain(self.may_drop_idle().then_some(self.drop_idle_at))
+            .min()
     }
 
     /// Sets the memory budget for views. Histories get half as much, or their default if that is more.
@@ -268,7 +272,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_history_that_is_loaded_again_is_told_like_a_document_that_is_built_again() {
+    fn a_reloaded_history_counts_as_a_rebuild() {
         let mut documents = Documents::new(Moment(0));
         documents.histories.set_bytes_max(0);
         for name in ["a", "b", "a"] {

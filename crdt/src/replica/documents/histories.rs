@@ -88,7 +88,7 @@ impl Core {
                 Some(refreshed) if refreshed.poison.is_empty() => self.store_snapshot(step, refreshed.offer),
                 _ => {
                     self.documents.invalidate_view(key);
-                    self.documents.unchecked().note(step.now.monotonic, step.commit, key.clone());
+                    self.documents.validation_queue().note(step.now.monotonic, step.commit, key.clone());
                 }
             }
             self.documents.measure_view(key);

@@ -31,7 +31,7 @@ pub(crate) enum Work {
 ///
 /// An increment never moves past an input that could observe the difference: another write to its document, or a local
 /// request that is not a write.
-pub(crate) fn gathered(inputs: Vec<Event>) -> Vec<Work> {
+pub(crate) fn coalesce(inputs: Vec<Event>) -> Vec<Work> {
     let mut works: Vec<Work> = Vec::with_capacity(inputs.len());
     let mut open: BTreeMap<(SpaceId, DocumentName), usize> = BTreeMap::new();
     for input in inputs {

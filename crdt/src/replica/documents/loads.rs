@@ -98,8 +98,8 @@ impl Core {
                     self.documents.insert_history(key.clone(), history, pending);
                     self.save_caches(step, key);
                 }
-                self.documents.unchecked().note(now, step.commit, key.clone());
-                self.sessions().ask_again(now, *id, name);
+                self.documents.validation_queue().note(now, step.commit, key.clone());
+                self.sessions().resync_document(now, *id, name);
             }
             Finished::View(view, refreshed) => {
                 self.store_snapshot(step, refreshed.offer);

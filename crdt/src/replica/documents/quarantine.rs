@@ -36,7 +36,7 @@ impl Core {
         }
         for hash in history.exclude(reasons.keys().copied()) {
             let key = index.quarantined(document, hash);
-            let since = step.kept_out_since.get(&key).copied().or(Some(step.now.wall));
+            let since = step.quarantined_since.get(&key).copied().or(Some(step.now.wall));
             let row = match reasons.get(&hash) {
                 Some(PoisonReason::Dependency(_)) | None => QuarantineRecord::of_what_rests(since),
                 Some(reason) => QuarantineRecord {
@@ -81,7 +81,7 @@ impl Core {
 
     /// Releases a document's quarantined changes, so that the next build validates them under the current rules. The
     /// history must be loaded.
-    pub(crate) fn take_outdated_back(
+    pub(crate) fn release_outdated(
         &mut self,
         step: &mut Step<'_>,
         space_id: SpaceId,
@@ -98,7 +98,7 @@ impl Core {
         })?;
         for (key, since) in rows {
             step.transaction.remove(Table::Quarantine, key.clone());
-            step.kept_out_since.extend(since.map(|since| (key, since)));
+            step.quarantined_since.extend(since.map(|since| (key, since)));
         }
         self.documents.invalidate(&key);
         self.mark_for_review(step, space_id, document);

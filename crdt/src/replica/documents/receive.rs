@@ -1,7 +1,7 @@
 //! The receive path: handles gossip messages, and deltas that arrive by gossip or anti-entropy.
 
 mod admit;
-mod keep;
+mod persist;
 mod replayed;
 
 use crate::admission::{DeltaRefused, screen_delta};
@@ -24,7 +24,7 @@ const NOT_ALLOWED: &str = "not_allowed";
 
 /// The outcome of receiving a delta.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Taken {
+pub(crate) enum DeltaOutcome {
     /// All its changes are in history, possibly from earlier.
     Whole,
     /// Some or all of its changes are waiting for a dependency.
@@ -38,7 +38,7 @@ pub(crate) enum Taken {
     /// This node lacks the data to validate the delta.
     Unknown,
     /// The space's quota is used up, or the history is loading. The delta is fetched again later.
-    NoRoom,
+    Deferred,
 }
 
 impl Core {
@@ -56,21 +56,21 @@ impl Core {
         let verdict = match (space, frame) {
             (None, _) => Verdict::Ignore,
             (Some(space), ScreenedFrame::Refused(Refused::Sealed(_)))
-                if self.excuse_other_key(space, from) =>
+                if self.on_key_mismatch(space, from) =>
             {
                 Verdict::Ignore
             }
             (Some(_), ScreenedFrame::Refused(refused)) => self.peers.refuse_frame(step, from, &refused),
             (Some(space), ScreenedFrame::Delta(delta)) => match self.take_delta(step, space, from, delta) {
-                Ok(Taken::Whole) => Verdict::Accept,
-                Ok(Taken::Refused(_)) => Verdict::Reject,
-                Ok(Taken::AuthorsFault | Taken::NoRoom) => Verdict::Ignore,
-                Ok(Taken::Waiting | Taken::Unknown) if is_planted("blame-the-relay") => {
+                Ok(DeltaOutcome::Whole) => Verdict::Accept,
+                Ok(DeltaOutcome::Refused(_)) => Verdict::Reject,
+                Ok(DeltaOutcome::AuthorsFault | DeltaOutcome::Deferred) => Verdict::Ignore,
+                Ok(DeltaOutcome::Waiting | DeltaOutcome::Unknown) if is_planted("blame-the-relay") => {
                     self.peers.offend(step, from, Offence::StructureViolation, "missing_dependency");
                     Verdict::Reject
                 }
-                Ok(Taken::Waiting | Taken::Unknown) => {
-                    self.sessions().repair_soon(step.now.monotonic, from);
+                Ok(DeltaOutcome::Waiting | DeltaOutcome::Unknown) => {
+                    self.sessions().sync_soon(step.now.monotonic, from);
                     Verdict::Ignore
                 }
                 Err(error) => {
@@ -96,10 +96,10 @@ impl Core {
         from: AuthorKey,
         beacon: VerifiedBeacon,
     ) -> Verdict {
-        match self.membership().take_beacon(step, space, from, beacon) {
+        match self.membership().receive_heartbeat(step, space, from, beacon) {
             Heartbeat::Ignored => Verdict::Ignore,
             Heartbeat::OfStranger => {
-                self.sessions().repair_soon(step.now.monotonic, from);
+                self.sessions().sync_soon(step.now.monotonic, from);
                 Verdict::Ignore
             }
             Heartbeat::Accepted { author, statements_differ, other_items } => {
@@ -121,11 +121,11 @@ impl Core {
         from: AuthorKey,
         announced: ScreenedAnnouncement,
     ) -> Result<Verdict, StoreError> {
-        let (verified, brought) = match announced {
-            ScreenedAnnouncement::Verified(verified, brought) => (verified, brought),
+        let (verified, attached) = match announced {
+            ScreenedAnnouncement::Verified(verified, attached) => (verified, attached),
             ScreenedAnnouncement::Unverified(announced) => {
                 let Some(known) = self.stored_incarnation(step, space, announced.actor)? else {
-                    self.sessions().repair_soon(step.now.monotonic, from);
+                    self.sessions().sync_soon(step.now.monotonic, from);
                     return Ok(Verdict::Ignore);
                 };
                 match VerifiedAnnouncement::verify(announced, space, &known) {
@@ -139,10 +139,10 @@ impl Core {
         let announced = verified.announcement();
         let key = ItemKey::of(&announced.document, announced.actor);
         let held = self.spaces.get(&space).and_then(|space| space.items.item(key));
-        if held.is_some_and(|item| item.tip.seq >= announced.seq) || self.fullness(space).is_some() {
+        if held.is_some_and(|item| item.tip.seq >= announced.seq) || self.quota_refusal(space).is_some() {
             return Ok(Verdict::Ignore);
         }
-        let verdict = match self.writer(step, space, announced.actor, brought.as_ref())? {
+        let verdict = match self.writer(step, space, announced.actor, attached.as_ref())? {
             Ok(writer) if writer.may_write(&announced.document) => Verdict::Accept,
             Ok(_) => {
                 self.peers.refuse(step, from, Some(Offence::NotAllowed), NOT_ALLOWED);
@@ -151,10 +151,10 @@ impl Core {
             // The author's rights are not known yet.
             Err(_) => Verdict::Ignore,
         };
-        if let Some(brought) = brought {
-            self.screener.learn_incarnation(brought);
+        if let Some(attached) = attached {
+            self.screener.learn_incarnation(attached);
         }
-        self.sessions().repair_soon(step.now.monotonic, from);
+        self.sessions().sync_soon(step.now.monotonic, from);
         Ok(verdict)
     }
 
@@ -165,26 +165,26 @@ impl Core {
         space: SpaceId,
         from: AuthorKey,
         delta: ScreenedDelta,
-    ) -> Result<Taken, StoreError> {
+    ) -> Result<DeltaOutcome, StoreError> {
         let screened = match delta {
-            ScreenedDelta::Verified(delta, brought) => Ok((delta, brought)),
+            ScreenedDelta::Verified(delta, attached) => Ok((delta, attached)),
             ScreenedDelta::Unverified(delta) => match self.verify_late(step, delta)? {
                 // The space is full, so fetching the incarnation would be useless.
-                None if self.fullness(space).is_some() => return Ok(Taken::NoRoom),
-                None => return Ok(Taken::Unknown),
+                None if self.quota_refusal(space).is_some() => return Ok(DeltaOutcome::Deferred),
+                None => return Ok(DeltaOutcome::Unknown),
                 Some(verified) => verified.map(|delta| (delta, None)).map_err(Refused::from),
             },
             ScreenedDelta::Refused(refused) => Err(refused),
         };
-        let screened = screened.and_then(|(delta, brought)| match delta.delta().space == space {
-            true => Ok((delta, brought)),
+        let screened = screened.and_then(|(delta, attached)| match delta.delta().space == space {
+            true => Ok((delta, attached)),
             false => Err(Refused::ForeignSpace),
         });
         match screened {
-            Ok((delta, brought)) => self.admit(step, from, delta, brought),
+            Ok((delta, attached)) => self.admit(step, from, delta, attached),
             Err(refused) => {
                 self.peers.refuse_frame(step, from, &refused);
-                Ok(Taken::Refused(refused.code()))
+                Ok(DeltaOutcome::Refused(refused.code()))
             }
         }
     }

@@ -20,11 +20,11 @@ use crate::store::{KeyRange, StoreError, StoreRead, Table};
 use crate::time::{Moment, WallTime};
 
 /// Minimum interval between scans for expired request IDs.
-const FORGET_REQUESTS_EVERY: Duration = Duration::from_secs(60);
+const EXPIRY_SCAN_INTERVAL: Duration = Duration::from_secs(60);
 /// Pause between the pages of a scan.
-const FORGET_REQUESTS_PAUSE: Duration = Duration::from_secs(1);
+const EXPIRY_PAGE_PAUSE: Duration = Duration::from_secs(1);
 /// Rows scanned per page.
-const FORGET_REQUESTS_ROWS: usize = 512;
+const EXPIRY_PAGE_ROWS: usize = 512;
 
 /// The request ID of one write.
 pub(crate) struct RequestId<'a> {
@@ -90,7 +90,7 @@ impl RequestIds {
     /// Restarts the scan, because the rows that the failed commit removed may still be there.
     pub(crate) fn commit_failed(&mut self, now: Moment) {
         self.cursor.clear();
-        self.expire_at = Some(now + FORGET_REQUESTS_EVERY);
+        self.expire_at = Some(now + EXPIRY_SCAN_INTERVAL);
     }
 
     pub(crate) fn wakeup(&self) -> Option<Moment> {
@@ -102,7 +102,7 @@ impl RequestIds {
         if self.expire_at.is_none_or(|at| at > now) {
             return Ok(());
         }
-        self.expire_at = Some(now + FORGET_REQUESTS_EVERY);
+        self.expire_at = Some(now + EXPIRY_SCAN_INTERVAL);
         self.expire_page(step)
     }
 
@@ -112,8 +112,8 @@ impl RequestIds {
         let (now, time) = (step.now, self.clocks.time(step.now));
         let after = std::mem::take(&mut self.cursor);
         let range = KeyRange { start: Bound::Excluded(after.as_slice()), end: Bound::Unbounded };
-        let rows = step.transaction.rows(Table::Requests, range, FORGET_REQUESTS_ROWS)?;
-        let more = rows.len() == FORGET_REQUESTS_ROWS;
+        let rows = step.transaction.rows(Table::Requests, range, EXPIRY_PAGE_ROWS)?;
+        let more = rows.len() == EXPIRY_PAGE_ROWS;
         if more {
             self.cursor = rows.last().map(|(key, _)| key.clone()).unwrap_or_default();
         }
@@ -132,11 +132,11 @@ impl RequestIds {
             }
         }
         self.expire_at = if more {
-            Some(now.monotonic + FORGET_REQUESTS_PAUSE)
+            Some(now.monotonic + EXPIRY_PAGE_PAUSE)
         } else {
             self.first_expiry.take().map(|first| {
                 let left = u64::try_from(first.0.saturating_sub(time.0)).unwrap_or(0);
-                now.monotonic + FORGET_REQUESTS_EVERY.max(Duration::from_millis(left.saturating_add(1)))
+                now.monotonic + EXPIRY_SCAN_INTERVAL.max(Duration::from_millis(left.saturating_add(1)))
             })
         };
         Ok(())

@@ -23,7 +23,7 @@ use crate::store::{StoreRead, Table};
 ///
 /// Individually created documents are likely to be written again, but bulk imports are not. Caching an import would
 /// raise memory use permanently, because the allocator returns little memory to the system.
-const MADE_KEPT_MAX: usize = 16;
+const CREATED_CACHED_MAX: usize = 16;
 
 /// Time for which a new incarnation is attached to its deltas, so that every online member receives it at least once.
 const INCARNATION_INLINE: Duration = Duration::from_secs(60);
@@ -33,7 +33,7 @@ const INCARNATION_INLINE: Duration = Duration::from_secs(60);
 ///
 /// `new` holds the changes after sequence number `known`, and may repeat that tail. The row keeps its arrival number,
 /// because changes that depend on its prefix arrived later and must be served after it.
-fn continued(
+fn extend_pending_delta(
     known: u64,
     step: &Step<'_>,
     space: SpaceIndex,
@@ -104,15 +104,16 @@ impl Core {
     fn take_signed(&mut self, step: &mut Step<'_>, delta: &VerifiedDelta) -> Result<(), Refusal> {
         let sent = delta.delta();
         self.store_delta(step, sent.space, delta, delta.last_seq(), delta.last_hash());
-        if self.repair.peers().is_empty() {
+        if self.anti_entropy.peers().is_empty() {
             // No peer is connected. Peers that connect later fetch the delta by anti-entropy.
             return Ok(());
         }
         let space = self.space(sent.space)?;
-        let young = space.own.as_ref().filter(|own| {
-            own.incarnation.actor() == sent.actor && step.now.monotonic.since(own.born) < INCARNATION_INLINE
+        let recent = space.own.as_ref().filter(|own| {
+            own.incarnation.actor() == sent.actor
+                && step.now.monotonic.since(own.created_at) < INCARNATION_INLINE
         });
-        let incarnation = young.map(|own| own.incarnation.certificate().clone());
+        let incarnation = recent.map(|own| own.incarnation.certificate().clone());
         space.publish(step, delta, incarnation);
         Ok(())
     }
@@ -143,7 +144,7 @@ impl Core {
         let is_own = space.own.as_ref().is_some_and(|own| own.incarnation.actor() == sent.actor);
         let history = if is_own { None } else { self.documents.history(&(space.index, document.clone())) };
         let waits = history.is_some_and(|history| history.waits(sent.actor));
-        let last = if waits { continued(known, step, space.index, sent, new) } else { None };
+        let last = if waits { extend_pending_delta(known, step, space.index, sent, new) } else { None };
         let (first_seq, mut stored) = last.unwrap_or_else(|| {
             let (changes, signature) = (new.to_vec(), sent.signature.0);
             (next, DeltaRecord { arrival: self.arrival, changes, signature, admitted: 0 })
@@ -175,9 +176,9 @@ impl Core {
             self.write_record(step, space, &document, touch)?;
             self.save_caches(step, &(self.space(space)?.index, document));
         }
-        let made = std::mem::take(&mut step.made);
-        if made.len() > MADE_KEPT_MAX {
-            for document in &made {
+        let created = std::mem::take(&mut step.created);
+        if created.len() > CREATED_CACHED_MAX {
+            for document in &created {
                 self.documents.invalidate(document);
             }
         }
@@ -223,7 +224,7 @@ impl Core {
         let key = space.index.document(document.as_str());
         let old = step.transaction.value(Table::Documents, &key)?;
         if old.is_none() && known.is_some() {
-            step.made.push((space.index, document.clone()));
+            step.created.push((space.index, document.clone()));
         }
         // A corrupt record is reported and overwritten, since it is derived from history.
         let old = old.and_then(|value| match document_record(document, &value) {
@@ -237,12 +238,12 @@ impl Core {
             step.transaction.remove(Table::Changed, space.index.changed(old.commit, document));
         }
         space.recount(old.as_ref(), known.as_ref());
-        let told = known.as_ref().or(old.as_ref());
+        let latest = known.as_ref().or(old.as_ref());
         step.effects.push(Effect::Changed(DocumentChange {
             space: space_id,
             document: document.clone(),
             heads: known.as_ref().map_or_else(Vec::new, |known| known.heads.clone()),
-            author: told.map_or_else(|| self.identity.key(), |told| told.author),
+            author: latest.map_or_else(|| self.identity.key(), |latest| latest.author),
             position,
             deleted: known.as_ref().is_none_or(|known| known.deleted),
         }));

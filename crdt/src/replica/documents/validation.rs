@@ -36,7 +36,7 @@ const CHEAP_CHANGES: u64 = 4;
 const SMALL_CHANGE_BYTES: u64 = 16 * 1024;
 
 /// The outcome of validating one document in a step.
-enum Looked {
+enum Validation {
     /// The document can be dequeued. `changes` counts against the step's budget.
     Done { changes: u64 },
     /// The document is too slow to build in a step.
@@ -45,45 +45,50 @@ enum Looked {
 
 impl Core {
     /// Validates a batch of documents and starts a slow build, if either is due.
-    pub(crate) fn check_tick(&mut self, step: &mut Step<'_>) {
+    pub(crate) fn validation_tick(&mut self, step: &mut Step<'_>) {
         let now = step.now.monotonic;
-        if self.documents.unchecked().is_due(now) {
-            self.check_some(step);
-            self.documents.unchecked().pause(now);
+        if self.documents.validation_queue().is_due(now) {
+            self.validate_batch(step);
+            self.documents.validation_queue().pause(now);
         }
-        if let Some(document) = self.documents.unchecked().next_long(now) {
-            self.check_beside(step, document);
+        if let Some(document) = self.documents.validation_queue().next_slow(now) {
+            self.start_slow_build(step, document);
         }
     }
 
-    fn check_some(&mut self, step: &mut Step<'_>) {
-        let mut looked_at = 0;
+    fn validate_batch(&mut self, step: &mut Step<'_>) {
+        let mut validated = 0;
         for _ in 0..CHECK_DOCUMENTS {
-            let Some(document) = self.documents.unchecked().next().filter(|_| looked_at < CHECK_CHANGES)
+            let Some(document) =
+                self.documents.validation_queue().next().filter(|_| validated < CHECK_CHANGES)
             else {
                 break;
             };
-            match self.check(step, &document) {
-                Ok(Looked::Done { changes }) => looked_at += changes,
-                Ok(Looked::TakesLong) => {
-                    self.documents.unchecked().takes_long(&document);
+            match self.validate_document(step, &document) {
+                Ok(Validation::Done { changes }) => validated += changes,
+                Ok(Validation::TakesLong) => {
+                    self.documents.validation_queue().takes_long(&document);
                     break;
                 }
                 Err(error) => step.note(Note::StoreFault { error }),
             }
             // A document that cannot be built now is built, or fails, on first use.
-            self.documents.unchecked().built(&document);
+            self.documents.validation_queue().built(&document);
         }
     }
 
     /// Builds one document, unless it is slow.
-    fn check(&mut self, step: &mut Step<'_>, document: &DocumentKey) -> Result<Looked, StoreError> {
+    fn validate_document(
+        &mut self,
+        step: &mut Step<'_>,
+        document: &DocumentKey,
+    ) -> Result<Validation, StoreError> {
         let Some(space) = self.spaces.by_index(document.0).map(|space| space.id) else {
-            return Ok(Looked::Done { changes: 0 });
+            return Ok(Validation::Done { changes: 0 });
         };
         if !self.has_history(step, space, &document.1)? {
             // The document is queued again when its load finishes.
-            return Ok(Looked::Done { changes: 0 });
+            return Ok(Validation::Done { changes: 0 });
         }
         let before = self.documents.loaded(document);
         self.load_history(step, space, &document.1)?;
@@ -94,12 +99,12 @@ impl Core {
             let source = Source { store: &step.transaction, space: document.0, name: &document.1 };
             let is_too_large = is_too_large && !may_shrink && !source.has_snapshot()?;
             // Loading the history may have used up the step's time.
-            let done = Looked::Done { changes: CHECK_CHANGES };
-            return Ok(if is_too_large { done } else { Looked::TakesLong });
+            let done = Validation::Done { changes: CHECK_CHANGES };
+            return Ok(if is_too_large { done } else { Validation::TakesLong });
         }
         match self.load(step, space, &document.1) {
             Ok(()) => {}
-            Err(WriteError::Loading) => return Ok(Looked::TakesLong),
+            Err(WriteError::Loading) => return Ok(Validation::TakesLong),
             Err(WriteError::Refused(refusal)) => return Err(store_error(refusal)),
         }
         let changes = self.documents.history(document).map_or(0, |history| history.changes());
@@ -111,16 +116,16 @@ impl Core {
         if changes <= CHEAP_CHANGES && !step.touched.contains_key(&(space, document.1.clone())) {
             self.documents.unload_since(document, &before);
         }
-        Ok(Looked::Done { changes })
+        Ok(Validation::Done { changes })
     }
 
     /// Asks the shell to build a slow document on a reader.
-    fn check_beside(&mut self, step: &mut Step<'_>, document: DocumentKey) {
+    fn start_slow_build(&mut self, step: &mut Step<'_>, document: DocumentKey) {
         let Some(space) = self.spaces.by_index(document.0).map(|space| space.id) else {
-            return self.documents.unchecked().built_beside(step.now.monotonic);
+            return self.documents.validation_queue().slow_build_finished(step.now.monotonic);
         };
-        if self.documents.unchecked().take_outdated(&document)
-            && let Err(refusal) = self.take_outdated_back(step, space, &document.1)
+        if self.documents.validation_queue().take_outdated(&document)
+            && let Err(refusal) = self.release_outdated(step, space, &document.1)
         {
             step.note(Note::StoreFault { error: store_error(refusal) });
         }
@@ -128,14 +133,14 @@ impl Core {
     }
 
     /// Handles the end of a reader's build, and quarantines the invalid changes that it found.
-    pub(crate) fn checked_beside(
+    pub(crate) fn on_slow_build_finished(
         &mut self,
         step: &mut Step<'_>,
         space: SpaceId,
         document: &DocumentName,
         poison: &[Poison],
     ) -> Result<(), StoreError> {
-        self.documents.unchecked().built_beside(step.now.monotonic);
+        self.documents.validation_queue().slow_build_finished(step.now.monotonic);
         if poison.is_empty() || self.space(space).is_err() {
             return Ok(());
         }
@@ -191,14 +196,14 @@ mod tests {
     }
 
     #[test]
-    fn what_thousands_of_actors_wrote_or_megabytes_is_left_to_a_reader() {
+    fn documents_with_many_actors_or_bytes_are_slow() {
         let takes_long = |actors, bytes| takes_long(&history(actors, bytes));
         assert_eq!([600, 5_000].map(|actors| takes_long(actors, 100)), [false, true]);
         assert_eq!([7, 9].map(|changes| takes_long(changes, 1 << 20)), [false, true]);
     }
 
     #[test]
-    fn what_takes_more_memory_than_is_set_for_documents_is_left_to_whoever_asks() {
+    fn a_document_over_the_memory_budget_is_not_built_in_the_background() {
         let is_built = |documents_bytes: usize| {
             let store = MemoryStore::new(StoreId([1; 16]));
             let (mut core, mut step, space) = Core::alone(&store);
@@ -206,16 +211,16 @@ mod tests {
             let name = DocumentName::new("a").expect("a sound name");
             let document = core.document_key(space, &name).expect("it is held");
             core.documents.insert_history(document.clone(), history(9, 1 << 20), Vec::new());
-            core.documents.unchecked().note(Moment(0), 1, document);
-            core.check_some(&mut step);
-            core.documents.unchecked().next_long(Moment(0)).is_some()
+            core.documents.validation_queue().note(Moment(0), 1, document);
+            core.validate_batch(&mut step);
+            core.documents.validation_queue().next_slow(Moment(0)).is_some()
         };
         // The changes count twice: once stored, and once while they are applied.
         assert_eq!([16 << 20, 20 << 20].map(is_built), [false, true]);
     }
 
     #[test]
-    fn of_several_that_take_long_one_step_reads_one() {
+    fn a_step_loads_at_most_one_slow_document() {
         for megabytes in [9, 900] {
             let store = MemoryStore::new(StoreId([1; 16]));
             let (mut core, mut step, space) = Core::alone(&store);
@@ -225,10 +230,10 @@ mod tests {
             });
             for document in &documents {
                 core.documents.insert_history(document.clone(), history(megabytes, 1 << 20), Vec::new());
-                core.documents.unchecked().note(Moment(0), 1, document.clone());
+                core.documents.validation_queue().note(Moment(0), 1, document.clone());
             }
-            core.check_some(&mut step);
-            assert_eq!(core.documents.unchecked().next().as_ref(), Some(&documents[1]));
+            core.validate_batch(&mut step);
+            assert_eq!(core.documents.validation_queue().next().as_ref(), Some(&documents[1]));
         }
     }
 }

@@ -24,8 +24,8 @@ impl Core {
     ) -> Result<(), WriteError> {
         self.load_history(step, space, document)?;
         let key = self.document_key(space, document)?;
-        if self.documents.unchecked().take_outdated(&key) {
-            self.take_outdated_back(step, space, document)?;
+        if self.documents.validation_queue().take_outdated(&key) {
+            self.release_outdated(step, space, document)?;
         }
         self.review_if_due(step, space, document)?;
         // An invalid change makes the view differ from history. Once it is quarantined, the next pass agrees. Needing
@@ -33,7 +33,7 @@ impl Core {
         for _ in 0..4 {
             let poison = self.refresh_view(step, space, document)?;
             if poison.is_empty() {
-                self.documents.unchecked().built(&key);
+                self.documents.validation_queue().built(&key);
                 self.loads.succeeded(&key);
                 return Ok(());
             }

@@ -2,7 +2,9 @@
 
 use super::loads::WriteError;
 use super::request_ids::RequestId;
-use crate::document::{Commit, Deletion, Edit, EditError, Edited, LocalChange, fits, has_room, percent_used};
+use crate::document::{
+    Commit, Deletion, Edit, EditError, Edited, LocalChange, fits, has_capacity, percent_used,
+};
 use crate::feature::Feature;
 use crate::history::Source;
 use crate::id::{Actor, DocumentName, SpaceId};
@@ -69,7 +71,7 @@ impl Core {
         {
             return Ok(known);
         }
-        if let Some(full) = self.fullness(write.space) {
+        if let Some(full) = self.quota_refusal(write.space) {
             return Err(full.into());
         }
         if self.loads.is_loading(&self.document_key(write.space, &write.document)?)
@@ -77,7 +79,7 @@ impl Core {
         {
             return Err(WriteError::Loading);
         }
-        self.check_room(step, write)?;
+        self.check_size_limit(step, write)?;
         self.load(step, write.space, &write.document)?;
         self.check_condition(write)?;
         let written = self.apply_edit(step, write)?;
@@ -100,11 +102,11 @@ impl Core {
     }
 
     /// Rejects an edit of a full document before building it, because full documents are the slowest to build.
-    fn check_room(&mut self, step: &Step<'_>, write: &Write) -> Result<(), Refusal> {
+    fn check_size_limit(&mut self, step: &Step<'_>, write: &Write) -> Result<(), Refusal> {
         self.load_history(step, write.space, &write.document)?;
         let history = self.loaded_history(write.space, &write.document)?;
         if !matches!(write.edit, Edit::Remove)
-            && !has_room(history.shown())
+            && !has_capacity(history.shown())
             && !self.limits_live_size(write)?
         {
             return Err(Refusal::Edit(EditError::Exhausted));
@@ -286,7 +288,7 @@ impl Core {
         let incarnation = VerifiedIncarnation::sign(&self.identity, space.id, nonce, tips);
         let actor = incarnation.actor();
         step.transaction.put(Table::Incarnations, space.index.incarnation(actor), incarnation.certificate());
-        space.own = Some(OwnIncarnation { incarnation, born: step.now.monotonic, rights });
+        space.own = Some(OwnIncarnation { incarnation, created_at: step.now.monotonic, rights });
         Ok(actor)
     }
 }
@@ -340,10 +342,10 @@ mod tests {
         let put = write(Edit::Put { value: Json::parse("{}").expect("JSON"), base: None });
         assert_eq!(core.try_write(&mut step, &put), Err(EditError::Exhausted.into()));
         assert!(core.documents.view(&key).is_none());
-        assert_eq!(core.check_room(&step, &write(Edit::Remove)), Ok(()));
+        assert_eq!(core.check_size_limit(&step, &write(Edit::Remove)), Ok(()));
         core.documents.insert_history(key, full(100_000), Vec::new());
         assert_eq!(
-            core.check_room(&step, &put),
+            core.check_size_limit(&step, &put),
             Ok(()),
             "a long history has snapshots, and no member is old"
         );

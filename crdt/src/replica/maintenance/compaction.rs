@@ -20,7 +20,7 @@ use crate::replica::effect::{Refusal, Reply};
 use crate::replica::input::RequestTicket;
 use crate::replica::spaces::Spaces;
 use crate::replica::step::Step;
-use crate::replica::sync::sessions::Repair;
+use crate::replica::sync::sessions::AntiEntropy;
 use crate::store::tables::record;
 use crate::store::{StoreError, StoreRead, Table};
 use crate::time::Moment;
@@ -72,7 +72,7 @@ impl Compaction {
         self.busy = now;
     }
 
-    fn is_wanted(&self) -> bool {
+    fn is_requested(&self) -> bool {
         self.pass.as_ref().is_some_and(|pass| !pass.waiting.is_empty())
     }
 
@@ -83,7 +83,7 @@ impl Compaction {
         arrival: u64,
         ticket: RequestTicket,
     ) -> Result<(), Refusal> {
-        if !self.is_wanted() {
+        if !self.is_requested() {
             let begun = CompactedRecord { commit: step.commit - 1, arrival };
             self.pass = Some(Pass::new(0, begun));
         }
@@ -102,13 +102,13 @@ impl Compaction {
 
     /// Time of the next slice. A background pass waits out the backoff after a failed commit. A requested pass does
     /// not, because its client is notified of a failure.
-    pub(crate) fn wakeup(&self, now: Moment, arrival: u64, repair: &Repair) -> Option<Moment> {
-        if self.is_wanted() {
+    pub(crate) fn wakeup(&self, now: Moment, arrival: u64, anti_entropy: &AntiEntropy) -> Option<Moment> {
+        if self.is_requested() {
             return Some(now);
         }
         let needed = self.pass.is_some() || arrival > self.done.arrival;
-        let rests = (self.busy + IDLE_AFTER).min(self.overdue);
-        needed.then(|| repair.after_backoff(self.due.max(rests)))
+        let idle_at = (self.busy + IDLE_AFTER).min(self.overdue);
+        needed.then(|| anti_entropy.after_backoff(self.due.max(idle_at)))
     }
 
     /// Runs a slice if one is due.
@@ -117,10 +117,10 @@ impl Compaction {
         step: &mut Step<'_>,
         spaces: &Spaces,
         arrival: u64,
-        repair: &Repair,
+        anti_entropy: &AntiEntropy,
     ) -> Result<(), StoreError> {
         let now = step.now.monotonic;
-        if self.wakeup(now, arrival, repair).is_none_or(|due| due > now) {
+        if self.wakeup(now, arrival, anti_entropy).is_none_or(|due| due > now) {
             return Ok(());
         }
         let begun = CompactedRecord { commit: step.commit - 1, arrival };
@@ -138,7 +138,7 @@ impl Compaction {
                 self.done = pass.begun;
                 step.transaction.put(Table::Meta, COMPACTED_KEY.to_vec(), &pass.begun);
                 for ticket in pass.waiting {
-                    step.reply(ticket, Ok(Reply::Compacted(pass.told)));
+                    step.reply(ticket, Ok(Reply::Compacted(pass.stats)));
                 }
             }
             Err(error) => {

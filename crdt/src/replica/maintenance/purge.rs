@@ -9,7 +9,7 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use crate::replica::step::Step;
-use crate::replica::sync::sessions::Repair;
+use crate::replica::sync::sessions::AntiEntropy;
 use crate::store::tables::{LEAVING_PREFIX, SpaceIndex, Transaction, evicted_key, leaving_key, walk_prefix};
 use crate::store::{KeyRange, Store, StoreError, StoreRead, Table, after_prefix, cache};
 use crate::time::Moment;
@@ -46,14 +46,14 @@ impl Purge {
     }
 
     /// Time of the next page, which waits out the backoff after a failed commit.
-    pub(crate) fn wakeup(&self, repair: &Repair) -> Option<Moment> {
-        (!self.spaces.is_empty()).then(|| repair.after_backoff(self.due))
+    pub(crate) fn wakeup(&self, anti_entropy: &AntiEntropy) -> Option<Moment> {
+        (!self.spaces.is_empty()).then(|| anti_entropy.after_backoff(self.due))
     }
 
     /// Removes one page of the first space whose rows can be read.
-    pub(crate) fn tick(&mut self, step: &mut Step<'_>, repair: &Repair) -> Result<(), StoreError> {
+    pub(crate) fn tick(&mut self, step: &mut Step<'_>, anti_entropy: &AntiEntropy) -> Result<(), StoreError> {
         let now = step.now.monotonic;
-        if self.wakeup(repair).is_none_or(|due| due > now) {
+        if self.wakeup(anti_entropy).is_none_or(|due| due > now) {
             return Ok(());
         }
         self.due = now + UNREADABLE_PAUSE;
@@ -92,12 +92,12 @@ pub fn finish_leaving(store: &mut impl Store) -> Result<(), StoreError> {
 /// Removes one page of a space's rows. Returns true after the last, when it also removes the space's mark.
 fn remove_some(transaction: &mut Transaction<'_>, index: SpaceIndex) -> Result<bool, StoreError> {
     transaction.make_room();
-    let mut room = ROWS_REMOVED_MAX;
+    let mut remaining = ROWS_REMOVED_MAX;
     let own = Table::OF_SPACES.into_iter().map(|table| (table, index.all()));
     let meta = [cache::space_prefix(index), evicted_key(&index.all())];
     for (table, prefix) in own.chain(meta.map(|prefix| (Table::Meta, prefix))) {
-        room -= remove_page(transaction, table, &prefix, room)?;
-        if room == 0 {
+        remaining -= remove_page(transaction, table, &prefix, remaining)?;
+        if remaining == 0 {
             return Ok(false);
         }
     }
@@ -109,11 +109,11 @@ fn remove_page(
     transaction: &mut Transaction<'_>,
     table: Table,
     first: &[u8],
-    room: usize,
+    remaining: usize,
 ) -> Result<usize, StoreError> {
     let past = after_prefix(first);
     let end = past.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-    let rows = transaction.rows(table, KeyRange { start: Bound::Included(first), end }, room)?;
+    let rows = transaction.rows(table, KeyRange { start: Bound::Included(first), end }, remaining)?;
     let count = rows.len();
     rows.into_iter().for_each(|(key, _)| transaction.remove(table, key));
     Ok(count)

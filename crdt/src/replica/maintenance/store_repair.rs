@@ -22,30 +22,30 @@ use crate::verify::{Aside, AsideDigest, Authors, Checked, Damage, DocumentCheck,
 
 impl Core {
     /// Repairs one part of the store, if it is still corrupt.
-    pub(crate) fn mend(
+    pub(crate) fn repair_store(
         &mut self,
         step: &mut Step<'_>,
         damage: &Damage,
         kept: &BTreeSet<AsideDigest>,
     ) -> Result<Reply, Refusal> {
-        let mended = match damage {
-            Damage::Charter(space) => self.mend_charter(step, *space)?,
+        let outcome = match damage {
+            Damage::Charter(space) => self.repair_charter(step, *space)?,
             Damage::Rows(rows) => {
                 for (table, key) in rows {
-                    self.mend_row(step, *table, key, kept)?;
+                    self.repair_row(step, *table, key, kept)?;
                 }
                 Mended::default()
             }
-            Damage::Document(space, document) => self.mend_document(step, *space, document, kept)?,
+            Damage::Document(space, document) => self.repair_document(step, *space, document, kept)?,
         };
-        Ok(Reply::Mended(Box::new(mended)))
+        Ok(Reply::Mended(Box::new(outcome)))
     }
 
     /// Rewrites a space's row and statements, and the meta record, where they differ from memory.
-    fn mend_charter(&self, step: &mut Step<'_>, id: SpaceId) -> Result<Mended, StoreError> {
-        let mut mended = Mended::default();
-        let Some(space) = self.spaces.get(&id) else { return Ok(mended) };
-        let mut find = |code, what| mended.findings.push(found(code, id, what));
+    fn repair_charter(&self, step: &mut Step<'_>, id: SpaceId) -> Result<Mended, StoreError> {
+        let mut outcome = Mended::default();
+        let Some(space) = self.spaces.get(&id) else { return Ok(outcome) };
+        let mut find = |code, what| outcome.findings.push(finding(code, id, what));
         let counters = step.transaction.value(Table::Meta, META_KEY)?;
         let counters = counters.and_then(|row| record::<MetaRecord>(&row, "meta record").ok());
         if counters.unwrap_or_default().commit != self.last_commit() {
@@ -70,11 +70,11 @@ impl Core {
                 step.transaction.put_bytes(Table::Statements, key, known);
             }
         }
-        Ok(mended)
+        Ok(outcome)
     }
 
     /// Removes a corrupt row, or rewrites it from memory.
-    fn mend_row(
+    fn repair_row(
         &mut self,
         step: &mut Step<'_>,
         table: Table,
@@ -89,10 +89,9 @@ impl Core {
         let index = key.first_chunk::<4>().map(|number| SpaceIndex(u32::from_be_bytes(*number)));
         let space = self.spaces.values().find(|space| Some(space.index) == index).map(|space| space.id);
         let name = key.get(4..).unwrap_or_default();
-        let is_right = match (table, space) {
-            (Table::Incarnations, Some(space)) => {
-                Actor::from_slice(name).is_some_and(|actor| self.recall(step, space, actor).is_some())
-            }
+        let is_valid = match (table, space) {
+            (Table::Incarnations, Some(space)) => Actor::from_slice(name)
+                .is_some_and(|actor| self.restore_incarnation(step, space, actor).is_some()),
             (Table::Statements, Some(space)) => {
                 let statement = StatementId::from_slice(name);
                 statement.is_some_and(|id| self.spaces[&space].charter.statement(id).is_some())
@@ -107,14 +106,19 @@ impl Core {
             },
             _ => false,
         };
-        if !is_right {
+        if !is_valid {
             step.transaction.remove(table, key.to_vec());
         }
         Ok(())
     }
 
     /// Restores an actor's incarnation row from memory. Returns `None` if it is not cached.
-    fn recall(&mut self, step: &mut Step<'_>, id: SpaceId, actor: Actor) -> Option<VerifiedIncarnation> {
+    fn restore_incarnation(
+        &mut self,
+        step: &mut Step<'_>,
+        id: SpaceId,
+        actor: Actor,
+    ) -> Option<VerifiedIncarnation> {
         let space = self.spaces.get_mut(&id)?;
         let own = space.own.as_ref().map(|own| own.incarnation.clone());
         let known = own.filter(|own| own.actor() == actor).or_else(|| self.screener.incarnation(actor));
@@ -141,9 +145,9 @@ impl Core {
             let stored = self.space(id)?.stored_incarnation(&step.transaction, actor).ok().flatten();
             let known = match stored {
                 Some(stored) => Some(stored),
-                None => self.recall(step, id, actor).inspect(|_| {
+                None => self.restore_incarnation(step, id, actor).inspect(|_| {
                     let what = format!("the incarnation of actor {actor} was missing");
-                    findings.push(found("incarnation", id, what));
+                    findings.push(finding("incarnation", id, what));
                 }),
             };
             if let Some(known) = known {
@@ -154,7 +158,7 @@ impl Core {
     }
 
     /// Verifies and repairs a document's deltas and derived rows.
-    fn mend_document(
+    fn repair_document(
         &mut self,
         step: &mut Step<'_>,
         id: SpaceId,
@@ -177,12 +181,12 @@ impl Core {
         }
         findings.extend_from_slice(&checked.wrong.findings);
         let losses = checked.wrong.losses.clone();
-        self.put_right(step, id, document, checked)?;
+        self.apply_repairs(step, id, document, checked)?;
         Ok(Mended { findings, losses, keep })
     }
 
     /// Writes a document's repairs and updates the in-memory state to match.
-    fn put_right(
+    fn apply_repairs(
         &mut self,
         step: &mut Step<'_>,
         id: SpaceId,
@@ -223,15 +227,15 @@ impl Core {
         let key = (space.index, document.clone());
         self.documents.invalidate(&key);
         self.mark_for_review(step, id, document);
-        self.documents.unchecked().note(step.now.monotonic, step.commit, key);
+        self.documents.validation_queue().note(step.now.monotonic, step.commit, key);
         if !wrong.losses.is_empty() {
-            self.sessions().ask_again(step.now.monotonic, id, document);
+            self.sessions().resync_document(step.now.monotonic, id, document);
         }
         Ok(())
     }
 }
 
-fn found(code: &'static str, space: SpaceId, what: String) -> Finding {
+fn finding(code: &'static str, space: SpaceId, what: String) -> Finding {
     Finding { code, space: Some(space), document: None, what, mendable: true }
 }
 

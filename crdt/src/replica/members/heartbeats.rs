@@ -30,7 +30,7 @@ pub(crate) struct Membership<'a> {
     pub(crate) notices: &'a mut Outbox,
     pub(crate) rng: &'a mut ChaCha8Rng,
     /// True after a failed commit: heartbeats must not claim that anything is durable.
-    pub(crate) doubted: bool,
+    pub(crate) commit_uncertain: bool,
 }
 
 /// The result of handling a gossiped heartbeat.
@@ -59,13 +59,14 @@ impl Membership<'_> {
             let belongs = held.presence.belongs();
             if belongs {
                 // Must match the fingerprint in `facts`.
-                let documents = if self.doubted { [0; 8] } else { held.items.fingerprint().to_be_bytes() };
+                let documents =
+                    if self.commit_uncertain { [0; 8] } else { held.items.fingerprint().to_be_bytes() };
                 held.presence.notice(now, self.rng, (held.charter.fingerprint(), documents));
             }
-            let speaks = belongs && held.presence.beacon_due(now);
+            let is_due = belongs && held.presence.beacon_due(now);
             self.member_changes(step, space, changes);
-            if speaks {
-                self.speak(step, space, false);
+            if is_due {
+                self.send_heartbeat(step, space, false);
             }
         }
     }
@@ -75,16 +76,16 @@ impl Membership<'_> {
         let own = self.identity.key();
         let joined = self.spaces.values().filter(|space| space.charter.is_member(own));
         for space in joined.map(|space| space.id).collect::<Vec<_>>() {
-            self.speak(step, space, true);
+            self.send_heartbeat(step, space, true);
         }
     }
 
     /// Signs and gossips this node's heartbeat in a space.
-    pub(crate) fn speak(&mut self, step: &mut Step<'_>, space_id: SpaceId, leaving: bool) {
+    pub(crate) fn send_heartbeat(&mut self, step: &mut Step<'_>, space_id: SpaceId, leaving: bool) {
         let facts = self.facts(space_id, step.commit - 1);
         let Some((space, facts)) = self.spaces.get_mut(&space_id).zip(facts) else { return };
         // Probe the store after a failed commit, so that the next heartbeat can carry a fingerprint.
-        step.tries_store |= self.doubted;
+        step.wants_probe |= self.commit_uncertain;
         let beacon = if leaving {
             space.presence.farewell(step.now, self.identity, facts)
         } else {
@@ -102,7 +103,7 @@ impl Membership<'_> {
             addresses: self.peers.announced_addresses(),
             statements: space.charter.fingerprint(),
             // Peers treat the fingerprint as confirmation that all items are durable here.
-            documents: if self.doubted { [0; 8] } else { space.items.fingerprint().to_be_bytes() },
+            documents: if self.commit_uncertain { [0; 8] } else { space.items.fingerprint().to_be_bytes() },
             document_count: space.documents,
             change_count: space.changes,
             commit,
@@ -110,7 +111,7 @@ impl Membership<'_> {
     }
 
     /// Handles a gossiped heartbeat.
-    pub(crate) fn take_beacon(
+    pub(crate) fn receive_heartbeat(
         &mut self,
         step: &mut Step<'_>,
         space_id: SpaceId,
@@ -155,12 +156,12 @@ impl Membership<'_> {
         // Zero means that the author has no items or had a failed commit. Neither calls for a sync from here.
         let documents_differ = theirs != 0 && theirs != space.items.fingerprint();
         let statements_differ = beacon.facts.statements != space.charter.fingerprint();
-        let heard = beacon.clone();
+        let heartbeat = beacon.clone();
         let changes = space.presence.on_beacon(now, self.rng, beacon);
-        space.presence.on_clock(author, heard.time, step.now.wall);
+        space.presence.on_clock(author, heartbeat.time, step.now.wall);
         self.member_changes(step, space_id, changes);
         let source = AddressSource::Beacon;
-        self.peers.on_discovered(now, self.rng, author, &heard.facts.addresses, source);
+        self.peers.on_discovered(now, self.rng, author, &heartbeat.facts.addresses, source);
         Heartbeat::Accepted { author, statements_differ, other_items: documents_differ.then_some(theirs) }
     }
 

@@ -41,18 +41,18 @@ impl Membership<'_> {
         self.corrected(step, space, peer, merged.changes);
     }
 
-    pub(crate) fn take_hearsay(
+    pub(crate) fn take_relayed_heartbeats(
         &mut self,
         step: &mut Step<'_>,
         space: SpaceId,
         peer: AuthorKey,
-        heard: Vec<Hearsay>,
+        relayed: Vec<Hearsay>,
     ) {
         let Some(held) = self.spaces.get_mut(&space) else { return };
         let (now, mut changes) = (step.now.monotonic, Vec::new());
-        for hearsay in heard {
-            let author = hearsay.beacon.author;
-            changes.extend(held.presence.on_hearsay(now, peer, hearsay));
+        for heartbeat in relayed {
+            let author = heartbeat.beacon.author;
+            changes.extend(held.presence.on_relayed_heartbeat(now, peer, heartbeat));
             if let Some(latest) = held.presence.member(author).and_then(|seen| seen.beacon.as_ref()) {
                 self.peers.on_discovered(
                     now,

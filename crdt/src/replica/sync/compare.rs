@@ -13,9 +13,9 @@ pub(crate) mod outcome;
 
 use std::time::Duration;
 
-use self::differences::{Found, differences};
+use self::differences::{DifferingItems, differences};
 use self::outcome::{Compared, Comparison, Held, Unasked};
-use super::sessions::{Asked, Sessions};
+use super::sessions::{InFlight, Sessions};
 use crate::budget::Offence;
 use crate::exchange::{Look, Reconciliation, Request, Response, Standing, encode_message};
 use crate::gossip::ScreenedAnswer;
@@ -32,13 +32,13 @@ use crate::store::StoreError;
 use crate::time::Moment;
 
 /// Bounds on the retry delay after a lost request or a "busy" response.
-const ASK_AGAIN: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+const RETRY_DELAY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 
 /// Time between attempts to connect to a member that is not a neighbour.
-const REACH_AGAIN: Duration = Duration::from_millis(500);
+const REDIAL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The parameters of a comparison.
-pub(crate) struct Wish {
+pub(crate) struct CompareRequest {
     pub(crate) space: SpaceId,
     pub(crate) document: Option<DocumentName>,
     pub(crate) peer: AuthorKey,
@@ -48,7 +48,7 @@ pub(crate) struct Wish {
 /// A comparison in progress.
 struct Comparing {
     ticket: RequestTicket,
-    wish: Wish,
+    params: CompareRequest,
     began: Moment,
     until: Moment,
     /// Time of the next request. `None` while one is in flight.
@@ -68,12 +68,12 @@ enum Stage {
     /// Reconcile ranges to find the differing items.
     Ranges { theirs: Standing, run: Box<Reconciliation> },
     /// Request the peer's state again, with the names of items unknown here.
-    Name { theirs: Standing, found: Found },
+    Name { theirs: Standing, found: DifferingItems },
 }
 
 /// Identifies the comparison that a request in flight belongs to.
 #[derive(Clone, Copy)]
-pub(crate) struct Question(RequestTicket);
+pub(crate) struct PendingRequest(RequestTicket);
 
 /// The comparisons in progress.
 #[derive(Default)]
@@ -96,10 +96,10 @@ impl Comparisons {
         step: &Step<'_>,
         context: &CompareContext<'_>,
         ticket: RequestTicket,
-        wish: Wish,
+        params: CompareRequest,
     ) -> Result<(), Refusal> {
-        let space = context.sessions.spaces().require(wish.space)?;
-        if wish.peer == context.sessions.own_key() {
+        let space = context.sessions.spaces().require(params.space)?;
+        if params.peer == context.sessions.own_key() {
             return Err(Refusal::ThisNode);
         }
         if self.running.len() >= COMPARISONS_MAX {
@@ -110,8 +110,8 @@ impl Comparisons {
         self.running.push(Comparing {
             ticket,
             began,
-            until: began + wish.timeout,
-            wish,
+            until: began + params.timeout,
+            params,
             ask_at: Some(began),
             stage: Stage::Look,
             ours,
@@ -146,9 +146,9 @@ impl Comparisons {
     }
 
     /// Schedules a retry of a request that failed or was never sent.
-    pub(crate) fn retry(&mut self, now: Moment, Question(ticket): Question) {
+    pub(crate) fn retry(&mut self, now: Moment, PendingRequest(ticket): PendingRequest) {
         if let Some(comparing) = self.running.iter_mut().find(|comparing| comparing.ticket == ticket) {
-            comparing.ask_at = Some(now + ASK_AGAIN.0);
+            comparing.ask_at = Some(now + RETRY_DELAY.0);
         }
     }
 
@@ -158,20 +158,20 @@ impl Comparisons {
         step: &mut Step<'_>,
         context: &mut CompareContext<'_>,
         peer: AuthorKey,
-        question: Question,
+        pending: PendingRequest,
         answer: Result<ScreenedAnswer, String>,
     ) {
-        let Some(place) = self.running.iter().position(|known| known.ticket == question.0) else {
+        let Some(place) = self.running.iter().position(|known| known.ticket == pending.0) else {
             return;
         };
         let now = step.now.monotonic;
         let response = match answer {
             Err(_) => {
-                self.retry(now, question);
+                self.retry(now, pending);
                 return;
             }
             Ok(ScreenedAnswer::Plain(Response::Busy { retry_after_ms })) => {
-                let pause = Duration::from_millis(retry_after_ms.into()).clamp(ASK_AGAIN.0, ASK_AGAIN.1);
+                let pause = Duration::from_millis(retry_after_ms.into()).clamp(RETRY_DELAY.0, RETRY_DELAY.1);
                 self.running[place].ask_at = Some(now + pause);
                 return;
             }
@@ -217,11 +217,11 @@ impl Comparing {
         context: &mut CompareContext<'_>,
     ) -> Option<Result<Reply, Refusal>> {
         let now = step.now.monotonic;
-        if !context.sessions.spaces().contains_key(&self.wish.space) {
-            return Some(Err(Refusal::UnknownSpace(self.wish.space)));
+        if !context.sessions.spaces().contains_key(&self.params.space) {
+            return Some(Err(Refusal::UnknownSpace(self.params.space)));
         }
         let unasked = |why| Some(Ok(Reply::Compared(Compared::Unasked(why))));
-        if !context.sessions.peers().contains_key(&self.wish.peer) {
+        if !context.sessions.peers().contains_key(&self.params.peer) {
             if self.reach(step, context) {
                 return None;
             }
@@ -231,7 +231,7 @@ impl Comparing {
             return unasked(Unasked::TimedOut);
         }
         if self.ask_at.is_some_and(|at| at <= now) {
-            let space = self.wish.space;
+            let space = self.params.space;
             let request = match &mut self.stage {
                 Stage::Look => Request::Look(Look { space, items: Vec::new() }),
                 Stage::Ranges { run, .. } => {
@@ -243,16 +243,21 @@ impl Comparing {
             };
             self.ask_at = None;
             self.sent += encode_message(&request).len() as u64;
-            context.sessions.ask(step, self.wish.peer, Asked::Compare(Question(self.ticket)), &request);
+            context.sessions.ask(
+                step,
+                self.params.peer,
+                InFlight::Compare(PendingRequest(self.ticket)),
+                &request,
+            );
         }
         None
     }
 
     /// Asks the shell to connect to the member. Returns false if the comparison should not wait for a connection.
     fn reach(&mut self, step: &mut Step<'_>, context: &mut CompareContext<'_>) -> bool {
-        let (now, peer) = (step.now.monotonic, self.wish.peer);
+        let (now, peer) = (step.now.monotonic, self.params.peer);
         let seen =
-            context.sessions.spaces().get(&self.wish.space).and_then(|space| space.presence.member(peer));
+            context.sessions.spaces().get(&self.params.space).and_then(|space| space.presence.member(peer));
         // A live member is briefly suspect whenever a neighbour closes its connection to it.
         let may_answer = seen.is_some_and(|seen| {
             matches!(seen.state, State::Alive | State::Suspect) && seen.reason != Reason::Remembered
@@ -261,7 +266,7 @@ impl Comparing {
             return false;
         }
         if self.ask_at.is_none_or(|at| at <= now) {
-            self.ask_at = Some(now + REACH_AGAIN);
+            self.ask_at = Some(now + REDIAL_INTERVAL);
             step.actions.push(Action::Reach { peer, addresses: context.peers.policy().routes(peer) });
         }
         true
@@ -274,17 +279,17 @@ impl Comparing {
         context: &mut CompareContext<'_>,
         response: Response,
     ) -> Result<Option<Result<Compared, Refusal>>, StoreError> {
-        let Some(space) = context.sessions.spaces().get(&self.wish.space) else {
-            return Ok(Some(Err(Refusal::UnknownSpace(self.wish.space))));
+        let Some(space) = context.sessions.spaces().get(&self.params.space) else {
+            return Ok(Some(Err(Refusal::UnknownSpace(self.params.space))));
         };
         let stage = std::mem::replace(&mut self.stage, Stage::Look);
         match (stage, response) {
             (Stage::Look, Response::Looked(theirs)) => {
                 if theirs.items == space.items.fingerprint() {
-                    let found = Found::nothing();
+                    let found = DifferingItems::nothing();
                     return self.outcome(step, context, &theirs, &theirs, found).map(Some);
                 }
-                let range = self.wish.document.as_ref().map(ItemKey::range_of);
+                let range = self.params.document.as_ref().map(ItemKey::range_of);
                 let salt = context.sessions.draw_salt();
                 let run = Reconciliation::within(&space.items, salt, range, COMPARED_ITEMS_MAX);
                 self.stage = Stage::Ranges { theirs, run: Box::new(run) };
@@ -292,7 +297,7 @@ impl Comparing {
             (Stage::Ranges { theirs, mut run }, Response::Ranges(answers)) => {
                 run.take_answers(&space.items, answers);
                 self.stage = if run.is_done() {
-                    Stage::Name { theirs, found: Found::of(&space.items, *run) }
+                    Stage::Name { theirs, found: DifferingItems::of(&space.items, *run) }
                 } else {
                     Stage::Ranges { theirs, run }
                 };
@@ -301,7 +306,7 @@ impl Comparing {
                 return self.outcome(step, context, &theirs, &after, found).map(Some);
             }
             _ => {
-                context.peers.offend(step, self.wish.peer, Offence::Garbage, "unexpected_answer");
+                context.peers.offend(step, self.params.peer, Offence::Garbage, "unexpected_answer");
                 let why = Unasked::Refused("its response does not match the request".to_owned());
                 return Ok(Some(Ok(Compared::Unasked(why))));
             }
@@ -316,12 +321,12 @@ impl Comparing {
         context: &CompareContext<'_>,
         before: &Standing,
         after: &Standing,
-        found: Found,
+        found: DifferingItems,
     ) -> Result<Result<Compared, Refusal>, StoreError> {
-        let Some(space) = context.sessions.spaces().get(&self.wish.space) else {
-            return Ok(Err(Refusal::UnknownSpace(self.wish.space)));
+        let Some(space) = context.sessions.spaces().get(&self.params.space) else {
+            return Ok(Err(Refusal::UnknownSpace(self.params.space)));
         };
-        let (differences, arrived) = differences(step, space, &self.wish, &found, after)?;
+        let (differences, arrived) = differences(step, space, &self.params, &found, after)?;
         let held = |standing: &Standing| Held { position: standing.position, fingerprint: standing.items };
         Ok(Ok(Compared::With(Box::new(Comparison {
             ours: self.ours,

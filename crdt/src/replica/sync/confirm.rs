@@ -22,7 +22,7 @@ use crate::store::{StoreError, StoreRead, Table};
 use crate::time::Moment;
 
 /// Retry delay returned while the last commit is uncertain. Each request triggers a probe of the store.
-const DOUBT_RETRY_MS: u32 = 100;
+const UNCERTAIN_COMMIT_RETRY_MS: u32 = 100;
 /// Maximum number of documents answered per confirmation request. The requester asks again about the rest.
 pub(crate) const CONFIRMED_DOCUMENTS_MAX: usize = 64;
 
@@ -72,7 +72,7 @@ impl Core {
         let Some(via) = space.routes.next_hop(to) else { return Ok(()) };
         let progress = space.progress();
         if held.contains(&false) {
-            self.sessions().repair_soon(step.now.monotonic, via);
+            self.sessions().sync_soon(step.now.monotonic, via);
         }
         let ack = Signed::sign(&self.identity, id, Ack { to, request: request.digest(), held, progress });
         self.notices.push_ack(via, id, ack.into_envelope(), 0);
@@ -98,7 +98,7 @@ impl Core {
     /// Gossips the confirmation request that is due, if any.
     pub(crate) fn poll_members(&mut self, step: &mut Step<'_>) {
         if let Some((space, overdue)) =
-            self.waits.poll_members(step, &self.identity, &self.spaces, self.repair.peers())
+            self.waits.poll_members(step, &self.identity, &self.spaces, self.anti_entropy.peers())
         {
             self.membership().on_unanswered(step, space, overdue);
         }
@@ -129,14 +129,14 @@ impl Core {
         documents: &[DocumentHeads],
         items: Option<u64>,
     ) -> Result<Response, StoreError> {
-        if self.doubted {
-            step.tries_store = true;
-            return Ok(Response::Busy { retry_after_ms: DOUBT_RETRY_MS });
+        if self.commit_uncertain {
+            step.wants_probe = true;
+            return Ok(Response::Busy { retry_after_ms: UNCERTAIN_COMMIT_RETRY_MS });
         }
         let Some(space) = self.spaces.get(&id) else { return Ok(not_admitted()) };
         // The requester may delete its copy once the whole space is confirmed, so a node that is leaving must not
         // confirm it.
-        let keeps = !self.waits.is_to_leave(id);
+        let keeps = !self.waits.is_leaving(id);
         let mut held = vec![items.is_none_or(|items| keeps && items == space.items.fingerprint())];
         for DocumentHeads { document, heads } in documents.iter().take(CONFIRMED_DOCUMENTS_MAX) {
             match self.holds(step, peer, id, document, heads)? {

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::sessions::{Asked, Sessions};
+use super::sessions::{InFlight, Sessions};
 use crate::exchange::confirm::Envelope;
 use crate::exchange::notice::{NOTICE_ITEMS_MAX, Notice};
 use crate::exchange::{RefusalCode, Response};
@@ -88,7 +88,7 @@ impl Outbox {
 
     pub(crate) fn send(&mut self, step: &mut Step<'_>, sessions: &mut Sessions<'_>, is_well_connected: bool) {
         for (peer, notice) in self.take_ready(is_well_connected) {
-            sessions.ask(step, peer, Asked::Notice, &notice);
+            sessions.ask(step, peer, InFlight::Notice, &notice);
         }
     }
 

@@ -26,7 +26,7 @@ use crate::store::StoreError;
 pub(crate) const UNSUPPORTED: &str = "unsupported";
 impl Core {
     /// Handles a peer's request.
-    pub(crate) fn asked(
+    pub(crate) fn on_request(
         &mut self,
         step: &mut Step<'_>,
         peer: AuthorKey,
@@ -75,7 +75,7 @@ impl Core {
         let now = step.now.monotonic;
         let usage = match &notice {
             ScreenedNotice::Acks(_, acks) => Usage::Confirm(acks.len() as u64),
-            ScreenedNotice::Heartbeats(_, heard) => Usage::Confirm(heard.len() as u64),
+            ScreenedNotice::Heartbeats(_, relayed) => Usage::Confirm(relayed.len() as u64),
             _ => Usage::Request,
         };
         let response = if let Err(over) = self.peers.charge_request(step, peer, usage) {
@@ -98,8 +98,8 @@ impl Core {
                     self.entries.on_page(step.now, &self.spaces, space, page)
                 }
                 ScreenedNotice::View(space, view) => self.membership().take_view(step, space, peer, &view),
-                ScreenedNotice::Heartbeats(space, heard) => {
-                    self.membership().take_hearsay(step, space, peer, heard)
+                ScreenedNotice::Heartbeats(space, relayed) => {
+                    self.membership().take_relayed_heartbeats(step, space, peer, relayed)
                 }
                 ScreenedNotice::WellConnected(is) => self.peers.on_connectivity(now, peer, is),
                 ScreenedNotice::GossipKey(space, covers, key) => self.take_key(space, peer, covers, key),
@@ -129,7 +129,7 @@ impl Core {
         let request = match request {
             // Statements are signed, so a non-member may push them. A new member presents its own join this way.
             ScreenedRequest::TakeStatements { space, statements } if self.spaces.contains_key(&space) => {
-                return Ok(self.take_brought(step, space, peer, statements));
+                return Ok(self.take_pushed_statements(step, space, peer, statements));
             }
             ScreenedRequest::TakeStatements { .. } => return Ok(not_admitted()),
             ScreenedRequest::Plain(request) => request,

@@ -96,7 +96,7 @@ impl Server {
     /// Queues a fetch. Returns a response only if it is rejected.
     pub(crate) fn enqueue_fetch(&mut self, now: Moment, fetch: Fetch) -> Option<Response> {
         match self.check_budget(now, fetch.peer) {
-            Ok(()) => self.fetches.put_off(fetch),
+            Ok(()) => self.fetches.enqueue(fetch),
             Err(over) => Some(busy(over)),
         }
     }
@@ -130,7 +130,7 @@ impl Server {
         let Some(space) = spaces.shared_with(fetch.peer, fetch.space) else { return Ok(not_admitted()) };
         let (chunk, faults) = deltas(step, space, &fetch.wants, fetch.bytes_max);
         faults.into_iter().for_each(|error| step.note(Note::StoreFault { error }));
-        self.charge(now, peers, fetch.peer, (chunk.bytes + chunk.long_bytes) as u64)?;
+        self.charge(now, peers, fetch.peer, (chunk.bytes + chunk.oversized_bytes) as u64)?;
         step.count(Counted::ServedBytes, chunk.bytes as u64);
         Ok(Response::Deltas { incarnations: chunk.incarnations, deltas: chunk.deltas, more: chunk.more })
     }
@@ -177,7 +177,7 @@ pub(crate) fn not_admitted() -> Response {
 }
 
 /// Returns the encoded "busy" response that is sent while the store is failing.
-pub(crate) fn not_now() -> Vec<u8> {
+pub(crate) fn store_failing_response() -> Vec<u8> {
     encode_message(&Response::Busy { retry_after_ms: FAULT_RETRY_MS })
 }
 

@@ -9,15 +9,15 @@
 //! A *run* is one actor's consecutive changes to one document, and an item summarises it. A *stranger* is a peer that
 //! is not a member of any space on this node.
 
-mod answers;
+mod backoff;
 mod fetch;
+mod follow_up;
 pub(crate) mod greetings;
+mod outgoing;
 mod pace;
 pub(crate) mod peer;
-mod questions;
-mod rest;
 pub(crate) mod rounds;
-mod standoff;
+mod stall;
 mod triggers;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -26,10 +26,10 @@ use std::time::Duration;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::Rng;
 
+use self::backoff::StoreBackoff;
 use self::peer::Peer;
-use self::rest::Rest;
 use self::rounds::Round;
-use self::standoff::Holdings;
+use self::stall::Fingerprints;
 use crate::address::Address;
 use crate::charter::Charter;
 use crate::exchange::{OfferedItem, Reconciliation};
@@ -40,37 +40,37 @@ use crate::jitter::between;
 use crate::limits::EXCHANGES_MAX;
 use crate::replica::effect::Counted;
 use crate::replica::options::Options;
-use crate::replica::space::Room;
+use crate::replica::space::QuotaState;
 use crate::replica::spaces::Spaces;
 use crate::replica::step::Step;
 use crate::store::StoreError;
 use crate::time::Moment;
 
 /// Bounds on the interval between sessions with a peer, before scaling for peer count and idle backoff.
-const REPAIR_PERIOD: (Duration, Duration) = (Duration::from_secs(20), Duration::from_secs(40));
+const SYNC_INTERVAL: (Duration, Duration) = (Duration::from_secs(20), Duration::from_secs(40));
 /// Peer count above which the interval grows proportionally. A node then starts a session about every seven seconds,
 /// and serves as many.
-const REPAIR_PEERS: u32 = 4;
+const SYNC_INTERVAL_PEERS: u32 = 4;
 /// Maximum doublings of the interval while nothing changes locally and sessions find nothing.
-const REPAIR_CALM_DOUBLINGS: u32 = 3;
+const IDLE_DOUBLINGS_MAX: u32 = 3;
 /// Maximum interval between sessions with a peer, after scaling and backoff.
-const REPAIR_PAUSE_MAX: Duration = Duration::from_secs(5 * 60);
+const SYNC_INTERVAL_MAX: Duration = Duration::from_secs(5 * 60);
 /// Bounds on the delay after missing data is detected. Most of it is already on its way by gossip.
-const REPAIR_SOON: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(250));
+const SYNC_SOON: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(250));
 /// Bounds on the delay after a heartbeat shows a difference, which gossip may be about to resolve.
-const REPAIR_LATER: (Duration, Duration) = (Duration::from_millis(500), Duration::from_millis(1_500));
+const SYNC_LATER: (Duration, Duration) = (Duration::from_millis(500), Duration::from_millis(1_500));
 /// Initial retry delay after a failed session. It doubles with each further failure.
-const REPAIR_RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Bounds on the retry delay that a busy peer can request.
-const REPAIR_BUSY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(60));
+const BUSY_DELAY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(60));
 /// Maximum doublings of the retry delay.
-const REPAIR_RETRY_DOUBLINGS: u32 = 5;
+const RETRY_DOUBLINGS_MAX: u32 = 5;
 /// Maximum fetches in flight per session, on a fast link. Each additional one is another lost response when the
 /// connection breaks.
 const FETCHES_MAX: usize = 2;
 /// Time after which a session yields its slot to a waiting peer. It is three request timeouts, so that a session makes
 /// progress even on a slow link.
-const REPAIR_TURN: Duration = Duration::from_secs(60);
+const TIME_SLICE: Duration = Duration::from_secs(60);
 
 /// One unit of work in a sync session.
 pub(crate) enum Task {
@@ -78,10 +78,10 @@ pub(crate) enum Task {
     Join { space: SpaceId, request: Vec<u8> },
     Statements { space: SpaceId, pull: Pull },
     Push { space: SpaceId, ids: VecDeque<StatementId> },
-    Reconcile { space: SpaceId, holdings: Holdings, run: Box<Reconciliation> },
+    Reconcile { space: SpaceId, fingerprints: Fingerprints, run: Box<Reconciliation> },
     Offer { space: SpaceId, items: Vec<OfferedItem> },
     Fetch { space: SpaceId, goals: Goals },
-    FetchAgain { space: SpaceId, goals: Goals, brought: u64 },
+    FetchAgain { space: SpaceId, goals: Goals, productive_fetches: u64 },
     Round { space: SpaceId, round: Box<Round> },
 }
 
@@ -110,29 +110,29 @@ pub(crate) enum Goal {
     /// All changes up to this sequence number.
     Reach(u64),
     /// The peer's conflicting change at this sequence number, which proves a fork.
-    Contradict(u64),
+    ProveFork(u64),
 }
 
 /// A request in flight, with the state needed to handle its response.
-pub(crate) enum Asked {
+pub(crate) enum InFlight {
     Notice,
     Task(Task),
     Fetch { space: SpaceId, goals: Goals, rest: Goals, round: Option<Box<Round>>, at: Moment },
-    Confirm(super::waits::waiter::Question),
-    Compare(super::compare::Question),
+    Confirm(super::waits::waiter::PendingRequest),
+    Compare(super::compare::PendingRequest),
 }
 
 /// Anti-entropy state: the connected peers and the sync session with each.
 #[derive(Default)]
-pub(crate) struct Repair {
+pub(crate) struct AntiEntropy {
     peers: Connected,
     /// Items being fetched, and from which peer, so that two peers do not send the same deltas.
     fetching: BTreeMap<(SpaceId, ItemKey), AuthorKey>,
-    questions: u64,
+    last_request_id: u64,
     /// Backoff while commits fail.
-    rest: Rest,
+    backoff: StoreBackoff,
     /// Sum of all spaces' charter and item fingerprints at the last step, to detect local changes.
-    held_at_last_step: u64,
+    last_fingerprint: u64,
 }
 
 /// The parts of the replica that sync sessions use.
@@ -144,13 +144,13 @@ pub(crate) struct Context<'a> {
     pub(crate) now: Moment,
 }
 
-/// [`Repair`] together with its [`Context`]. It plans and sends requests, and cannot change a space.
+/// [`AntiEntropy`] together with its [`Context`]. It plans and sends requests, and cannot change a space.
 pub(crate) struct Sessions<'a> {
-    state: &'a mut Repair,
+    state: &'a mut AntiEntropy,
     context: Context<'a>,
 }
 
-impl Repair {
+impl AntiEntropy {
     pub(crate) fn sessions<'a>(&'a mut self, context: Context<'a>) -> Sessions<'a> {
         Sessions { state: self, context }
     }
@@ -158,19 +158,19 @@ impl Repair {
     /// Discards state that may derive from a failed commit, and records the peers whose data was lost with it.
     pub(crate) fn reload(&mut self, lost_from: impl Iterator<Item = AuthorKey>) {
         // Every field is named, so that a new one cannot be missed. Requests in flight still get their responses.
-        let Self { peers, rest, fetching: _, questions: _, held_at_last_step: _ } = self;
-        rest.lose(lost_from);
-        peers.values_mut().for_each(|peer| peer.standoffs.clear());
+        let Self { peers, backoff, fetching: _, last_request_id: _, last_fingerprint: _ } = self;
+        backoff.record_lost(lost_from);
+        peers.values_mut().for_each(|peer| peer.stalls.clear());
     }
 
     /// Starts or extends the backoff after a store failure.
     pub(crate) fn store_failed(&mut self, now: Moment, rng: &mut ChaCha8Rng) {
-        self.rest.store_failed(now, rng);
+        self.backoff.store_failed(now, rng);
     }
 
     /// Returns `due`, or the end of the backoff if that is later.
     pub(crate) fn after_backoff(&self, due: Moment) -> Moment {
-        self.rest.after(due)
+        self.backoff.after(due)
     }
 
     pub(crate) fn peers(&self) -> &Connected {
@@ -182,9 +182,9 @@ impl Repair {
     }
 
     /// Removes a peer. Returns its requests in flight.
-    pub(crate) fn disconnect(&mut self, key: AuthorKey) -> Vec<Asked> {
+    pub(crate) fn disconnect(&mut self, key: AuthorKey) -> Vec<InFlight> {
         self.fetching.retain(|_, by| *by != key);
-        self.peers.remove(&key).into_iter().flat_map(|peer| peer.asked.into_values()).collect()
+        self.peers.remove(&key).into_iter().flat_map(|peer| peer.in_flight.into_values()).collect()
     }
 
     pub(crate) fn forget_space(&mut self, id: SpaceId) {
@@ -193,13 +193,13 @@ impl Repair {
     }
 
     /// Records a message from a peer. Returns true if it is the first on this connection.
-    pub(crate) fn first_heard(&mut self, key: AuthorKey) -> bool {
-        self.peers.get_mut(&key).is_some_and(|peer| !std::mem::replace(&mut peer.spoke, true))
+    pub(crate) fn note_message(&mut self, key: AuthorKey) -> bool {
+        self.peers.get_mut(&key).is_some_and(|peer| !std::mem::replace(&mut peer.has_sent, true))
     }
 
     /// Removes a request in flight.
-    pub(crate) fn take_question(&mut self, key: AuthorKey, id: u64) -> Option<Asked> {
-        self.peers.get_mut(&key)?.asked.remove(&id)
+    pub(crate) fn take_in_flight(&mut self, key: AuthorKey, id: u64) -> Option<InFlight> {
+        self.peers.get_mut(&key)?.in_flight.remove(&id)
     }
 
     /// Records the latest ping time.
@@ -259,7 +259,7 @@ impl Repair {
     pub(crate) fn wakeup(&self, spaces: &Spaces) -> Option<Moment> {
         let may_start = self.may_start(spaces);
         let due = self.peers.values().filter(|peer| may_start(peer)).map(|peer| peer.due).min();
-        due.map(|due| self.rest.after(due))
+        due.map(|due| self.backoff.after(due))
     }
 }
 
@@ -276,7 +276,9 @@ impl<'a> Sessions<'a> {
     /// Returns true if the space has used up its quota on this node.
     fn is_full(&self, space: SpaceId) -> bool {
         let Context { spaces, options, .. } = self.context;
-        spaces.get(&space).is_some_and(|space| space.room(options.space_bytes_max) == Room::UsedUp)
+        spaces
+            .get(&space)
+            .is_some_and(|space| space.quota_state(options.space_bytes_max) == QuotaState::Exhausted)
     }
 
     pub(crate) fn peers(&self) -> &Connected {
@@ -292,21 +294,21 @@ impl<'a> Sessions<'a> {
         self.context.identity.key()
     }
 
-    pub(crate) fn repair_now(&mut self, now: Moment, peer: AuthorKey) {
-        self.repair_by(peer, now);
+    pub(crate) fn sync_now(&mut self, now: Moment, peer: AuthorKey) {
+        self.sync_by(peer, now);
     }
 
-    pub(crate) fn repair_soon(&mut self, now: Moment, peer: AuthorKey) {
-        let at = now + between(self.context.rng, REPAIR_SOON.0, REPAIR_SOON.1);
-        self.repair_by(peer, at);
+    pub(crate) fn sync_soon(&mut self, now: Moment, peer: AuthorKey) {
+        let at = now + between(self.context.rng, SYNC_SOON.0, SYNC_SOON.1);
+        self.sync_by(peer, at);
     }
 
-    pub(crate) fn repair_later(&mut self, now: Moment, peer: AuthorKey) {
-        let at = now + between(self.context.rng, REPAIR_LATER.0, REPAIR_LATER.1);
-        self.repair_by(peer, at);
+    pub(crate) fn sync_later(&mut self, now: Moment, peer: AuthorKey) {
+        let at = now + between(self.context.rng, SYNC_LATER.0, SYNC_LATER.1);
+        self.sync_by(peer, at);
     }
 
-    fn repair_by(&mut self, peer: AuthorKey, at: Moment) {
+    fn sync_by(&mut self, peer: AuthorKey, at: Moment) {
         if let Some(peer) = self.state.peers.get_mut(&peer) {
             peer.due = peer.due.min(at);
         }
@@ -314,37 +316,39 @@ impl<'a> Sessions<'a> {
 
     /// Schedules an immediate sync with every peer after changes to a document were lost or cut here. Clears stalls and
     /// the document's rejected items, because local corruption may have caused the rejections.
-    pub(crate) fn ask_again(&mut self, now: Moment, space: SpaceId, document: &DocumentName) {
+    pub(crate) fn resync_document(&mut self, now: Moment, space: SpaceId, document: &DocumentName) {
         let (first, past) = ItemKey::range_of(document);
         let is_of = |item: &ItemKey| *item >= first && past.is_none_or(|past| *item < past);
         for peer in self.state.peers.values_mut() {
-            peer.standoffs.remove(&space);
+            peer.stalls.remove(&space);
             peer.refused.retain(|(of, item), _| *of != space || !is_of(item));
             peer.due = now;
         }
     }
 
     /// Returns a jittered interval between sessions, scaled by the number of peers.
-    fn repair_pause(&mut self) -> Duration {
-        let peers = u32::try_from(self.state.peers.len()).unwrap_or(u32::MAX).max(REPAIR_PEERS);
-        between(self.context.rng, REPAIR_PERIOD.0, REPAIR_PERIOD.1).saturating_mul(peers) / REPAIR_PEERS
+    fn sync_interval(&mut self) -> Duration {
+        let peers = u32::try_from(self.state.peers.len()).unwrap_or(u32::MAX).max(SYNC_INTERVAL_PEERS);
+        between(self.context.rng, SYNC_INTERVAL.0, SYNC_INTERVAL.1).saturating_mul(peers)
+            / SYNC_INTERVAL_PEERS
     }
 
     /// Resets every peer's idle backoff if local state has changed, because gossip may have failed to deliver the
     /// change.
-    pub(crate) fn repair_news(&mut self, now: Moment) {
+    pub(crate) fn reset_idle_backoff(&mut self, now: Moment) {
         let held = self.context.spaces.values().fold(0, |sum: u64, space| {
             let statements = u64::from_be_bytes(space.charter.fingerprint());
             sum.wrapping_add(statements).wrapping_add(space.items.fingerprint())
         });
-        if std::mem::replace(&mut self.state.held_at_last_step, held) == held {
+        if std::mem::replace(&mut self.state.last_fingerprint, held) == held {
             return;
         }
-        let calm = self.state.peers.iter().filter(|(_, peer)| peer.calm > 0).map(|(key, _)| *key);
-        for key in calm.collect::<Vec<_>>() {
-            let pause = self.repair_pause();
+        let idle_sessions =
+            self.state.peers.iter().filter(|(_, peer)| peer.idle_sessions > 0).map(|(key, _)| *key);
+        for key in idle_sessions.collect::<Vec<_>>() {
+            let pause = self.sync_interval();
             if let Some(peer) = self.state.peers.get_mut(&key) {
-                peer.calm = 0;
+                peer.idle_sessions = 0;
                 if !peer.running {
                     peer.due = peer.due.min(now + pause);
                 }
@@ -353,15 +357,16 @@ impl<'a> Sessions<'a> {
     }
 
     /// Recomputes which peers are members of at least one space.
-    pub(crate) fn admit_peers(&mut self) {
+    pub(crate) fn update_membership(&mut self) {
         for (key, peer) in &mut self.state.peers {
             peer.member = self.context.spaces.values().any(|space| space.charter.is_member(*key));
         }
     }
 
     /// Starts the sessions that are due, longest overdue first.
-    pub(crate) fn repair_tick(&mut self, step: &mut Step<'_>) -> Result<(), StoreError> {
-        if self.context.spaces.is_empty() || self.state.rest.after(step.now.monotonic) > step.now.monotonic {
+    pub(crate) fn start_due(&mut self, step: &mut Step<'_>) -> Result<(), StoreError> {
+        if self.context.spaces.is_empty() || self.state.backoff.after(step.now.monotonic) > step.now.monotonic
+        {
             return Ok(());
         }
         let running = self.state.peers.values().filter(|peer| peer.running).count();
@@ -397,20 +402,20 @@ impl<'a> Sessions<'a> {
     }
 
     /// Returns true if the session has used its time slice and another peer is waiting for the slot.
-    fn gives_way(&self, now: Moment, key: AuthorKey) -> bool {
-        let had_its_turn =
-            self.state.peers.get(&key).is_some_and(|peer| now.since(peer.begun) >= REPAIR_TURN);
+    fn should_yield(&self, now: Moment, key: AuthorKey) -> bool {
+        let slice_expired =
+            self.state.peers.get(&key).is_some_and(|peer| now.since(peer.begun) >= TIME_SLICE);
         let joining = is_joining(self.context.spaces);
         let waits = |peer: &Peer| !peer.running && peer.due < now && (peer.member || joining);
-        had_its_turn
+        slice_expired
             && self.state.peers.values().filter(|peer| peer.running).count() >= EXCHANGES_MAX
             && self.state.peers.values().any(waits)
     }
 
     /// Sends the session's next requests. If no work remains, ends the session and schedules the next one.
     pub(crate) fn next_task(&mut self, step: &mut Step<'_>, key: AuthorKey) -> Result<(), StoreError> {
-        let gives_way = self.gives_way(step.now.monotonic, key);
-        if let Some(peer) = self.state.peers.get_mut(&key).filter(|peer| gives_way && peer.running) {
+        let should_yield = self.should_yield(step.now.monotonic, key);
+        if let Some(peer) = self.state.peers.get_mut(&key).filter(|peer| should_yield && peer.running) {
             // Requeue behind the waiting peers. The next session reconciles again.
             peer.tasks.clear();
             peer.due = step.now.monotonic;
@@ -421,23 +426,23 @@ impl<'a> Sessions<'a> {
                 let compares = matches!(task, Task::Hello | Task::Reconcile { .. } | Task::Offer { .. });
                 peer.busy |= !compares;
             }
-            if let Some((asked, request)) = self.question(key, task) {
-                self.ask(step, key, asked, &request);
+            if let Some((in_flight, request)) = self.task_request(key, task) {
+                self.ask(step, key, in_flight, &request);
             }
         }
         if self.state.peers.get(&key).is_some_and(Peer::is_waiting) {
             return Ok(());
         }
-        let pause = self.repair_pause();
+        let pause = self.sync_interval();
         if let Some(peer) = self.state.peers.get_mut(&key).filter(|peer| peer.running) {
-            let pause = pause.saturating_mul(1 << peer.calm).min(REPAIR_PAUSE_MAX);
+            let pause = pause.saturating_mul(1 << peer.idle_sessions).min(SYNC_INTERVAL_MAX);
             let busy = std::mem::take(&mut peer.busy);
-            peer.calm = if busy { 0 } else { REPAIR_CALM_DOUBLINGS.min(peer.calm + 1) };
+            peer.idle_sessions = if busy { 0 } else { IDLE_DOUBLINGS_MAX.min(peer.idle_sessions + 1) };
             peer.running = false;
             peer.failures = 0;
-            peer.pace.settled();
+            peer.pace.clear_losses();
             peer.greeting = false;
-            peer.forget_left();
+            peer.expire_deferrals();
             // Keep an earlier sync that was requested during this session.
             peer.due = peer.due.min(step.now.monotonic + pause);
         }

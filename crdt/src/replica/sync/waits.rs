@@ -15,9 +15,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use self::polls::Polls;
-use self::waiter::{Question, Then, Waiter};
+use self::waiter::{OnConfirmed, PendingRequest, Waiter};
 use super::confirm::CONFIRMED_DOCUMENTS_MAX;
-use super::sessions::{Asked, Connected, Repair, Sessions};
+use super::sessions::{AntiEntropy, Connected, InFlight, Sessions};
 use crate::exchange::{DocumentHeads, Request, Response};
 use crate::gossip::ScreenedAnswer;
 use crate::history::Source;
@@ -34,14 +34,14 @@ use crate::time::Moment;
 /// Bounds on the delay before asking a peer again about a write it lacked. The delay is the time waited so far, because
 /// a recent write is usually on its way. The maximum is not a round number, to avoid locking into phase with a periodic
 /// writer.
-const ASK_AGAIN: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(97));
+const RETRY_DELAY: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(97));
 /// Maximum confirmation requests in flight per peer. Allowing several spares a write from waiting for an earlier round
 /// trip.
 const OPEN_MAX: usize = 6;
 /// Batching delay for the next request while another is in flight.
-const COLLECT: Duration = Duration::from_millis(8);
+const BATCH_DELAY: Duration = Duration::from_millis(8);
 /// Timeout after which an unanswered request is repeated.
-const UNANSWERED: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Age range of a wait in which a neighbour that lacks the write gets a sync, because it probably missed the gossip.
 /// Beyond this range the cause must be something else.
 const GOSSIP_LOST: std::ops::Range<Duration> = Duration::from_millis(250)..Duration::from_secs(2);
@@ -119,13 +119,13 @@ impl Waits {
     ) -> Result<(), Refusal> {
         self.check_capacity()?;
         let waiter = Waiter::new(now, ticket, space.id, Nodes::Count(1), timeout);
-        self.waiters.push(Waiter { then: Then::Leave, ..waiter });
+        self.waiters.push(Waiter { on_confirmed: OnConfirmed::Leave, ..waiter });
         Ok(())
     }
 
     /// Returns true if this node is waiting to leave the space.
-    pub(crate) fn is_to_leave(&self, space: SpaceId) -> bool {
-        self.waiters.iter().any(|waiter| waiter.space == space && waiter.then == Then::Leave)
+    pub(crate) fn is_leaving(&self, space: SpaceId) -> bool {
+        self.waiters.iter().any(|waiter| waiter.space == space && waiter.on_confirmed == OnConfirmed::Leave)
     }
 
     fn check_capacity(&self) -> Result<(), Refusal> {
@@ -143,7 +143,7 @@ impl Waits {
     /// Returns the earliest time at which a request is due or a wait times out.
     pub(crate) fn wakeup(&self, peers: &Connected) -> Option<Moment> {
         let over = self.waiters.iter().map(|waiter| waiter.until).min()?;
-        let due = self.next_questions(peers).map(|(_, due)| due);
+        let due = self.next_requests(peers).map(|(_, due)| due);
         Some(due.chain(self.next_poll(peers).map(|(at, _)| at)).fold(over, Moment::min))
     }
 
@@ -182,13 +182,13 @@ impl Waits {
         }
         let now = step.now.monotonic;
         let due: Vec<AuthorKey> = self
-            .next_questions(sessions.peers())
+            .next_requests(sessions.peers())
             .filter(|(_, from)| *from <= now)
             .map(|(peer, _)| peer)
             .collect();
         for peer in due {
-            if let Some((question, request)) = self.confirm_question(now, sessions.spaces(), peer) {
-                sessions.ask(step, peer, Asked::Confirm(question), &request);
+            if let Some((pending, request)) = self.confirm_request(now, sessions.spaces(), peer) {
+                sessions.ask(step, peer, InFlight::Confirm(pending), &request);
             }
         }
     }
@@ -202,74 +202,75 @@ impl Waits {
         // The fingerprint does not include this step's writes until the step ends.
         let writes = step.runs.keys().any(|(space, _)| *space == waiter.space);
         let fingerprint = (!writes).then(|| space.items.fingerprint());
-        let not_waited_for = waiter.look(space, fingerprint);
+        let not_waited_for = waiter.update_holders(space, fingerprint);
         // An empty space has no data to lose.
-        let is_empty = waiter.then == Then::Leave && space.items.is_empty() && !writes;
+        let is_empty = waiter.on_confirmed == OnConfirmed::Leave && space.items.is_empty() && !writes;
         let satisfied = waiter.is_satisfied(&not_waited_for) || is_empty;
         if !satisfied && step.now.monotonic < waiter.until {
             return Status::Waiting;
         }
         let holders = waiter.holders.iter().copied().collect();
-        let reply = match waiter.then {
-            Then::Tell => {
+        let reply = match waiter.on_confirmed {
+            OnConfirmed::Reply => {
                 let missing = waiter.missing.iter().copied().collect();
                 Ok(Reply::Waited(Waited { satisfied, holders, missing, not_waited_for }))
             }
-            Then::Leave if satisfied => return Status::MayLeave,
-            Then::Leave => Err(Refusal::HeldNowhereElse),
+            OnConfirmed::Leave if satisfied => return Status::MayLeave,
+            OnConfirmed::Leave => Err(Refusal::HeldNowhereElse),
         };
         step.reply(waiter.ticket, reply);
         Status::Replied
     }
 
     /// Returns the time of the next request for each peer that has one pending and is below its in-flight limit.
-    fn next_questions(&self, peers: &Connected) -> impl Iterator<Item = (AuthorKey, Moment)> {
+    fn next_requests(&self, peers: &Connected) -> impl Iterator<Item = (AuthorKey, Moment)> {
         peers.iter().filter_map(|(key, peer)| {
-            let open = peer.asked.values().filter(|asked| matches!(asked, Asked::Confirm(_))).count();
+            let open =
+                peer.in_flight.values().filter(|in_flight| matches!(in_flight, InFlight::Confirm(_))).count();
             let due = self
                 .waiters
                 .iter()
                 .filter_map(|waiter| waiter.due(*key))
                 .min()
                 .filter(|_| open < OPEN_MAX)?;
-            Some((*key, peer.confirms_from.max(if open > 0 { due + COLLECT } else { due })))
+            Some((*key, peer.confirms_from.max(if open > 0 { due + BATCH_DELAY } else { due })))
         })
     }
 
     /// Builds a peer's next confirmation request. It covers one space, and the longest overdue waits go first.
-    fn confirm_question(
+    fn confirm_request(
         &mut self,
         now: Moment,
         spaces: &Spaces,
         peer: AuthorKey,
-    ) -> Option<(Question, Request)> {
+    ) -> Option<(PendingRequest, Request)> {
         let due = self.waiters.iter_mut().filter_map(|waiter| Some((waiter.due(peer)?, waiter)));
         let mut due: Vec<(Moment, &mut Waiter)> = due.filter(|(due, _)| *due <= now).collect();
         due.sort_by_key(|(due, _)| *due);
         let space = due.first()?.1.space;
         let items = spaces.get(&space)?.items.fingerprint();
-        let mut question = Question { space, everything: Vec::new(), items, documents: Vec::new() };
+        let mut pending = PendingRequest { space, whole_space: Vec::new(), items, documents: Vec::new() };
         let mut documents = Vec::new();
         for (_, waiter) in due.into_iter().filter(|(_, waiter)| waiter.space == space) {
             match &waiter.document {
-                None => question.everything.push(waiter.ticket),
+                None => pending.whole_space.push(waiter.ticket),
                 Some(_) if documents.len() == CONFIRMED_DOCUMENTS_MAX => continue,
                 Some(document) => {
-                    question.documents.push(waiter.ticket);
+                    pending.documents.push(waiter.ticket);
                     documents.push(document.clone());
                 }
             }
-            waiter.asked.insert(peer, now + UNANSWERED);
+            waiter.retry_at.insert(peer, now + REQUEST_TIMEOUT);
         }
         // The fingerprint is always included, because the response updates the peer's lag.
-        Some((question, Request::Confirm { space, documents, items: Some(items) }))
+        Some((pending, Request::Confirm { space, documents, items: Some(items) }))
     }
 
     /// Schedules the next request to `peer` for the waits covered by a request that completed or failed.
-    pub(crate) fn ask_again(&mut self, now: Moment, peer: AuthorKey, question: &Question) {
-        let tickets: BTreeSet<_> = question.everything.iter().chain(&question.documents).collect();
+    pub(crate) fn schedule_retry(&mut self, now: Moment, peer: AuthorKey, pending: &PendingRequest) {
+        let tickets: BTreeSet<_> = pending.whole_space.iter().chain(&pending.documents).collect();
         for waiter in self.waiters.iter_mut().filter(|waiter| tickets.contains(&waiter.ticket)) {
-            waiter.asked.insert(peer, now + now.since(waiter.began).clamp(ASK_AGAIN.0, ASK_AGAIN.1));
+            waiter.retry_at.insert(peer, now + now.since(waiter.began).clamp(RETRY_DELAY.0, RETRY_DELAY.1));
         }
     }
 
@@ -279,30 +280,30 @@ impl Waits {
         &mut self,
         now: Moment,
         spaces: &mut Spaces,
-        repair: &mut Repair,
+        anti_entropy: &mut AntiEntropy,
         peer: AuthorKey,
-        question: &Question,
+        pending: &PendingRequest,
         answer: Option<ScreenedAnswer>,
     ) -> bool {
-        self.ask_again(now, peer, question);
+        self.schedule_retry(now, peer, pending);
         let held = match answer {
             Some(ScreenedAnswer::Plain(Response::Confirmed(held))) => held,
             Some(ScreenedAnswer::Plain(Response::Busy { retry_after_ms })) => {
-                let pause = Duration::from_millis(retry_after_ms.into()).clamp(ASK_AGAIN.0, BUSY_MAX);
-                repair.delay_confirming(peer, now + pause);
+                let pause = Duration::from_millis(retry_after_ms.into()).clamp(RETRY_DELAY.0, BUSY_MAX);
+                anti_entropy.delay_confirming(peer, now + pause);
                 return false;
             }
             _ => return false,
         };
         if held.first() == Some(&true)
-            && let Some(space) = spaces.get_mut(&question.space)
+            && let Some(space) = spaces.get_mut(&pending.space)
         {
-            space.note_fingerprint(now, peer, question.items);
+            space.note_fingerprint(now, peer, pending.items);
         }
-        question.credit(&mut self.waiters, peer, &held);
+        pending.credit(&mut self.waiters, peer, &held);
 
         let is_late = |waiter: &Waiter| {
-            waiter.space == question.space
+            waiter.space == pending.space
                 && !waiter.holders.contains(&peer)
                 && GOSSIP_LOST.contains(&now.since(waiter.began))
         };

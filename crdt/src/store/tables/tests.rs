@@ -9,7 +9,7 @@ fn name(text: &str) -> DocumentName {
 }
 
 #[test]
-fn keys_split_into_what_they_were_made_of() {
+fn keys_round_trip() {
     let space = SpaceIndex(7);
     let actor = Actor([0; 16]);
     assert_eq!(frontier_key(&space.actor_rows(&name("a/b"), actor)), Some((name("a/b"), actor)));

@@ -239,7 +239,7 @@ impl BuiltView {
         }
         let bytes_max = if goal.size.after(reached).is_slow() { BUILD_BYTES_MAX } else { u64::MAX };
         for tips in self.parts(store, space, name, goal.frontier.clone(), bytes_max)? {
-            if !self.take_in(store, space, name, &tips)?.is_empty() {
+            if !self.apply_up_to(store, space, name, &tips)?.is_empty() {
                 return Ok(false);
             }
         }

@@ -14,7 +14,7 @@ pub fn body(bytes: &[u8]) {
         0 => match operation(body) {
             Ok(Operation::Revert { .. }) => return,
             Ok(Operation::Edit(edit)) => {
-                says_the_same_in_a_batch(body, &edit);
+                assert_same_as_batch_line(body, &edit);
                 Ok(edit)
             }
             Err(error) => Err(error),
@@ -37,7 +37,7 @@ pub fn body(bytes: &[u8]) {
 }
 
 /// Asserts that the operation, with a document name added, parses to the same edit as a batch line.
-fn says_the_same_in_a_batch(body: &[u8], edit: &Edit) {
+fn assert_same_as_batch_line(body: &[u8], edit: &Edit) {
     let Ok(Json::Map(mut members)) = Json::parse(body) else { panic!("it was read as an object") };
     assert_eq!(members.insert("doc".into(), Json::String("d".into())), None, "nothing is passed over");
     let (_, read) = batch_line(Json::Map(members).to_text().as_bytes());

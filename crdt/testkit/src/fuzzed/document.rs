@@ -30,11 +30,11 @@ pub struct Tally {
 
 /// Forges a history from the input and builds documents from it.
 pub fn document(bytes: &[u8]) {
-    judged(bytes);
+    run_and_tally(bytes);
 }
 
 /// Runs the `document` target and returns its counts.
-pub fn judged(bytes: &[u8]) -> Tally {
+pub fn run_and_tally(bytes: &[u8]) -> Tally {
     let mut choices = Choices::new(bytes);
     let edits = 1 + choices.below(HONEST_EDITS_MAX);
     let mut history = honest_history(&mut choices, edits);

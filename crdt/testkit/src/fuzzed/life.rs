@@ -4,7 +4,7 @@
 //! the same documents after a restart, and so must another member after anti-entropy.
 
 mod acts;
-mod doubtful;
+mod flaky_store;
 mod twin;
 
 use std::collections::BTreeMap;
@@ -27,7 +27,7 @@ use starling_crdt::view::Reader;
 use super::choices::Choices;
 use crate::mesh::rogue::{Made, Rogue};
 use crate::mesh::{EPOCH, Mesh, statements};
-use doubtful::{Doubtful, Fate};
+use flaky_store::{Fate, FlakyStore};
 
 /// Maximum number of events in one run.
 const ACTIONS_MAX: usize = 48;
@@ -68,8 +68,8 @@ type Shown = BTreeMap<String, (bool, Vec<ChangeHash>, String)>;
 
 struct Life<'b> {
     choices: Choices<'b>,
-    replica: Replica<Doubtful>,
-    store: Doubtful,
+    replica: Replica<FlakyStore>,
+    store: FlakyStore,
     reader: Reader,
     space: SpaceId,
     rogue: Rogue,
@@ -115,7 +115,7 @@ impl<'b> Life<'b> {
     fn begin(bytes: &'b [u8]) -> Self {
         let mut rows = MemoryStore::new(StoreId([1; 16]));
         rows.commit(&BEGINNING.rows).expect("memory");
-        let (store, now) = (Doubtful::over(rows), 20_000_000);
+        let (store, now) = (FlakyStore::over(rows), 20_000_000);
         let replica = open(store.clone(), 1, 9, now);
         let reader = Reader::new(replica.store_reader(), READER_BYTES);
         let key = EpochKey::from_bytes(EPOCH);
@@ -155,7 +155,7 @@ impl<'b> Life<'b> {
     fn effect(&mut self, effect: Effect) {
         match effect {
             Effect::Ask { id, body, .. } => {
-                question(&self.replica, self.rogue.key(), id, &body);
+                decode_request(&self.replica, self.rogue.key(), id, &body);
                 self.asked.push(id);
             }
             Effect::Answer { body, .. } => {
@@ -205,7 +205,7 @@ impl<'b> Life<'b> {
             self.restart();
             assert_eq!(shown(&self.replica), before, "a restart shows something else");
         }
-        self.keeps_its_word();
+        self.assert_acknowledged_writes();
         if ends & 2 == 0 {
             self.restart();
             twin::agrees(&mut self.replica, self.now);
@@ -214,7 +214,7 @@ impl<'b> Life<'b> {
     }
 
     /// Asserts that every acknowledged write is in its document, unless a fork cut it.
-    fn keeps_its_word(&self) {
+    fn assert_acknowledged_writes(&self) {
         for (document, heads) in &self.promised {
             let heads: Vec<_> = heads.iter().filter(|head| !self.is_cut(document, **head)).collect();
             if heads.is_empty() {
@@ -237,7 +237,7 @@ impl<'b> Life<'b> {
 }
 
 /// Decodes a replica's request or notice.
-fn question<S: Store>(receiver: &Replica<S>, peer: AuthorKey, id: u64, body: &[u8]) -> Event {
+fn decode_request<S: Store>(receiver: &Replica<S>, peer: AuthorKey, id: u64, body: &[u8]) -> Event {
     let event = Event::asked(&receiver.screener(), peer, id, body);
     assert!(
         !matches!(event, Event::Input(Input::Asked { request: Err(_), .. })),

@@ -136,7 +136,7 @@ fn statements() -> Vec<Vec<u8>> {
     found
 }
 
-fn beacon() -> Frame {
+fn heartbeat() -> Frame {
     let label = Label::new("fuzzed").expect("a label");
     let facts = Facts {
         name: label.clone(),
@@ -148,7 +148,7 @@ fn beacon() -> Frame {
         change_count: 4,
         commit: 5,
     };
-    let beacon = Beacon {
+    let heartbeat = Beacon {
         space: super::SPACE,
         author: messages::author(1).key(),
         counter: 6,
@@ -159,12 +159,17 @@ fn beacon() -> Frame {
         time: WallTime(8),
         signature: Signature([0; 64]),
     };
-    Frame::Beacon(beacon.to_bytes().into())
+    Frame::Beacon(heartbeat.to_bytes().into())
 }
 
 fn frames() -> Vec<Frame> {
-    let told = statements().into_iter().map(|bytes| Frame::Statement(bytes.into()));
-    messages::frames().into_iter().map(|(_, frame)| frame).chain(told).chain([beacon()]).collect()
+    let statement_frames = statements().into_iter().map(|bytes| Frame::Statement(bytes.into()));
+    messages::frames()
+        .into_iter()
+        .map(|(_, frame)| frame)
+        .chain(statement_frames)
+        .chain([heartbeat()])
+        .collect()
 }
 
 fn exchanged() -> Vec<Vec<u8>> {

@@ -183,7 +183,7 @@ impl Mesh {
     }
 
     /// Makes a node send its leave announcement in all spaces, as in a graceful shutdown, and delivers it.
-    pub fn farewell(&mut self, index: usize) {
+    pub fn announce_leave(&mut self, index: usize) {
         let at = self.clock();
         let effects = self.nodes[index].replica.leave(at).expect("its store works");
         effects.into_iter().for_each(|effect| self.effect(index, effect));

@@ -36,7 +36,7 @@ pub struct Node {
 pub struct Exchanged {
     /// Maximum response bytes sent in one step.
     pub answered_in_one_step: usize,
-    pub questions: usize,
+    pub requests_sent: usize,
     pub answers: usize,
     pub bytes: usize,
 }

@@ -15,7 +15,7 @@ pub struct Attempt {
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// No address accepted a connection. Nothing was sent.
-    #[error("cannot reach a node: {}", said(.0))]
+    #[error("cannot reach a node: {}", describe_attempts(.0))]
     Unreachable(Vec<Attempt>),
     /// The connection broke before the response was complete. A write may or may not have happened.
     #[error("the connection to {address} was lost")]
@@ -79,7 +79,7 @@ impl From<Problem> for ClientError {
     }
 }
 
-fn said(attempts: &[Attempt]) -> String {
+fn describe_attempts(attempts: &[Attempt]) -> String {
     let each: Vec<_> =
         attempts.iter().map(|attempt| format!("{} ({})", attempt.address, attempt.error)).collect();
     if each.is_empty() {

@@ -40,7 +40,7 @@ pub struct Watch<'client> {
     query: FeedQuery,
     position: Option<Position>,
     open: Option<Open>,
-    patience: Duration,
+    reconnect_timeout: Duration,
     entries: SeenEntries,
     /// A marker that has arrived. The entries that were not resent are reported before it.
     synced: Option<Position>,
@@ -65,7 +65,7 @@ impl<'client> Watch<'client> {
             query,
             position: None,
             open: None,
-            patience: RESUME_TIME_MAX,
+            reconnect_timeout: RESUME_TIME_MAX,
             entries: SeenEntries::default(),
             synced: None,
         };
@@ -82,8 +82,8 @@ impl<'client> Watch<'client> {
     /// Sets the reconnection timeout of [`Watch::next`]. With zero it tries once, which suits a caller that reports the
     /// outage and calls [`Watch::reconnect`] on its own schedule.
     #[doc(alias = "set_reconnect_timeout")]
-    pub const fn set_patience(&mut self, patience: Duration) {
-        self.patience = patience;
+    pub const fn set_patience(&mut self, reconnect_timeout: Duration) {
+        self.reconnect_timeout = reconnect_timeout;
     }
 
     /// Makes one attempt to reconnect at the last position, if the connection is broken.
@@ -155,11 +155,11 @@ impl<'client> Watch<'client> {
     }
 
     async fn resume(&mut self) -> Result<Open, ClientError> {
-        let give_up = Instant::now() + self.patience;
+        let give_up = Instant::now() + self.reconnect_timeout;
         let mut pause = RESUME_PAUSE_MIN;
         loop {
             match self.connect().await {
-                Err(error) if may_pass(&error) && Instant::now() + pause < give_up => {
+                Err(error) if is_transient(&error) && Instant::now() + pause < give_up => {
                     tokio::time::sleep(pause).await;
                     pause = (pause * 2).min(RESUME_PAUSE_MAX);
                 }
@@ -207,7 +207,7 @@ impl<'client> Watch<'client> {
 }
 
 /// Returns true if the error may be transient, as when the node is restarting or busy.
-fn may_pass(error: &ClientError) -> bool {
+fn is_transient(error: &ClientError) -> bool {
     match error {
         ClientError::Unreachable(_) | ClientError::Lost { .. } | ClientError::TimedOut { .. } => true,
         ClientError::Refused(problem) => problem.exit_code() == crate::ExitCode::TryLater,

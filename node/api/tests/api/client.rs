@@ -309,7 +309,7 @@ async fn a_watch_comes_back_at_the_position_it_reached() {
 }
 
 #[tokio::test]
-async fn a_watch_whose_position_is_gone_says_so_at_once() {
+async fn a_watch_with_an_unknown_position_fails_immediately() {
     let problem = Problem::new(Code::PositionOfAnotherStore, "the store was restored");
     let body = serde_json::to_string(&problem).expect("json");
     let calls = Arc::new(AtomicUsize::new(0));
@@ -388,7 +388,7 @@ async fn a_long_batch_gives_one_result_for_each_line_in_order() {
 }
 
 /// Accepts a request and then stalls, neither reading nor responding.
-async fn stand_still(request: Request<Incoming>) -> Response<Pieces> {
+async fn stall(request: Request<Incoming>) -> Response<Pieces> {
     let (sender, body) = stream();
     tokio::spawn(async move {
         sender.closed().await;
@@ -398,8 +398,8 @@ async fn stand_still(request: Request<Incoming>) -> Response<Pieces> {
 }
 
 #[tokio::test]
-async fn a_node_that_stands_still_in_an_answer_runs_into_the_limit() {
-    let server = Server::start(stand_still);
+async fn a_stalled_response_times_out() {
+    let server = Server::start(stall);
     let client = server.client().with_request_time_max(Duration::from_millis(250));
     // More lines than the connection can buffer.
     let lines = (0..100_000).map(|n| BatchLine::Delete { doc: n.to_string() });

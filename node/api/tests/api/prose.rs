@@ -8,7 +8,7 @@ fn prose() -> String {
 }
 
 #[test]
-fn every_route_is_told() {
+fn every_route_is_documented() {
     let prose = prose();
     for route in route::ALL {
         assert!(prose.contains(&format!("`{route}`")), "{route} is missing in docs/api.md");
@@ -16,13 +16,14 @@ fn every_route_is_told() {
 }
 
 #[test]
-fn every_code_is_told_with_its_status_and_exit_code() {
+fn every_code_is_documented_with_its_status_and_exit_code() {
     let prose = prose();
     for code in Code::ALL {
         let row =
             format!("| `{code}` | {} | {} | {} |", code.status(), code.exit_code().number(), code.title());
         assert!(prose.contains(&row), "docs/api.md lacks the row\n{row}");
     }
-    let told = prose.lines().filter(|line| line.starts_with("| `") && line.matches('|').count() == 5).count();
-    assert_eq!(told, Code::ALL.len(), "docs/api.md tells of a code that is gone");
+    let documented =
+        prose.lines().filter(|line| line.starts_with("| `") && line.matches('|').count() == 5).count();
+    assert_eq!(documented, Code::ALL.len(), "docs/api.md tells of a code that is gone");
 }

@@ -103,7 +103,7 @@ fn sparse_examples_round_trip() {
 }
 
 #[test]
-fn operations_and_batch_lines_say_what_they_do() {
+fn operations_and_batch_lines_round_trip() {
     round_trips::<Operation>(json!({"op": "increment", "pointer": "/n", "by": -3}));
     round_trips::<Operation>(json!({"op": "set", "pointer": "", "value": null_free()}));
     round_trips::<BatchLine>(json!({"op": "put", "doc": "a", "value": {"x": 1}, "base": [A]}));

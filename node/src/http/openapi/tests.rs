@@ -33,32 +33,32 @@ fn every_route_is_described_and_nothing_else() {
 }
 
 #[test]
-fn every_code_is_one_that_some_operation_says_it_refuses_with() {
+fn every_code_is_listed_by_some_operation() {
     let document = document();
-    let mut said = BTreeSet::new();
+    let mut listed = BTreeSet::new();
     for operation in operations(&document) {
         for answer in operation["responses"].as_object().expect("answers").values() {
-            said.extend(answer["x-codes"].as_array().into_iter().flatten().filter_map(Value::as_str));
+            listed.extend(answer["x-codes"].as_array().into_iter().flatten().filter_map(Value::as_str));
         }
     }
     let missing: Vec<&str> = Code::ALL
         .iter()
         .filter(|code| !OF_NO_ROUTE.contains(code))
         .map(|code| code.name())
-        .filter(|name| !said.contains(name))
+        .filter(|name| !listed.contains(name))
         .collect();
     assert_eq!(missing, Vec::<&str>::new());
 }
 
 #[test]
-fn every_operation_that_is_bounded_says_that_the_node_may_be_busy() {
+fn every_limited_operation_lists_busy() {
     let document = document();
     let bounded = |path: &str| ![route::HEALTH, route::READY, route::METRICS].contains(&path);
     for (path, operations) in document["paths"].as_object().expect("paths") {
         for operation in operations.as_object().expect("operations").values() {
             let codes = operation["responses"]["503"]["x-codes"].as_array();
-            let is_said = codes.is_some_and(|codes| codes.contains(&Code::Busy.name().into()));
-            assert!(is_said || !bounded(path), "{} of {path}", operation["operationId"]);
+            let is_listed = codes.is_some_and(|codes| codes.contains(&Code::Busy.name().into()));
+            assert!(is_listed || !bounded(path), "{} of {path}", operation["operationId"]);
         }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Each topic is registered soon after a neighbour with a directory connects, and renewed before it expires. While more
 //! subscribers are needed, lookups run at intervals that grow from [`SEARCH_FIRST`] to [`SEARCH_MAX`]. Time and
-//! randomness are arguments, so the schedule is deterministic. [`ERRANDS_MAX`] bounds each round.
+//! randomness are arguments, so the schedule is deterministic. [`TASKS_PER_ROUND_MAX`] bounds each round.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,11 +24,11 @@ const SEARCH_FIRST: Duration = Duration::from_secs(4);
 /// Maximum interval between lookups.
 const SEARCH_MAX: Duration = Duration::from_secs(600);
 /// Maximum tasks per round. The rest wait for the next round.
-const ERRANDS_MAX: usize = 4;
+const TASKS_PER_ROUND_MAX: usize = 4;
 
 /// A directory task that is due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::network) enum Errand {
+pub(in crate::network) enum DirectoryTask {
     /// Register as a subscriber of the topic.
     Register(Topic),
     /// Look up the topic's other subscribers.
@@ -82,22 +82,25 @@ impl Agenda {
         now: Instant,
         lacks: impl Fn(&Topic) -> bool,
         mut spread: impl FnMut() -> f64,
-    ) -> Vec<Errand> {
+    ) -> Vec<DirectoryTask> {
         let times = self.topics.iter();
-        let mut due: Vec<(Instant, Errand)> = times
+        let mut due: Vec<(Instant, DirectoryTask)> = times
             .flat_map(|(topic, times)| {
-                [(times.register, Errand::Register(*topic)), (times.search, Errand::Search(*topic))]
+                [
+                    (times.register, DirectoryTask::Register(*topic)),
+                    (times.search, DirectoryTask::Search(*topic)),
+                ]
             })
             .filter(|(at, _)| *at <= now)
             .collect();
         // Most overdue first, so that no topic starves.
         due.sort_by_key(|(at, _)| *at);
-        due.truncate(ERRANDS_MAX);
+        due.truncate(TASKS_PER_ROUND_MAX);
         let mut jittered = |period: Duration| now + period.mul_f64(0.75 + 0.25 * spread());
-        due.retain(|(_, errand)| {
-            let (Errand::Register(topic) | Errand::Search(topic)) = errand;
+        due.retain(|(_, due_task)| {
+            let (DirectoryTask::Register(topic) | DirectoryTask::Search(topic)) = due_task;
             let Some(times) = self.topics.get_mut(topic) else { return false };
-            if let Errand::Register(_) = errand {
+            if let DirectoryTask::Register(_) = due_task {
                 times.registered = Some(now);
                 times.register = jittered(REGISTER_PERIOD);
                 return true;
@@ -106,7 +109,7 @@ impl Agenda {
             times.wait = (times.wait * 2).min(SEARCH_MAX);
             lacks(topic)
         });
-        due.into_iter().map(|(_, errand)| errand).collect()
+        due.into_iter().map(|(_, due_task)| due_task).collect()
     }
 }
 
@@ -117,12 +120,12 @@ mod tests {
     const TOPIC: Topic = Topic([1; 32]);
 
     /// Polls the agenda twice a second for `seconds` seconds and collects the tasks.
-    fn run(agenda: &mut Agenda, start: Instant, seconds: u64, lacks: bool) -> Vec<(u64, Errand)> {
-        let looks = (0..seconds * 2).map(|half| start + Duration::from_millis(half * 500));
+    fn run(agenda: &mut Agenda, start: Instant, seconds: u64, lacks: bool) -> Vec<(u64, DirectoryTask)> {
+        let ticks = (0..seconds * 2).map(|half| start + Duration::from_millis(half * 500));
         let mut done = Vec::new();
-        for now in looks {
+        for now in ticks {
             let due = agenda.due(now, |_| lacks, || 1.0);
-            done.extend(due.into_iter().map(|errand| ((now - start).as_secs(), errand)));
+            done.extend(due.into_iter().map(|due_task| ((now - start).as_secs(), due_task)));
         }
         done
     }
@@ -133,8 +136,11 @@ mod tests {
         let mut agenda = Agenda::default();
         agenda.follow(TOPIC, start);
         let done = run(&mut agenda, start, 3_600, true);
-        let searches: Vec<u64> =
-            done.iter().filter(|(_, errand)| *errand == Errand::Search(TOPIC)).map(|(at, _)| *at).collect();
+        let searches: Vec<u64> = done
+            .iter()
+            .filter(|(_, due_task)| *due_task == DirectoryTask::Search(TOPIC))
+            .map(|(at, _)| *at)
+            .collect();
         assert_eq!(searches[..5], [4, 8, 16, 32, 64]);
         assert!(searches.windows(2).all(|pair| pair[1] - pair[0] <= SEARCH_MAX.as_secs()));
         assert!(searches.len() < 20, "{searches:?}");
@@ -142,7 +148,7 @@ mod tests {
         let mut agenda = Agenda::default();
         agenda.follow(TOPIC, start);
         let done = run(&mut agenda, start, 3_600, false);
-        assert!(done.iter().all(|(_, errand)| *errand == Errand::Register(TOPIC)), "{done:?}");
+        assert!(done.iter().all(|(_, due_task)| *due_task == DirectoryTask::Register(TOPIC)), "{done:?}");
         let longest = REGISTRATION_LIFETIME.as_secs() / 2;
         assert!(done.windows(2).all(|pair| pair[1].0 - pair[0].0 < longest), "renewed in time: {done:?}");
     }
@@ -156,7 +162,7 @@ mod tests {
         let later = start + Duration::from_secs(300);
         (0..50).for_each(|_| agenda.neighbour(later));
         let done = run(&mut agenda, later, 7, true);
-        assert_eq!(done, [(2, Errand::Register(TOPIC)), (4, Errand::Search(TOPIC))]);
+        assert_eq!(done, [(2, DirectoryTask::Register(TOPIC)), (4, DirectoryTask::Search(TOPIC))]);
     }
 
     #[test]
@@ -169,7 +175,7 @@ mod tests {
             let now = start + Duration::from_secs(turn * 5);
             agenda.neighbour(now);
             let done = run(&mut agenda, now, 5, true);
-            searches += done.iter().filter(|(_, errand)| *errand == Errand::Search(TOPIC)).count();
+            searches += done.iter().filter(|(_, due_task)| *due_task == DirectoryTask::Search(TOPIC)).count();
         }
         assert!(searches < 20, "{searches} in ten minutes");
     }
@@ -180,10 +186,10 @@ mod tests {
         let mut agenda = Agenda::default();
         (0..90).for_each(|topic| agenda.follow(Topic([topic; 32]), start));
         let late = start + Duration::from_secs(60);
-        assert_eq!(agenda.due(late, |_| true, || 0.5).len(), ERRANDS_MAX);
+        assert_eq!(agenda.due(late, |_| true, || 0.5).len(), TASKS_PER_ROUND_MAX);
         let done = run(&mut agenda, late, 30, true);
         for topic in (0..90).map(|topic| Topic([topic; 32])) {
-            assert!(done.iter().any(|(_, errand)| *errand == Errand::Search(topic)));
+            assert!(done.iter().any(|(_, due_task)| *due_task == DirectoryTask::Search(topic)));
         }
     }
 }

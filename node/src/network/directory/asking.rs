@@ -17,8 +17,8 @@ use libp2p::swarm::{
 };
 use libp2p::{Multiaddr, PeerId};
 
-use super::keep_what_fits;
 use super::registrations::Registrations;
+use super::truncate_to_fit;
 use crate::network::address;
 use crate::network::limits::DIRECTORY_NAMED_MAX;
 
@@ -36,13 +36,13 @@ pub(in crate::network) struct Found(pub(in crate::network) Vec<(PeerId, Vec<Mult
 
 impl Asking {
     /// Replaces a neighbour's addresses in the routing table with the ones it has announced.
-    pub(in crate::network) fn learn(&mut self, peer: &PeerId, told: &[Multiaddr]) {
-        let told = worth_telling(told);
-        for address in &told {
+    pub(in crate::network) fn learn(&mut self, peer: &PeerId, announced: &[Multiaddr]) {
+        let announced = shareable_addresses(announced);
+        for address in &announced {
             self.0.add_address(peer, address.clone());
         }
         for held in self.held(peer) {
-            if !told.contains(&address::without_peer(&held)) {
+            if !announced.contains(&address::without_peer(&held)) {
                 self.0.remove_address(peer, &held);
             }
         }
@@ -63,22 +63,22 @@ impl Asking {
         let unused = ConnectionId::new_unchecked(0);
         let locate = |peer: PeerId| {
             let known = self.0.handle_pending_outbound_connection(unused, Some(peer), &[], Endpoint::Dialer);
-            (peer, worth_telling(&known.unwrap_or_default()))
+            (peer, shareable_addresses(&known.unwrap_or_default()))
         };
         Found(named.into_iter().take(DIRECTORY_NAMED_MAX).map(locate).collect())
     }
 }
 
 /// Selects a neighbour's addresses to share. Loopback addresses are included only if there are no others.
-fn worth_telling(told: &[Multiaddr]) -> Vec<Multiaddr> {
-    let mut told = address::best(told);
-    told.dedup();
-    let usable = told.iter().map(address::without_peer);
+fn shareable_addresses(announced: &[Multiaddr]) -> Vec<Multiaddr> {
+    let mut announced = address::best(announced);
+    announced.dedup();
+    let usable = announced.iter().map(address::without_peer);
     let (loopback, mut addresses): (Vec<_>, Vec<_>) = usable.partition(address::is_loopback);
     if addresses.is_empty() {
         addresses = loopback;
     }
-    keep_what_fits(&mut addresses, PEER_PART_BYTES);
+    truncate_to_fit(&mut addresses, PEER_PART_BYTES);
     addresses
 }
 
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_neighbour_is_where_it_said_last_and_nowhere_else() {
+    fn announced_addresses_replace_earlier_ones() {
         let (mut directory, peer) = (directory(PeerId::random(), true), PeerId::random());
         for port in 1..100 {
             directory.learn(&peer, &addresses(0..30, port));
@@ -187,10 +187,10 @@ mod tests {
     }
 
     #[test]
-    fn loopback_is_told_only_where_there_is_nothing_else() {
+    fn loopback_is_shared_only_without_other_addresses() {
         let loopback: Multiaddr = "/ip4/127.0.0.1/tcp/1".parse().expect("a multiaddr");
         let own = std::slice::from_ref(&loopback);
-        assert_eq!(worth_telling(own), own);
-        assert_eq!(worth_telling(&[own, addresses(1..2, 1).as_slice()].concat()), addresses(1..2, 1));
+        assert_eq!(shareable_addresses(own), own);
+        assert_eq!(shareable_addresses(&[own, addresses(1..2, 1).as_slice()].concat()), addresses(1..2, 1));
     }
 }

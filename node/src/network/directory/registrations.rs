@@ -17,7 +17,7 @@ use libp2p::kad::store::{Error, RecordStore, Result};
 use libp2p::kad::{ProviderRecord, Record, RecordKey};
 use starling_crdt::limits::SPACES_MAX;
 
-use super::keep_what_fits;
+use super::truncate_to_fit;
 use crate::network::limits::{REGISTRATION_PLACE_BYTES, REGISTRATIONS_MAX};
 
 /// Minimum interval between expiry sweeps. A sweep scans every record, and any peer can trigger one.
@@ -54,7 +54,7 @@ impl Registrations {
     }
 
     /// Evicts the oldest registration of the peer with the most.
-    fn make_room(&mut self) {
+    fn evict_one(&mut self) {
         let all = self.others.values().flat_map(BTreeMap::values);
         let first = all.min_by_key(|record| (Reverse(self.held.get(&record.provider)), record.expires));
         if let Some((place, peer)) = first.map(|record| (record.key.clone(), record.provider)) {
@@ -102,7 +102,7 @@ impl RecordStore for Registrations {
         if place.len() != REGISTRATION_PLACE_BYTES {
             return Err(Error::ValueTooLarge);
         }
-        keep_what_fits(&mut record.addresses, 0);
+        truncate_to_fit(&mut record.addresses, 0);
         if peer == self.local {
             self.own.insert(place, record);
             return Ok(());
@@ -121,7 +121,7 @@ impl RecordStore for Registrations {
             if self.has_most(&peer) {
                 return Err(Error::MaxProvidedKeys);
             }
-            self.make_room();
+            self.evict_one();
         }
         *self.held.entry(peer).or_default() += 1;
         self.others.entry(place).or_default().insert(peer, record);
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn all_together_stay_within_the_bound_and_the_expired_make_room() {
+    fn the_total_is_bounded_and_expired_records_are_evicted_first() {
         let mut held = Registrations::new(PeerId::random());
         for place in 0..REGISTRATIONS_MAX as u16 {
             held.add_provider(record(place, PeerId::random(), place != 7)).expect("room");
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn a_few_keys_with_many_registrations_keep_nobody_out() {
+    fn flooding_keys_do_not_crowd_out_other_peers() {
         let mut held = Registrations::new(PeerId::random());
         let (early, late) = (PeerId::random(), PeerId::random());
         held.add_provider(record(0, early, true)).expect("room");
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn in_a_full_directory_who_has_most_is_refused_and_takes_no_place_of_others() {
+    fn a_full_directory_rejects_the_peer_with_the_most_records() {
         let mut held = Registrations::new(PeerId::random());
         let first = PeerId::random();
         held.add_provider(record(0, first, true)).expect("room");
@@ -243,19 +243,19 @@ mod tests {
     }
 
     #[test]
-    fn long_addresses_of_one_peer_leave_an_answer_room_for_others() {
+    fn long_addresses_are_truncated_to_the_per_peer_limit() {
         let mut held = Registrations::new(PeerId::random());
-        let mut told = record(1, PeerId::random(), true);
+        let mut announced = record(1, PeerId::random(), true);
         let address = |port| format!("/dns/{}/tcp/{port}", "x".repeat(250)).parse().expect("a multiaddr");
-        told.addresses = (1..=16).map(address).collect();
-        let place = told.key.clone();
-        held.add_provider(told).expect("room");
+        announced.addresses = (1..=16).map(address).collect();
+        let place = announced.key.clone();
+        held.add_provider(announced).expect("room");
         let kept: usize = held.providers(&place)[0].addresses.iter().map(Multiaddr::len).sum();
         assert!((1..=DIRECTORY_ADDRESSES_BYTES_MAX).contains(&kept), "{kept}");
     }
 
     #[test]
-    fn what_is_no_place_is_refused() {
+    fn invalid_keys_and_value_records_are_refused() {
         let mut held = Registrations::new(PeerId::random());
         let mut long = record(1, PeerId::random(), true);
         long.key = RecordKey::new(&[1; REGISTRATION_PLACE_BYTES + 1]);

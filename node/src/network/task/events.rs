@@ -43,7 +43,7 @@ impl SwarmTask {
             }
             SwarmEvent::OutgoingConnectionError { connection_id, error, .. } => {
                 if let Some(event) = self.dials.failed(&mut self.swarm, connection_id, error) {
-                    self.outbox.insist(event);
+                    self.outbox.send_essential(event);
                 }
                 self.reach_next();
             }
@@ -68,18 +68,18 @@ impl SwarmTask {
             }
             SwarmEvent::NewListenAddr { address, .. } => {
                 self.choose_addresses();
-                self.outbox.insist(Event::Listening { address: address.to_string() });
+                self.outbox.send_essential(Event::Listening { address: address.to_string() });
             }
             SwarmEvent::ExpiredListenAddr { address, .. } => {
                 self.choose_addresses();
-                self.outbox.insist(Event::ListenEnded { address: address.to_string() });
+                self.outbox.send_essential(Event::ListenEnded { address: address.to_string() });
             }
             SwarmEvent::ListenerClosed { listener_id, addresses, reason } => {
                 self.relays.on_closed(listener_id, Instant::now());
                 let Err(error) = reason else { return };
                 for address in addresses {
                     let (address, reason) = (address.to_string(), explain(&error));
-                    self.outbox.insist(Event::ListenFailed { address, reason });
+                    self.outbox.send_essential(Event::ListenFailed { address, reason });
                 }
             }
             SwarmEvent::ListenerError { error, .. } => {
@@ -106,7 +106,7 @@ impl SwarmTask {
             self.counters.connections_refused.increment();
             self.swarm.close_connection(connection);
             if let Some(addresses) = given {
-                self.outbox.insist(Event::DialFailed {
+                self.outbox.send_essential(Event::DialFailed {
                     peer: None,
                     addresses,
                     reason: DialFailure::WrongPeer { found: None },
@@ -131,10 +131,10 @@ impl SwarmTask {
         if connections.len() == 1 {
             let address = address.to_string();
             let inbound = endpoint.is_listener();
-            self.outbox.insist(Event::PeerUp { peer: author, address, inbound });
+            self.outbox.send_essential(Event::PeerUp { peer: author, address, inbound });
         }
         if let Some(addresses) = given {
-            self.outbox.insist(Event::Dialed { peer: author, addresses });
+            self.outbox.send_essential(Event::Dialed { peer: author, addresses });
         }
     }
 
@@ -156,13 +156,13 @@ impl SwarmTask {
         let peer = peer.as_ref().and_then(peer::author_key);
         // The peer may have restarted, and dead connections to the old process may hold all its slots.
         for link in peer.and_then(|peer| self.up.get(&peer)).into_iter().flatten() {
-            self.liveness.doubt(link.id);
+            self.liveness.mark_suspect(link.id);
         }
         if let Some(peer) = peer.filter(|peer| self.up.contains_key(peer))
             && self.doubled.again(peer, Instant::now())
         {
             let address = address::without_peer(from).to_string();
-            self.outbox.mention(Event::Doubled { peer, address });
+            self.outbox.send_best_effort(Event::Doubled { peer, address });
         }
     }
 
@@ -191,10 +191,10 @@ impl SwarmTask {
         if connections.is_empty() {
             self.up.remove(&peer);
             self.relays.on_disconnected(peer_id);
-            self.unjudged.forget(&peer);
-            self.outbox.insist(Event::PeerDown { peer });
+            self.pending_gossip.forget(&peer);
+            self.outbox.send_essential(Event::PeerDown { peer });
             if was_useless && by == ClosedBy::Peer && self.closed_to_us.again(peer, Instant::now()) {
-                self.outbox.mention(Event::TurnedAway { peer });
+                self.outbox.send_best_effort(Event::TurnedAway { peer });
             }
         } else if ends_all && connections.iter().any(|link| link.relayed) {
             // In hole punching each end may keep the connection that the other one drops. The circuit still works.
@@ -241,7 +241,7 @@ impl SwarmTask {
     fn gossip_happened(&mut self, event: gossipsub::Event) {
         match event {
             gossipsub::Event::Message { propagation_source, message_id, message } => {
-                self.heard(&propagation_source, message_id, message);
+                self.received(&propagation_source, message_id, message);
             }
             gossipsub::Event::Subscribed { peer_id, topic } => {
                 let event = |peer, topic| Event::Follows { peer, topic };
@@ -255,7 +255,7 @@ impl SwarmTask {
                 self.counters.slow_peers.increment();
                 if let Some(peer) = peer::author_key(&peer_id) {
                     let messages = failed_messages.priority + failed_messages.non_priority;
-                    self.outbox.mention(Event::SlowPeer { peer, messages });
+                    self.outbox.send_best_effort(Event::SlowPeer { peer, messages });
                 }
             }
             gossipsub::Event::GossipsubNotSupported { peer_id } => {
@@ -271,12 +271,12 @@ impl SwarmTask {
         event: impl FnOnce(AuthorKey, Topic) -> Event,
     ) {
         if let (Some(peer), Ok(topic)) = (peer::author_key(peer), topic.as_str().parse()) {
-            self.outbox.mention(event(peer, topic));
+            self.outbox.send_best_effort(event(peer, topic));
         }
     }
 
     /// Delivers a gossip message to the driver, or ignores it if the driver's queue or the peer's share is full.
-    fn heard(&mut self, from: &PeerId, id: MessageId, message: gossipsub::Message) {
+    fn received(&mut self, from: &PeerId, id: MessageId, message: gossipsub::Message) {
         let author = peer::author_key(from);
         let topic: Option<Topic> = message.topic.as_str().parse().ok();
         let (Some(author), Some(topic)) = (author, topic) else {
@@ -285,8 +285,8 @@ impl SwarmTask {
         };
         let token = MessageToken { from: author, topic, id: id.0.clone() };
         let event = Event::Gossip { topic, from: author, message: token, payload: message.data };
-        if self.unjudged.has_room(&author, &topic) && self.outbox.offer(event) {
-            self.unjudged.add(author, topic);
+        if self.pending_gossip.has_capacity(&author, &topic) && self.outbox.offer(event) {
+            self.pending_gossip.add(author, topic);
             self.counters.gossip_delivered.increment();
         } else {
             self.counters.gossip_no_room.increment();
@@ -298,14 +298,15 @@ impl SwarmTask {
         let Some(peer) = peer::author_key(peer_id) else {
             return;
         };
-        let introduction = self.introductions.heard(connection, Instant::now());
+        let introduction = self.introductions.received(connection, Instant::now());
         if introduction == Introduction::TooMany {
             return;
         }
         if info.protocol_version != PROTOCOL {
             let protocol = shown(&info.protocol_version);
             tracing::info!(event = "incompatible_peer", %peer, protocol, "disconnecting a peer with an incompatible protocol");
-            self.outbox.mention(Event::Offence { peer, offence: Offence::ForeignProtocol { protocol } });
+            self.outbox
+                .send_best_effort(Event::Offence { peer, offence: Offence::ForeignProtocol { protocol } });
             // An error means that the peer is already disconnected.
             let _ = self.swarm.disconnect_peer_id(*peer_id);
             return;
@@ -325,7 +326,7 @@ impl SwarmTask {
         let how =
             Discovery::Identify { agent: shown(self.instances.identified(connection, &info.agent_version)) };
         // A restarted process ignores its predecessor's QUIC connections, which would swallow messages until they time out.
-        self.instances.predecessors(connection).for_each(|older| self.liveness.doubt(older));
+        self.instances.predecessors(connection).for_each(|older| self.liveness.mark_suspect(older));
         self.discovered(peer, info.listen_addrs, how);
     }
 
@@ -353,7 +354,7 @@ impl SwarmTask {
         if addresses.is_empty() && !matches!(how, Discovery::Identify { .. }) {
             return;
         }
-        self.outbox.mention(Event::Discovered { peer, addresses, how });
+        self.outbox.send_best_effort(Event::Discovered { peer, addresses, how });
     }
 
     /// Handles a ping result. Failures are ignored here, because [`Liveness`] detects unresponsive connections.
@@ -364,9 +365,9 @@ impl SwarmTask {
             self.liveness.answered(event.connection, Instant::now());
             self.closed_to_us.over(&peer);
             if let Some(address) = self.instances.duplicate(event.connection, duration, Instant::now()) {
-                self.outbox.mention(Event::Doubled { peer, address });
+                self.outbox.send_best_effort(Event::Doubled { peer, address });
             }
-            self.outbox.mention(Event::RoundTrip { peer, duration });
+            self.outbox.send_best_effort(Event::RoundTrip { peer, duration });
         }
     }
 }

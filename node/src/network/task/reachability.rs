@@ -43,10 +43,10 @@ impl SwarmTask {
         self.relays.maintain(&mut self.swarm, now);
         let announced = self.relays.announced();
         for address in self.announced.difference(&announced).cloned() {
-            self.outbox.insist(Event::ListenEnded { address });
+            self.outbox.send_essential(Event::ListenEnded { address });
         }
         for address in announced.difference(&self.announced).cloned() {
-            self.outbox.insist(Event::Listening { address });
+            self.outbox.send_essential(Event::Listening { address });
         }
         self.announced = announced;
         while let Some((peer, address)) = self.canaries.as_mut().and_then(|canaries| canaries.take_due(now)) {

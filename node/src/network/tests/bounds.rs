@@ -1,7 +1,7 @@
 use starling_crdt::id::Topic;
 
 use super::node::{Node, TCP, config, connect, eventually, follow};
-use crate::network::limits::GOSSIP_UNJUDGED_PER_PEER_MAX;
+use crate::network::limits::GOSSIP_PENDING_PER_PEER_MAX;
 use crate::network::{Command, Event};
 
 const TOPIC: Topic = Topic([8; 32]);
@@ -37,7 +37,7 @@ fn one_peer_does_not_fill_the_whole_inbox() {
     let (mut a, mut b) = (Node::new(124, TCP), Node::new(125, TCP));
     connect(&mut a, &mut b);
     follow(&mut a, &mut b, TOPIC);
-    let share = GOSSIP_UNJUDGED_PER_PEER_MAX as u64;
+    let share = GOSSIP_PENDING_PER_PEER_MAX as u64;
     // In two halves, so that gossipsub's own queue towards the peer never fills.
     for half in 0..2 {
         let count = share / 2 + half;

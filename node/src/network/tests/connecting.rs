@@ -14,7 +14,7 @@ fn dial_failure(node: &mut Node) -> DialFailure {
 }
 
 #[test]
-fn an_address_without_a_key_tells_who_is_there() {
+fn dialling_an_address_without_a_key_reports_the_peer() {
     let (mut a, mut b) = (Node::new(60, TCP), Node::new(61, QUIC));
     a.dial(None, &b.address);
     let dialed = a.wait("dialed", |event| match event {
@@ -84,7 +84,7 @@ fn dialling_oneself_is_a_clear_failure() {
 }
 
 #[test]
-fn what_cannot_be_dialled_fails_with_its_reason() {
+fn a_failed_dial_reports_its_reason() {
     let mut a = Node::new(71, TCP);
     a.dial(None, "/ip4/127.0.0.1/tcp/9/ws");
     assert!(matches!(dial_failure(&mut a), DialFailure::BadAddress(_)));
@@ -107,7 +107,7 @@ fn a_connected_peer_is_not_dialled_again() {
 }
 
 #[test]
-fn a_dial_that_makes_one_connection_too_many_tells_who_is_there() {
+fn a_dial_over_the_per_peer_limit_reports_the_peer() {
     let mut settings = config(97, &[TCP]);
     settings.connections.per_peer = 1;
     let (mut a, mut b) = (Node::with(&settings, 1_000).expect("starts"), Node::new(98, TCP));
@@ -170,7 +170,7 @@ fn a_closed_connection_can_be_opened_again() {
 }
 
 #[test]
-fn a_peer_tells_where_it_can_be_reached() {
+fn a_peer_announces_its_addresses() {
     let mut settings = config(81, &[TCP]);
     settings.advertise = vec!["starling.example:4711".to_owned()];
     let mut a = Node::new(80, TCP);

@@ -26,7 +26,11 @@ fn two_members_find_each_other_through_a_node_both_know() {
     between.wait_up(two.key());
     two.wait_up(between.key());
     let (where_two, where_one) = (found(&mut one, two.key()), found(&mut two, one.key()));
-    assert!(where_two.iter().all(|told| *told == two.address), "{where_two:?} is {} alone", two.address);
+    assert!(
+        where_two.iter().all(|discovered| *discovered == two.address),
+        "{where_two:?} is {} alone",
+        two.address
+    );
     assert!(where_one.contains(&one.address), "{where_one:?} holds {}", one.address);
     let dialled = |node: &mut Node, other| {
         node.has(|event| matches!(event, Event::PeerUp { peer, .. } if *peer == other))
@@ -39,7 +43,7 @@ fn two_members_find_each_other_through_a_node_both_know() {
 }
 
 #[test]
-fn who_follows_another_topic_is_not_told() {
+fn subscribers_of_another_topic_are_not_returned() {
     let (mut one, mut two, mut between) = (Node::new(233, TCP), Node::new(234, TCP), Node::new(235, TCP));
     let mut three = Node::new(236, TCP);
     for (node, topic) in [(&one, TOPIC), (&two, Topic([32; 32])), (&three, TOPIC)] {
@@ -51,6 +55,6 @@ fn who_follows_another_topic_is_not_told() {
     let stranger = two.key();
     found(&mut one, three.key());
     found(&mut three, one.key());
-    let told = |event: &Event| matches!(event, Event::Discovered { peer, how: Discovery::Directory, .. } if *peer == stranger);
-    assert!(!one.has(told) && !three.has(told));
+    let discovered = |event: &Event| matches!(event, Event::Discovered { peer, how: Discovery::Directory, .. } if *peer == stranger);
+    assert!(!one.has(discovered) && !three.has(discovered));
 }

@@ -112,7 +112,7 @@ fn requests_to_one_peer_are_bounded_and_end_with_the_connection() {
 }
 
 #[test]
-fn a_driver_without_room_lets_requests_be_dropped() {
+fn requests_are_dropped_when_the_driver_is_full() {
     let mut a = Node::new(52, TCP);
     // A capacity of one, filled by the connection's `PeerUp`, which is never read.
     let b = Node::with(&super::node::config(53, &[TCP]), 1).expect("starts");

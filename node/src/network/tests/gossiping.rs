@@ -25,11 +25,11 @@ fn heard_both_ways(seed: u8, listen: &str) {
     a.publish(TOPIC, b"from a");
     let heard = b.hear();
     assert_eq!((heard.from, heard.payload.as_slice()), (a.key(), b"from a".as_slice()));
-    b.judge(&heard, Verdict::Accept);
+    b.send_verdict(&heard, Verdict::Accept);
     b.publish(TOPIC, b"from b");
     let heard = a.hear();
     assert_eq!((heard.from, heard.payload.as_slice()), (b.key(), b"from b".as_slice()));
-    a.judge(&heard, Verdict::Accept);
+    a.send_verdict(&heard, Verdict::Accept);
     a.publish(TOPIC, b"from a");
     eventually("the second publish counts as a repetition", || a.handle.counts().published_again == 1);
 }
@@ -54,7 +54,7 @@ fn the_largest_payloads_arrive_one_behind_the_other() {
     for payload in &payloads {
         let heard = b.hear();
         assert!(heard.payload == *payload);
-        b.judge(&heard, Verdict::Accept);
+        b.send_verdict(&heard, Verdict::Accept);
     }
 }
 
@@ -66,7 +66,7 @@ fn a_burst_of_small_payloads_arrives_whole() {
     }
     for _ in 0..2_000 {
         let heard = b.hear();
-        b.judge(&heard, Verdict::Accept);
+        b.send_verdict(&heard, Verdict::Accept);
     }
     assert_eq!(a.handle.counts().publish_no_room, 0);
 }
@@ -84,21 +84,21 @@ fn a_message_travels_on_only_when_accepted() {
     // accepts is not sent back to B and so would prove nothing.
     b.publish(TOPIC, b"from b");
     let heard = c.hear();
-    c.judge(&heard, Verdict::Accept);
+    c.send_verdict(&heard, Verdict::Accept);
     let heard = a.hear();
-    a.judge(&heard, Verdict::Accept);
+    a.send_verdict(&heard, Verdict::Accept);
 
     for (verdict, payload) in [(Verdict::Reject, b"reject"), (Verdict::Ignore, b"ignore")] {
         a.publish(TOPIC, payload);
         let heard = b.hear();
         assert_eq!(heard.payload, payload);
-        b.judge(&heard, verdict);
+        b.send_verdict(&heard, verdict);
     }
     a.publish(TOPIC, b"accept");
     let heard = b.hear();
     assert_eq!(heard.payload, b"accept");
     assert!(!c.has(|event| matches!(event, Event::Gossip { .. })), "before the verdict");
-    b.judge(&heard, Verdict::Accept);
+    b.send_verdict(&heard, Verdict::Accept);
     let heard = c.hear();
     assert_eq!((heard.from, heard.payload.as_slice()), (b.key(), b"accept".as_slice()));
     // Gossip on one link is ordered, so any message that B had forwarded earlier would have arrived by now.
@@ -119,14 +119,14 @@ fn twenty_nodes_behind_one_address_all_hear_each_of_them() {
     }
     // Each node's message reaches all others: no node is excluded from the mesh because of its address.
     for speaker in 0..CROWD {
-        let said = [speaker as u8; 300];
-        nodes[speaker].publish(TOPIC, &said);
+        let published = [speaker as u8; 300];
+        nodes[speaker].publish(TOPIC, &published);
         let mut deaf: BTreeSet<usize> = (0..CROWD).filter(|node| *node != speaker).collect();
         eventually("everyone hears it", || {
             deaf.retain(|node| match nodes[*node].heard() {
                 Some(heard) => {
-                    assert_eq!(heard.payload, said);
-                    nodes[*node].judge(&heard, Verdict::Accept);
+                    assert_eq!(heard.payload, published);
+                    nodes[*node].send_verdict(&heard, Verdict::Accept);
                     false
                 }
                 None => true,
@@ -180,7 +180,7 @@ fn measure(seed: u8, listen: &str) {
         a.publish(TOPIC, &[&n.to_be_bytes(), [0; 296].as_slice()].concat());
         let heard = b.hear();
         latencies.push(start.elapsed());
-        b.judge(&heard, Verdict::Accept);
+        b.send_verdict(&heard, Verdict::Accept);
     }
     latencies.sort();
     let (p50, p99, max) = (latencies[499], latencies[989], latencies[999]);

@@ -102,7 +102,7 @@ fn a_truncated_answer_fails_the_request() {
 }
 
 #[test]
-fn what_speaks_another_protocol_is_disconnected() {
+fn a_peer_with_another_protocol_is_disconnected() {
     let mut node = Node::new(133, TCP);
     let key = connect_raw(peer_of("/ipfs/0.1.0"), &mut node, Vec::new(), Vec::new());
     let protocol = "/ipfs/0.1.0".to_owned();

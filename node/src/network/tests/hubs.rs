@@ -40,7 +40,7 @@ fn a_hub_forwards_to_more_leaves_than_its_mesh_holds() {
     let (mut hub, mut leaves) = star(30);
     leaves[0].publish(TOPIC, b"news");
     let heard = hub.hear();
-    hub.judge(&heard, Verdict::Accept);
+    hub.send_verdict(&heard, Verdict::Accept);
     for leaf in &mut leaves[1..] {
         assert_eq!(leaf.hear().payload, b"news");
     }

@@ -59,8 +59,8 @@ impl Node {
     }
 
     /// Starts a node whose event queue has the given capacity.
-    pub(super) fn with(config: &NetworkConfig, room: usize) -> Result<Self, NetworkError> {
-        let (sender, events) = sync_channel(room);
+    pub(super) fn with(config: &NetworkConfig, capacity: usize) -> Result<Self, NetworkError> {
+        let (sender, events) = sync_channel(capacity);
         let deliver = move |event| {
             sender.try_send(event).map_err(|error| match error {
                 TrySendError::Full(event) | TrySendError::Disconnected(event) => Box::new(event),
@@ -148,7 +148,7 @@ impl Node {
         self.passed.remove(place).as_ref().and_then(gossip)
     }
 
-    pub(super) fn judge(&self, heard: &Heard, verdict: Verdict) {
+    pub(super) fn send_verdict(&self, heard: &Heard, verdict: Verdict) {
         self.send(Command::Verdict { message: heard.token.clone(), verdict });
     }
 

@@ -84,7 +84,7 @@ fn a_dead_connection_ends_long_before_its_timeout_when_the_peer_returns() {
 }
 
 #[test]
-fn a_host_that_only_has_nothing_to_say_keeps_its_connection() {
+fn an_idle_host_keeps_its_connection() {
     let (mut a, mut b) = (Node::new(92, TCP), Node::new(93, TCP));
     super::node::connect(&mut a, &mut b);
     // Wait longer than the connection timeout, measured in ping responses.
@@ -97,7 +97,7 @@ fn a_host_that_only_has_nothing_to_say_keeps_its_connection() {
 }
 
 #[test]
-fn a_second_process_with_one_key_is_told_of_by_its_peer_and_by_itself() {
+fn a_duplicate_identity_is_reported_by_the_peer_and_by_the_copy() {
     let _turn = super::node::heavy_load();
     let node = |seed| {
         let mut settings = config(seed, &[TCP]);

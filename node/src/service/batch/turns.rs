@@ -33,7 +33,7 @@ struct Waiting {
 
 impl Turns {
     /// Returns true if another line may be queued.
-    pub(super) fn has_room(&self) -> bool {
+    pub(super) fn has_capacity(&self) -> bool {
         self.bytes < BYTES_MAX
     }
 
@@ -123,17 +123,17 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_is_bounded_by_its_bytes() {
+    fn queued_lines_are_bounded_by_bytes() {
         let mut turns = Turns::default();
         let fits = (0..).take_while(|number| {
-            let room = turns.has_room();
-            if room {
+            let had_capacity = turns.has_capacity();
+            if had_capacity {
                 put(&mut turns, *number, "a");
             }
-            room
+            had_capacity
         });
         assert_eq!(fits.count(), BYTES_MAX.div_ceil(100));
         turns.pop();
-        assert!(turns.has_room());
+        assert!(turns.has_capacity());
     }
 }

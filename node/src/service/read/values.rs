@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_cache_makes_room_for_the_newest_value() {
+    fn a_full_cache_evicts_to_fit_the_newest_value() {
         let (cache, text) = (ValueCache::default(), Arc::<str>::from("x".repeat(VALUE_BYTES_MAX)));
         let heads = |n: u16| n.to_le_bytes().map(|byte| ChangeHash([byte; 32])).to_vec();
         (0..3_000).for_each(|n| cache.insert(heads(n), text.clone()));

@@ -192,14 +192,14 @@ impl Disk {
     }
 
     /// Number of free blocks, or `None` if the capacity is unlimited.
-    pub(super) fn room(&self) -> Option<usize> {
+    pub(super) fn free_blocks(&self) -> Option<usize> {
         self.blocks_max.map(|max| max.saturating_sub(self.seen.blocks() + self.aside))
     }
 
     pub(super) fn write(&mut self, offset: u64, data: &[u8]) -> IoResult<()> {
         self.admit(Operation::Write)?;
         let missing = self.seen.missing(offset, data.len()).len();
-        if self.room().is_some_and(|room| missing > room) {
+        if self.free_blocks().is_some_and(|free_blocks| missing > free_blocks) {
             return Err(IoError::from(ErrorKind::StorageFull));
         }
         self.change(Change::write(offset, data));

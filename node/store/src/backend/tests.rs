@@ -96,7 +96,7 @@ fn a_planned_failure_hits_the_operation_named_and_lasts_as_planned() {
 }
 
 #[test]
-fn a_planned_filling_leaves_room_for_what_is_there() {
+fn a_scheduled_full_disk_still_allows_overwrites() {
     let disk = LossyBackend::new();
     disk.plan_after(1, Plan::Fill);
     disk.write(0, &[1; BLOCK_BYTES]).unwrap();

@@ -35,7 +35,7 @@ fn fill(database: &Database, rounds: std::ops::Range<u64>) {
     }
 }
 
-fn looked(disk: &LossyBackend) -> Result<Option<Looked>, Refusal> {
+fn looked(disk: &LossyBackend) -> Result<Option<ScanResult>, Refusal> {
     look(disk, 0, "us")
 }
 

@@ -7,13 +7,13 @@ use starling_crdt::store::{KeyRange, Row, StoreError, StoreRead, Table};
 
 use super::Generation;
 use crate::fault::contain;
-use crate::seen::{Seen, first_rows, last_row, stored_value};
+use crate::seen::{ReadView, first_rows, last_row, stored_value};
 
 /// A reader's snapshot of one commit. Reads fail once its handle has been replaced after a disk error, because its
 /// pages may have been overwritten.
 pub(crate) struct Snapshot {
     // Must be dropped before the handle.
-    pub(super) seen: Seen,
+    pub(super) seen: ReadView,
     pub(super) generation: Arc<Generation>,
 }
 

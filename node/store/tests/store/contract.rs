@@ -15,7 +15,7 @@ const ID: StoreId = StoreId([7; 16]);
 
 /// WAL sizes: none, too small for any batch, often full, and never full.
 const LOG_BYTES: [usize; 4] = [0, 4 * 1024, 16 * 1024, 1024 * 1024];
-const TAKEOVERS: [Takeover; 2] = [Takeover::Beside, Takeover::InTurn];
+const CHECKPOINT_MODES: [Takeover; 2] = [Takeover::Beside, Takeover::InTurn];
 
 fn batch(rows: &[(Table, &[u8], &[u8])]) -> WriteBatch {
     let mut batch = WriteBatch::default();
@@ -48,7 +48,9 @@ fn a_file_keeps_the_contract() {
 
 #[test]
 fn a_disk_that_loses_unsynced_writes_keeps_the_contract() {
-    for (log_bytes, takeover) in LOG_BYTES.into_iter().flat_map(|bytes| TAKEOVERS.map(|how| (bytes, how))) {
+    for (log_bytes, takeover) in
+        LOG_BYTES.into_iter().flat_map(|bytes| CHECKPOINT_MODES.map(|how| (bytes, how)))
+    {
         let options = StoreOptions { log_bytes, takeover, ..StoreOptions::create(ID) };
         contract::check(&mut || Box::new(RedbStore::with_backend(LossyBackend::new(), options).unwrap()));
     }
@@ -139,11 +141,11 @@ proptest! {
 
     /// Uses few keys, so that rows in redb and in the WAL overlap in every way.
     #[test]
-    fn whatever_the_log_holds_reads_are_those_of_one_table(
+    fn reads_merge_the_wal_and_redb_into_one_table(
         commits in vec(vec((0..24_u8, proptest::option::of(any::<u8>())), 1..6), 1..24),
         looks in vec((0..3_u8, 0..24_u8, 0..3_u8, 0..24_u8, 0..9_usize), 1..12),
         log_blocks in 2..13_usize,
-        takeover in proptest::sample::select(&TAKEOVERS[..]),
+        takeover in proptest::sample::select(&CHECKPOINT_MODES[..]),
     ) {
         let options = StoreOptions { log_bytes: log_blocks * 4096, takeover, ..StoreOptions::create(ID) };
         let mut store = RedbStore::with_backend(LossyBackend::new(), options).unwrap();

@@ -15,10 +15,10 @@ const ROWS: u32 = 2_000;
 const LOG_BYTES: usize = 2 * 8 * 4096;
 
 fn options() -> StoreOptions {
-    taken_over(Takeover::Beside)
+    options_with(Takeover::Beside)
 }
 
-fn taken_over(takeover: Takeover) -> StoreOptions {
+fn options_with(takeover: Takeover) -> StoreOptions {
     let sizes = StoreOptions::create(StoreId([5; 16]));
     StoreOptions { cache_bytes: SMALL_CACHE, log_bytes: LOG_BYTES, takeover, ..sizes }
 }
@@ -100,13 +100,13 @@ fn a_disk_that_refuses_every_change_still_serves_reads_and_recovers() {
 }
 
 #[test]
-fn a_full_disk_takes_what_the_log_has_room_for_and_then_refuses() {
+fn a_full_disk_accepts_commits_until_the_wal_is_full() {
     [Takeover::Beside, Takeover::InTurn].into_iter().for_each(fill_the_disk);
 }
 
 fn fill_the_disk(takeover: Takeover) {
     let disk = LossyBackend::new();
-    let mut store = filled_with(&disk, taken_over(takeover));
+    let mut store = filled_with(&disk, options_with(takeover));
     disk.limit_room(disk.occupied());
     let taken =
         (ROWS..ROWS + 100).take_while(|number| store.commit(&rows(*number..number + 1)).is_ok()).count();
@@ -131,7 +131,7 @@ fn fill_the_disk(takeover: Takeover) {
 }
 
 #[test]
-fn what_only_the_log_holds_is_read_while_the_disk_refuses_every_change() {
+fn rows_in_the_wal_stay_readable_on_a_read_only_disk() {
     let disk = LossyBackend::new();
     let mut store = filled(&disk);
     store.commit(&rows(ROWS..ROWS + 1)).unwrap();
@@ -251,7 +251,7 @@ fn readers_never_see_a_wrong_value_while_handles_are_replaced() {
 }
 
 #[test]
-fn with_what_is_set_aside_a_full_store_is_emptied_and_made_small() {
+fn the_reserve_lets_a_full_store_be_emptied_and_shrunk() {
     let disk = LossyBackend::new();
     let options = StoreOptions { takeover: Takeover::InTurn, ..StoreOptions::create(StoreId([5; 16])) };
     let mut store = RedbStore::simulated(disk.clone(), options).unwrap();
@@ -286,7 +286,7 @@ fn with_what_is_set_aside_a_full_store_is_emptied_and_made_small() {
 
 /// Writes are scattered like the rows of many documents: each small commit changes a page in every table.
 #[test]
-fn what_is_set_aside_takes_a_full_log_of_scattered_writes() {
+fn the_reserve_covers_a_checkpoint_of_scattered_writes() {
     const TABLES: [Table; 5] =
         [Table::Deltas, Table::Documents, Table::Incarnations, Table::Frontiers, Table::Changed];
     const DOCUMENTS: u32 = 20_000;

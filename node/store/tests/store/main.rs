@@ -1,6 +1,6 @@
 //! Integration tests of the store.
 
-mod beside;
+mod background_checkpoint;
 mod contract;
 mod crash;
 mod failing_disk;

@@ -210,18 +210,18 @@ fn rebuilt(salvage: &Salvage, lived: &Lived) -> Outcome {
     let mut store = MemoryStore::new(life::ID);
     let copied = salvage.copy_into(&mut store).unwrap();
     let reader = store.reader();
-    let mended = repair(reader.as_ref(), &mut |wrong| store.commit(&wrong.mend.batch)).unwrap();
+    let repaired = repair(reader.as_ref(), &mut |wrong| store.commit(&wrong.mend.batch)).unwrap();
     let after = verify(reader.as_ref(), None).unwrap();
     let left: Vec<_> = after.findings.iter().filter(|finding| finding.mendable).collect();
-    assert!(left.is_empty(), "mended, but {left:?} is left of {:?}", mended.findings);
-    let told = !copied.partly.is_empty() || !mended.is_sound() || copied.log_damage.is_some();
+    assert!(left.is_empty(), "mended, but {left:?} is left of {:?}", repaired.findings);
+    let reported = !copied.partly.is_empty() || !repaired.is_sound() || copied.log_damage.is_some();
     let now = Life::start(store, 2).map(|life| life.shown());
     match now {
         Ok(Ok(now)) if now == lived.shown => Outcome::Rebuilt,
         Ok(Ok(now)) if lived.cut_short.as_ref().is_some_and(|(_, shown)| now == *shown) => Outcome::CutShort,
         other => {
             assert!(
-                told,
+                reported,
                 "it is rebuilt as something else, and nothing says so: {:.200}",
                 format!("{other:?}")
             );
@@ -231,7 +231,7 @@ fn rebuilt(salvage: &Salvage, lived: &Lived) -> Outcome {
 }
 
 #[test]
-fn a_damaged_file_is_refused_or_mended_and_never_silently_less() {
+fn a_damaged_file_is_rejected_or_repaired_without_silent_loss() {
     let mutations = std::env::var("STARLING_TEST_MUTATIONS")
         .map_or(MUTATIONS, |count| count.parse().expect("a number of mutations"));
     let mut counts: BTreeMap<(bool, Outcome), u64> = BTreeMap::new();

@@ -177,12 +177,12 @@ fn what_is_refused_after_a_kill_is_left_as_it_is() {
     for (name, bytes) in [("newer", newer), ("foreign", foreign), ("empty", empty)] {
         let disk = LossyBackend::holding(&bytes);
         let refused = RedbStore::with_backend(disk.clone(), StoreOptions::existing()).err().unwrap();
-        let told = match name {
+        let reported = match name {
             "newer" => matches!(refused, OpenError::Newer { found, .. } if found == SCHEMA_VERSION + 41),
             "foreign" => matches!(refused, OpenError::NotAStore { .. }),
             _ => matches!(refused, OpenError::Missing { .. }),
         };
-        assert!(told && disk.contents() == bytes, "{name}: {refused}");
+        assert!(reported && disk.contents() == bytes, "{name}: {refused}");
     }
 }
 
@@ -229,7 +229,7 @@ fn a_store_of_an_earlier_form_is_refused_with_what_to_do() {
 }
 
 #[test]
-fn a_store_from_before_the_log_opens_and_keeps_its_rows() {
+fn a_store_without_a_wal_opens_and_keeps_its_rows() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store.redb");
     let database = Database::create(&path).unwrap();
@@ -262,7 +262,7 @@ fn first_block_of_version_1(log_blocks: u32) -> Vec<u8> {
 }
 
 #[test]
-fn a_store_whose_log_has_one_part_opens_with_what_it_holds_and_goes_on() {
+fn a_store_with_a_single_segment_wal_opens_and_is_upgraded() {
     let small = StoreOptions { log_bytes: 16 * 4096, takeover: Takeover::InTurn, ..options() };
     let disk = LossyBackend::new();
     let mut store = RedbStore::with_backend(disk.clone(), small).unwrap();
@@ -296,7 +296,7 @@ fn a_store_whose_log_has_one_part_opens_with_what_it_holds_and_goes_on() {
 }
 
 #[test]
-fn a_power_cut_while_a_log_is_divided_loses_nothing() {
+fn a_power_cut_while_the_wal_is_split_loses_nothing() {
     let small = StoreOptions { log_bytes: 16 * 4096, takeover: Takeover::InTurn, ..options() };
     let disk = LossyBackend::new();
     let mut store = RedbStore::with_backend(disk.clone(), small).unwrap();
@@ -321,7 +321,7 @@ fn a_power_cut_while_a_log_is_divided_loses_nothing() {
 }
 
 #[test]
-fn what_the_log_holds_is_there_after_the_process_died() {
+fn rows_in_the_wal_survive_a_kill() {
     let disk = LossyBackend::new();
     let mut store = RedbStore::with_backend(disk.clone(), options()).unwrap();
     let mut copies = Vec::new();
@@ -339,7 +339,7 @@ fn what_the_log_holds_is_there_after_the_process_died() {
 }
 
 #[test]
-fn shrinking_takes_over_what_the_log_holds() {
+fn shrinking_checkpoints_the_wal() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store.redb");
     let mut store = RedbStore::open(&path, options()).unwrap();

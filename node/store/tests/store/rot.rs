@@ -89,27 +89,27 @@ fn damage_page(is: &[u8], at: usize, log_bytes: usize, expected: &Rows, outcomes
 }
 
 #[track_caller]
-fn assert_judged(outcomes: &Outcomes) {
+fn assert_detected(outcomes: &Outcomes) {
     // A flip after a page's last row has no effect.
     assert!(outcomes.named > 20 && outcomes.whole > 0, "{outcomes:?}");
 }
 
 #[test]
-fn a_commit_of_a_store_without_a_log_is_never_taken_back_in_silence() {
-    assert_judged(&damage_what_was_written(0, &[small(1), large(2)], &[small(3)]));
-    assert_judged(&damage_what_was_written(0, &[small(1)], &[large(2)]));
+fn a_commit_without_a_wal_is_never_silently_rolled_back() {
+    assert_detected(&damage_what_was_written(0, &[small(1), large(2)], &[small(3)]));
+    assert_detected(&damage_what_was_written(0, &[small(1)], &[large(2)]));
 }
 
 #[test]
-fn a_batch_too_large_for_the_log_is_never_taken_back_in_silence() {
-    assert_judged(&damage_what_was_written(LOG_BYTES, &[], &[large(1)]));
-    assert_judged(&damage_what_was_written(LOG_BYTES, &[small(1), small(2)], &[large(3)]));
+fn a_batch_too_large_for_the_wal_is_never_silently_rolled_back() {
+    assert_detected(&damage_what_was_written(LOG_BYTES, &[], &[large(1)]));
+    assert_detected(&damage_what_was_written(LOG_BYTES, &[small(1), small(2)], &[large(3)]));
     let filled: Vec<_> = (0..=FILL).map(small).collect();
-    assert_judged(&damage_what_was_written(LOG_BYTES, &filled, &[large(9)]));
+    assert_detected(&damage_what_was_written(LOG_BYTES, &filled, &[large(9)]));
 }
 
 #[test]
-fn what_a_takeover_wrote_is_there_or_in_the_log_or_its_damage_is_named() {
+fn a_corrupt_checkpoint_is_replayed_from_the_wal_or_reported() {
     let mut whole = 0;
     // Cover the checkpointed segment being intact, partly overwritten and fully overwritten.
     for after in 1..=2 * FILL + 1 {

@@ -94,14 +94,14 @@ fn one_page_that_cannot_be_read_costs_its_own_rows_and_no_others() {
 }
 
 #[test]
-fn blocks_of_the_log_that_cannot_be_read_are_told_and_cost_what_is_behind_them() {
+fn unreadable_wal_blocks_are_reported_and_lose_later_batches() {
     let disk = filled(Left::Killed);
     let disk = LossyBackend::holding(&disk.contents());
     disk.make_unreadable(PAGE as u64..PAGE as u64 + 2);
     assert!(matches!(RedbStore::with_backend(disk.clone(), options()), Err(OpenError::Io { .. })));
     let (copied, store) = salvaged(&disk);
-    let told = copied.log_damage.unwrap();
-    assert!(told.contains("1 of its WAL blocks cannot be read"), "{told}");
+    let reported = copied.log_damage.unwrap();
+    assert!(reported.contains("1 of its WAL blocks cannot be read"), "{reported}");
     assert_eq!(copied.partly, []);
     assert_eq!(count(&store, Table::Deltas), ROWS as usize);
     assert_eq!(store.value(Table::Meta, b"last").unwrap(), None);

@@ -8,24 +8,24 @@ use starling_crdt::id::{Actor, ChangeHash, SpaceId};
 use starling_crdt::seal;
 
 use super::member::Member;
-use super::victim::Told;
+use super::victim::Expected;
 use starling_testkit::mesh::rogue::{Made, Rogue, altered, chunk_hash, make, no_signature, put};
 
 const REFUSED: &str = "starling_deltas_refused_total{code=\"{}\"}";
 
 /// A rejection with this code, and a protocol violation of this kind.
-fn offence(code: &'static str, kind: &'static str) -> Told {
-    Told { event: "refused", code: Some(code), figure: REFUSED, offence: Some((kind, code)) }
+fn offence(code: &'static str, kind: &'static str) -> Expected {
+    Expected { event: "refused", code: Some(code), metric: REFUSED, offence: Some((kind, code)) }
 }
 
 /// A rejection with this code, without a protocol violation.
-fn refused(code: &'static str) -> Told {
-    Told { event: "refused", code: Some(code), figure: REFUSED, offence: None }
+fn refused(code: &'static str) -> Expected {
+    Expected { event: "refused", code: Some(code), metric: REFUSED, offence: None }
 }
 
 /// A protocol violation that is not a rejected delta.
-fn misuse(code: &'static str, figure: &'static str) -> Told {
-    Told { event: "offence", code: Some(code), figure, offence: None }
+fn misuse(code: &'static str, metric: &'static str) -> Expected {
+    Expected { event: "offence", code: Some(code), metric, offence: None }
 }
 
 const GARBAGE: &str = "starling_offences_total{kind=\"garbage\"}";
@@ -34,7 +34,7 @@ const GARBAGE: &str = "starling_offences_total{kind=\"garbage\"}";
 pub struct DeltaCase {
     pub name: &'static str,
     pub deltas: fn(&Rogue, &str) -> Vec<Delta>,
-    pub told: Told,
+    pub expected: Expected,
 }
 
 fn first(rogue: &Rogue) -> Made {
@@ -60,7 +60,7 @@ fn many(count: u32) -> Vec<ChangeHash> {
 pub fn deltas() -> Vec<DeltaCase> {
     const STRUCTURE: &str = "structure_violation";
     const SEQUENCE: &str = "sequence_violation";
-    let case = |name, told, deltas| DeltaCase { name, deltas, told };
+    let case = |name, expected, deltas| DeltaCase { name, deltas, expected };
     vec![
         case("a bad signature", offence("bad_signature", "bad_signature"), |rogue, name| {
             vec![Delta { signature: no_signature(), ..rogue.delta(name, &[&first(rogue)]) }]
@@ -100,15 +100,15 @@ pub fn deltas() -> Vec<DeltaCase> {
         }),
         case(
             "a dependency that never comes",
-            Told { event: "orphaned", code: None, figure: "starling_orphans_total", offence: None },
+            Expected { event: "orphaned", code: None, metric: "starling_orphans_total", offence: None },
             |rogue, name| vec![rogue.delta(name, &[&rogue.change(2, 2, &many(1), vec![put("x", 2)])])],
         ),
         case(
             "a second change with a known number",
-            Told {
+            Expected {
                 event: "fork",
                 code: None,
-                figure: "starling_forks_total",
+                metric: "starling_forks_total",
                 offence: Some(("equivocation", "fork")),
             },
             |rogue, name| {
@@ -122,23 +122,23 @@ pub fn deltas() -> Vec<DeltaCase> {
 /// A bad message other than a delta.
 pub struct MessageCase {
     pub name: &'static str,
-    pub said: fn(&Member) -> Said,
-    pub told: Told,
+    pub build: fn(&Member) -> Sent,
+    pub expected: Expected,
 }
 
-pub enum Said {
+pub enum Sent {
     Gossip(Vec<u8>),
-    Question(Vec<u8>),
+    Request(Vec<u8>),
     /// A response to the node's fetch request.
     Answer(Vec<u8>),
 }
 
-fn sealed(member: &Member, plain: &[u8]) -> Said {
-    Said::Gossip(seal::seal(&member.rogue.epoch, plain))
+fn sealed(member: &Member, plain: &[u8]) -> Sent {
+    Sent::Gossip(seal::seal(&member.rogue.epoch, plain))
 }
 
 pub fn messages() -> Vec<MessageCase> {
-    let case = |name, told, said| MessageCase { name, said, told };
+    let case = |name, expected, build| MessageCase { name, build, expected };
     vec![
         case("gossip of garbage", offence("malformed", "garbage"), |member| sealed(member, b"garbage")),
         case("gossip of an unknown kind", refused("unknown_kind"), |member| {
@@ -147,17 +147,17 @@ pub fn messages() -> Vec<MessageCase> {
         case("gossip of another version", refused("not_sealed"), |member| {
             let mut newer = seal::seal(&member.rogue.epoch, b"whatever");
             newer[0] = 1;
-            Said::Gossip(newer)
+            Sent::Gossip(newer)
         }),
         case("a statement of garbage", offence("malformed", "garbage"), |member| {
-            Said::Gossip(Frame::Statement(ByteVec::from(vec![1, 2, 3])).seal(&member.rogue.epoch))
+            Sent::Gossip(Frame::Statement(ByteVec::from(vec![1, 2, 3])).seal(&member.rogue.epoch))
         }),
         case("a beacon of garbage", offence("bad_beacon", "garbage"), |member| {
-            Said::Gossip(Frame::Beacon(ByteVec::from(vec![1, 2, 3])).seal(&member.rogue.epoch))
+            Sent::Gossip(Frame::Beacon(ByteVec::from(vec![1, 2, 3])).seal(&member.rogue.epoch))
         }),
         case("a delta of another space", offence("foreign_space", "garbage"), |member| {
             let honest = member.rogue.delta("bad/foreign", &[&first(&member.rogue)]);
-            Said::Gossip(member.rogue.frame(Delta { space: SpaceId([3; 32]), ..honest }))
+            Sent::Gossip(member.rogue.frame(Delta { space: SpaceId([3; 32]), ..honest }))
         }),
         case("an announcement nobody signed", offence("bad_signature", "bad_signature"), |member| {
             let announcement = Announcement {
@@ -168,30 +168,30 @@ pub fn messages() -> Vec<MessageCase> {
                 signature: no_signature(),
             };
             let incarnation = Some(member.rogue.incarnation.certificate().clone());
-            Said::Gossip(Frame::Announcement { incarnation, announcement }.seal(&member.rogue.epoch))
+            Sent::Gossip(Frame::Announcement { incarnation, announcement }.seal(&member.rogue.epoch))
         }),
         case("a question of garbage", misuse("malformed_request", GARBAGE), |_| {
-            Said::Question(vec![0xff; 40])
+            Sent::Request(vec![0xff; 40])
         }),
         case("a join of garbage", misuse("malformed_join", GARBAGE), |_| {
-            Said::Question(encode_message(&Request::Join(vec![0xff].into())))
+            Sent::Request(encode_message(&Request::Join(vec![0xff].into())))
         }),
-        case("a question of another version", refused("unsupported"), |_| Said::Question(vec![1, 0])),
+        case("a question of another version", refused("unsupported"), |_| Sent::Request(vec![1, 0])),
         case("a question of an unknown kind", refused("unsupported"), |_| {
-            Said::Question(vec![0, 0x82, 0x18, 99, 0x80])
+            Sent::Request(vec![0, 0x82, 0x18, 99, 0x80])
         }),
         case("a statement with a bad signature", offence("bad_signature", "bad_signature"), |member| {
             let mut bent = member.statements.last().expect("its own join").to_vec();
             *bent.last_mut().expect("not empty") ^= 1;
             let (space, statements) = (member.rogue.space, vec![bent.into()]);
-            Said::Question(encode_message(&Request::TakeStatements { space, statements }))
+            Sent::Request(encode_message(&Request::TakeStatements { space, statements }))
         }),
         case("an answer of garbage", misuse("malformed_answer", GARBAGE), |_| {
-            Said::Answer(vec![0, 0xff, 0xff])
+            Sent::Answer(vec![0, 0xff, 0xff])
         }),
         case("an answer to another question", misuse("unexpected_answer", GARBAGE), |_| {
-            Said::Answer(encode_message(&Response::Done))
+            Sent::Answer(encode_message(&Response::Done))
         }),
-        case("an answer of another version", refused("unsupported"), |_| Said::Answer(vec![1, 0])),
+        case("an answer of another version", refused("unsupported"), |_| Sent::Answer(vec![1, 0])),
     ]
 }

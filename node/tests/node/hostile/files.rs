@@ -8,19 +8,20 @@ use starling_api::space::Role;
 use starling_crdt::chunk::ChangeChunk;
 use tokio::time::{Instant, sleep};
 
-use super::Ordeal;
+use super::Attack;
 use super::member::Member;
-use super::victim::{DEADLINE, LOOK_PAUSE, Told, Victim};
+use super::victim::{DEADLINE, Expected, LOOK_PAUSE, Victim};
 use starling_testkit::hostile_changes::{Case, Names, TAKEN, base, cases};
 use starling_testkit::mesh::rogue::{Made, chunk_hash};
 
 /// The expected report for a change that is rejected or orphaned. `None` if the change enters history.
-fn told(case: &Case) -> Option<Told> {
-    let (event, figure) = ("refused", "starling_deltas_refused_total{code=\"{}\"}");
-    let offence = |kind, code| Some(Told { event, code: Some(code), figure, offence: Some((kind, code)) });
-    match case.node_says.unwrap_or(case.verdict) {
+fn expected(case: &Case) -> Option<Expected> {
+    let (event, metric) = ("refused", "starling_deltas_refused_total{code=\"{}\"}");
+    let offence =
+        |kind, code| Some(Expected { event, code: Some(code), metric, offence: Some((kind, code)) });
+    match case.node_verdict.unwrap_or(case.verdict) {
         "orphaned" => {
-            Some(Told { event: "orphaned", code: None, figure: "starling_orphans_total", offence: None })
+            Some(Expected { event: "orphaned", code: None, metric: "starling_orphans_total", offence: None })
         }
         code @ "foreign_actor" => offence("foreign_actor", code),
         code @ ("sequence" | "start_op") => offence("sequence_violation", code),
@@ -30,7 +31,7 @@ fn told(case: &Case) -> Option<Told> {
 }
 
 /// Waits until the change is visible or quarantined. Returns `TAKEN` or the quarantine code.
-async fn judged(victim: &Victim, name: &str, honest: &Value) -> String {
+async fn await_verdict(victim: &Victim, name: &str, honest: &Value) -> String {
     let give_up = Instant::now() + DEADLINE;
     let query = QuarantineQuery { doc: Some(name.to_owned()), after: None };
     loop {
@@ -61,13 +62,13 @@ async fn every_hostile_change_kept_in_a_file_is_named_and_its_document_stays() {
         let seq = ChangeChunk::parse(&bytes).map_or(1, |chunk| chunk.seq);
         let change = Made { hash: chunk_hash(&bytes), bytes, seq };
         let (topic, payload) = (member.rogue.topic(), member.rogue.payload(&name, &[&change]));
-        if let Some(told) = told(&case) {
-            let ordeal = Ordeal::begin(&victim, case.file.to_owned(), &told).await;
+        if let Some(expected) = expected(&case) {
+            let attack = Attack::begin(&victim, case.file.to_owned(), &expected).await;
             member.peer.gossip(topic, payload).await;
-            ordeal.end().await;
+            attack.end().await;
         } else {
             member.peer.gossip(topic, payload).await;
-            assert_eq!(judged(&victim, &name, &honest).await, case.verdict, "{name}");
+            assert_eq!(await_verdict(&victim, &name, &honest).await, case.verdict, "{name}");
         }
         if case.verdict != TAKEN {
             victim.shows(&name, &honest).await;

@@ -12,20 +12,20 @@ use tokio::time::{Instant, sleep};
 
 /// The log line and metric that one bad message must cause.
 #[derive(Clone, Debug)]
-pub struct Told {
+pub struct Expected {
     /// The stable event name of the log line.
     pub event: &'static str,
     /// The code in it, if it has one.
     pub code: Option<&'static str>,
     /// The metric that is incremented. `{}` is a placeholder for the code.
-    pub figure: &'static str,
+    pub metric: &'static str,
     /// The kind and code of the sender's protocol violation. `None` if an honest node may send such a message.
     pub offence: Option<(&'static str, &'static str)>,
 }
 
-impl Told {
-    pub fn figure(&self) -> String {
-        self.figure.replace("{}", self.code.unwrap_or_default())
+impl Expected {
+    pub fn metric(&self) -> String {
+        self.metric.replace("{}", self.code.unwrap_or_default())
     }
 }
 
@@ -85,29 +85,32 @@ impl Victim {
     }
 
     /// Reads a metric by its name and labels. Zero if it is absent.
-    pub async fn figure(&self, figure: &str) -> u64 {
-        let figures = self.client.metrics().await.expect("the node serves its figures");
-        let value = figures.lines().find_map(|line| line.strip_prefix(figure)?.strip_prefix(' '));
+    pub async fn metric(&self, metric: &str) -> u64 {
+        let metrics_text = self.client.metrics().await.expect("the node serves its figures");
+        let value = metrics_text.lines().find_map(|line| line.strip_prefix(metric)?.strip_prefix(' '));
         value.map_or(0, |value| value.parse().expect("a number"))
     }
 
     /// Returns the current number of matching log lines and the metric's value.
-    pub async fn heard(&self, told: &Told) -> (usize, u64) {
-        (self.lines(told.event, told.code).len(), self.figure(&told.figure()).await)
+    pub async fn reported(&self, expected: &Expected) -> (usize, u64) {
+        (self.lines(expected.event, expected.code).len(), self.metric(&expected.metric()).await)
     }
 
     /// Waits until the log line count and the metric exceed `before`, and asserts that each rose by exactly one.
-    pub async fn tells_once(&self, name: &str, told: &Told, before: (usize, u64)) {
+    pub async fn assert_reported_once(&self, name: &str, expected: &Expected, before: (usize, u64)) {
         let wanted = (before.0 + 1, before.1 + 1);
         let give_up = Instant::now() + DEADLINE;
         loop {
-            let heard = self.heard(told).await;
-            if heard.0 >= wanted.0 && heard.1 >= wanted.1 {
-                assert_eq!(heard, wanted, "{name}: said or counted more than once: {}", self.log());
+            let reported = self.reported(expected).await;
+            if reported.0 >= wanted.0 && reported.1 >= wanted.1 {
+                assert_eq!(reported, wanted, "{name}: said or counted more than once: {}", self.log());
                 return;
             }
             let log = self.log();
-            assert!(Instant::now() < give_up, "{name}: {told:?} heard {heard:?}, not {wanted:?}: {log}");
+            assert!(
+                Instant::now() < give_up,
+                "{name}: {expected:?} heard {reported:?}, not {wanted:?}: {log}"
+            );
             sleep(LOOK_PAUSE).await;
         }
     }

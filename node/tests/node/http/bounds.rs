@@ -18,8 +18,8 @@ const WAITS_MAX: usize = 256;
 async fn asked(node: &Running, request: &str, wanted: &str) -> (UnixStream, String) {
     let mut stream = connect(node).await;
     stream.write_all(request.as_bytes()).await.expect("sent");
-    let told = read_until(&mut stream, wanted).await;
-    (stream, told)
+    let received = read_until(&mut stream, wanted).await;
+    (stream, received)
 }
 
 async fn read_until(stream: &mut UnixStream, wanted: &str) -> String {
@@ -44,13 +44,13 @@ fn batch(line: &str) -> String {
 
 async fn warnings(node: &Running) -> Vec<(String, String)> {
     let status = node.client.status().await.expect("a status");
-    status.warnings.into_iter().map(|told| (told.code, told.message)).collect()
+    status.warnings.into_iter().map(|received| (received.code, received.message)).collect()
 }
 
 #[track_caller]
-fn assert_told_to_come_back(told: &str, code: &str) {
-    assert!(told.starts_with("HTTP/1.1 503 ") && told.contains("retry-after: 1\r\n"), "{told}");
-    assert!(told.contains(code), "{told}");
+fn assert_retry_later(received: &str, code: &str) {
+    assert!(received.starts_with("HTTP/1.1 503 ") && received.contains("retry-after: 1\r\n"), "{received}");
+    assert!(received.contains(code), "{received}");
 }
 
 /// Retries until the request is no longer refused with 503.
@@ -63,9 +63,9 @@ async fn until_taken(node: &Running, request: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn connections_above_the_bound_are_told_to_come_back_and_leave_the_socket_alone() {
-    let told = ConfigOverrides { http: "127.0.0.1:0".parse().ok(), ..ConfigOverrides::default() };
-    let node = start_told(tempfile::tempdir().expect("a directory"), told).await;
+async fn tcp_connections_over_the_limit_get_503_and_the_socket_still_works() {
+    let received = ConfigOverrides { http: "127.0.0.1:0".parse().ok(), ..ConfigOverrides::default() };
+    let node = start_with_overrides(tempfile::tempdir().expect("a directory"), received).await;
     let address = node.http.expect("it serves TCP");
     let client = Client::new(NodeAddress::Http { host: address.ip().to_string(), port: address.port() });
     let mut open = Vec::new();
@@ -79,8 +79,8 @@ async fn connections_above_the_bound_are_told_to_come_back_and_leave_the_socket_
         timeout(DEADLINE, stream.read_to_string(&mut answer)).await.expect("it ends").expect("text");
         answer
     };
-    let told = ask("GET /v1/spaces HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-    assert_told_to_come_back(&told, "limit of 1024 connections");
+    let received = ask("GET /v1/spaces HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
+    assert_retry_later(&received, "limit of 1024 connections");
     assert_eq!(ask("").await, "", "whoever asks nothing is not kept");
     let long = format!("\"{}\"", "x".repeat(900_000));
     let written = timeout(DEADLINE, client.put("shop", "d", long, &WriteOptions::default())).await;
@@ -99,21 +99,21 @@ async fn connections_above_the_bound_are_told_to_come_back_and_leave_the_socket_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn watches_above_the_bound_are_told_to_come_back_and_taken_once_others_end() {
+async fn watches_over_the_limit_get_503_until_others_end() {
     let node = start().await;
     assert_eq!(warnings(&node).await, []);
     let mut open = Vec::new();
     for _ in 0..WATCHES_MAX {
-        let (stream, told) = asked(&node, WATCH, "\r\n\r\n").await;
-        assert!(told.starts_with("HTTP/1.1 200 "), "{told}");
+        let (stream, received) = asked(&node, WATCH, "\r\n\r\n").await;
+        assert!(received.starts_with("HTTP/1.1 200 "), "{received}");
         open.push(stream);
     }
-    let (_, told) = asked(&node, WATCH, "too-many-watchers").await;
-    assert_told_to_come_back(&told, "limit of 256 concurrent watches");
+    let (_, received) = asked(&node, WATCH, "too-many-watchers").await;
+    assert_retry_later(&received, "limit of 256 concurrent watches");
     let [(code, said)] = warnings(&node).await.try_into().expect("one warning");
     assert!(code == "busy" && said.contains("limit of 256 concurrent watches"), "{said}");
-    let figures = node.client.metrics().await.expect("figures");
-    assert!(figures.contains("starling_warnings{code=\"busy\"} 1\n"), "{figures}");
+    let metrics_text = node.client.metrics().await.expect("figures");
+    assert!(metrics_text.contains("starling_warnings{code=\"busy\"} 1\n"), "{metrics_text}");
     node.put("d", json!({})).await;
     for stream in &mut open {
         read_until(stream, "\"name\":\"d\"").await;
@@ -125,7 +125,7 @@ async fn watches_above_the_bound_are_told_to_come_back_and_taken_once_others_end
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn batches_above_the_bound_are_told_to_come_back_and_taken_once_others_end() {
+async fn batches_over_the_limit_get_503_until_others_end() {
     let node = start().await;
     let mut open = Vec::new();
     for number in 0..BATCHES_MAX {
@@ -133,8 +133,8 @@ async fn batches_above_the_bound_are_told_to_come_back_and_taken_once_others_end
         open.push(asked(&node, &batch(&line), "\"heads\"").await.0);
     }
     let refused = batch("{\"op\":\"put\",\"doc\":\"refused\",\"value\":{}}");
-    let (_, told) = asked(&node, &refused, "\"busy\"").await;
-    assert_told_to_come_back(&told, "limit of 64 concurrent batches");
+    let (_, received) = asked(&node, &refused, "\"busy\"").await;
+    assert_retry_later(&received, "limit of 64 concurrent batches");
     assert!(warnings(&node).await.iter().any(|(code, _)| code == "busy"));
     let absent = node.client.document("shop", "refused").await;
     assert_eq!(code(absent), (Code::UnknownDocument, 404, ExitCode::NotFound));
@@ -180,8 +180,8 @@ async fn a_watcher_that_does_not_read_holds_nobody_up_and_misses_nothing() {
         last = Some(node.put("busy", json!({ "n": number })).await);
     }
     let last = last.expect("some were written").to_string();
-    let told = read_until(&mut watch, &last).await;
-    let events = told.lines().filter_map(|line| line.strip_prefix("data: "));
+    let received = read_until(&mut watch, &last).await;
+    let events = received.lines().filter_map(|line| line.strip_prefix("data: "));
     let events = events.map(|data| serde_json::from_str::<Value>(data).expect("JSON"));
     let mut seen: BTreeMap<String, usize> = BTreeMap::new();
     for event in events {
@@ -190,10 +190,10 @@ async fn a_watcher_that_does_not_read_holds_nobody_up_and_misses_nothing() {
     assert!((0..FILLING).all(|number| seen.get(&name(number)) == Some(&1)), "each once: {seen:?}");
     let times = seen.get("busy").copied().unwrap_or_default();
     assert!((1..WRITES).contains(&times), "of what passed meanwhile the last state is told: {times}");
-    let figures = node.client.metrics().await.expect("figures");
-    assert!(figures.contains("starling_watches_behind_total 1\n"), "{figures}");
-    let told = warnings(&node).await;
-    assert!(told.iter().any(|(code, _)| code == "slow-watch"), "{told:?}");
+    let metrics_text = node.client.metrics().await.expect("figures");
+    assert!(metrics_text.contains("starling_watches_behind_total 1\n"), "{metrics_text}");
+    let received = warnings(&node).await;
+    assert!(received.iter().any(|(code, _)| code == "slow-watch"), "{received:?}");
     node.put("after", json!({})).await;
     read_until(&mut watch, "\"name\":\"after\"").await;
     drop(watch);
@@ -204,8 +204,8 @@ async fn a_watcher_that_does_not_read_holds_nobody_up_and_misses_nothing() {
 async fn documents_above_their_memory_are_built_again_and_a_larger_memory_ends_that() {
     const DOCUMENTS: usize = 24;
     const MEMORY: f64 = 1024.0 * 1024.0;
-    let told = ConfigOverrides { documents_memory: "1MiB".parse().ok(), ..ConfigOverrides::default() };
-    let node = start_told(tempfile::tempdir().expect("a directory"), told).await;
+    let received = ConfigOverrides { documents_memory: "1MiB".parse().ok(), ..ConfigOverrides::default() };
+    let node = start_with_overrides(tempfile::tempdir().expect("a directory"), received).await;
     node.client.create_space("shop").await.expect("a space");
     let text = |number: usize| format!("{number}{}", "x".repeat(100_000));
     for number in 0..DOCUMENTS {
@@ -222,37 +222,37 @@ async fn documents_above_their_memory_are_built_again_and_a_larger_memory_ends_t
     read_all(&node).await;
     let [(code, said)] = warnings(&node).await.try_into().expect("one warning");
     assert!(code == "documents-memory" && said.contains("the cache uses "), "{said}");
-    let figures = node.client.metrics().await.expect("figures");
-    let figure = |name: &str| -> f64 {
-        let line = figures.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-        line.and_then(|count| count.parse().ok()).unwrap_or_else(|| panic!("no {name}: {figures}"))
+    let metrics_text = node.client.metrics().await.expect("figures");
+    let metric = |name: &str| -> f64 {
+        let line = metrics_text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        line.and_then(|count| count.parse().ok()).unwrap_or_else(|| panic!("no {name}: {metrics_text}"))
     };
-    assert!(figure("starling_documents_built_bytes") <= MEMORY, "{figures}");
-    assert!(figure("starling_documents_dropped_total") >= DOCUMENTS as f64, "{figures}");
-    assert!(figure("starling_documents_built_again_total") >= 16.0, "{figures}");
+    assert!(metric("starling_documents_built_bytes") <= MEMORY, "{metrics_text}");
+    assert!(metric("starling_documents_dropped_total") >= DOCUMENTS as f64, "{metrics_text}");
+    assert!(metric("starling_documents_built_again_total") >= 16.0, "{metrics_text}");
 
     let node = start_in(node.stop().await).await;
     read_all(&node).await;
     read_all(&node).await;
     assert_eq!(warnings(&node).await, []);
-    let figures = node.client.metrics().await.expect("figures");
-    assert!(figures.contains("starling_documents_dropped_total 0\n"), "{figures}");
+    let metrics_text = node.client.metrics().await.expect("figures");
+    assert!(metrics_text.contains("starling_documents_dropped_total 0\n"), "{metrics_text}");
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_document_of_more_objects_than_advised_is_named_while_it_is_there() {
     let node = start().await;
-    let named = |told: Vec<(String, String)>, name: &str| {
-        told.iter().any(|(code, said)| code == "large-document" && said.contains(name))
+    let named = |received: Vec<(String, String)>, name: &str| {
+        received.iter().any(|(code, said)| code == "large-document" && said.contains(name))
     };
     // The root and the list are objects, too.
     node.put("wide", json!({ "list": vec![json!({}); 4_998] })).await;
     assert_eq!(warnings(&node).await, []);
     let one_more = Operation::Insert { pointer: "/list/0".into(), value: json!({}) };
     node.client.operate("shop", "wide", &one_more, &WriteOptions::default()).await.expect("written");
-    let told = warnings(&node).await;
-    assert!(named(told.clone(), "\"wide\" (5001)"), "{told:?}");
+    let received = warnings(&node).await;
+    assert!(named(received.clone(), "\"wide\" (5001)"), "{received:?}");
 
     // After a restart, the warning appears only once the document has been read.
     let node = start_in(node.stop().await).await;

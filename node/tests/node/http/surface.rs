@@ -168,27 +168,33 @@ async fn a_watch_resumes_by_last_event_id_which_wins_over_since() {
     let begin = node.client.status().await.expect("a status").store.position;
     node.put("a", json!({})).await;
     let mut first = watch_raw(&node, &format!("?since={begin}"), "").await;
-    let told = read_until(&mut first, "\"name\":\"a\"").await;
-    assert!(told.starts_with("HTTP/1.1 200 ") && told.contains("content-type: text/event-stream"), "{told}");
-    let ids: Vec<&str> = told.lines().filter_map(|line| line.strip_prefix("id: ")).collect();
-    let [first_id, id] = ids[..] else { panic!("where it began, and the event's: {told}") };
+    let received = read_until(&mut first, "\"name\":\"a\"").await;
+    assert!(
+        received.starts_with("HTTP/1.1 200 ") && received.contains("content-type: text/event-stream"),
+        "{received}"
+    );
+    let ids: Vec<&str> = received.lines().filter_map(|line| line.strip_prefix("id: ")).collect();
+    let [first_id, id] = ids[..] else { panic!("where it began, and the event's: {received}") };
     assert_eq!(first_id, begin.0);
     node.put("b", json!({})).await;
     let header = format!("Last-Event-ID: {id}\r\n");
     let mut again = watch_raw(&node, &format!("?since={begin}"), &header).await;
-    let told = read_until(&mut again, "\"name\":\"b\"").await;
-    assert!(!told.contains("\"name\":\"a\""), "it was told before: {told}");
+    let received = read_until(&mut again, "\"name\":\"b\"").await;
+    assert!(!received.contains("\"name\":\"a\""), "it was told before: {received}");
     let (store, commit) = id.split_once('-').expect("a store and a commit");
     let foreign = format!("Last-Event-ID: {}-{commit}\r\n", "0".repeat(store.len()));
     let mut refused = watch_raw(&node, "", &foreign).await;
-    let told = read_until(&mut refused, "hint").await;
-    assert!(told.starts_with("HTTP/1.1 410 ") && told.contains("position-of-another-store"), "{told}");
+    let received = read_until(&mut refused, "hint").await;
+    assert!(
+        received.starts_with("HTTP/1.1 410 ") && received.contains("position-of-another-store"),
+        "{received}"
+    );
     drop((first, again, refused));
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_silent_watch_is_told_every_fifteen_seconds_that_it_lives() {
+async fn an_idle_watch_gets_a_keepalive_every_fifteen_seconds() {
     let node = start().await;
     let mut stream = watch_raw(&node, "", "").await;
     read_until(&mut stream, "\r\n\r\n").await;

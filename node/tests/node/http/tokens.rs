@@ -18,8 +18,8 @@ use super::*;
 async fn start_remote() -> Running {
     let mut extras = Extras::default();
     extras.behind_proxy = Some(true);
-    let told = ConfigOverrides { http: "127.0.0.1:0".parse().ok(), ..ConfigOverrides::default() };
-    let node = start_with(tempfile::tempdir().expect("a directory"), told, extras).await;
+    let given = ConfigOverrides { http: "127.0.0.1:0".parse().ok(), ..ConfigOverrides::default() };
+    let node = start_with(tempfile::tempdir().expect("a directory"), given, extras).await;
     for space in ["shop", "other"] {
         node.client.create_space(space).await.expect("a space");
     }

@@ -65,7 +65,7 @@ async fn patches_of_both_kinds_change_parts_of_a_document() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_patch_of_no_known_media_type_is_told_which_there_are() {
+async fn an_unknown_patch_media_type_gets_the_supported_ones() {
     let node = start().await;
     let answer = raw(
         &node,
@@ -184,7 +184,7 @@ async fn a_batch_sent_again_under_one_name_happens_once_line_by_line() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_space_is_not_made_under_a_key_that_nobody_remembers() {
+async fn creating_a_space_rejects_an_idempotency_key() {
     let node = start().await;
     let head =
         "POST /v1/spaces HTTP/1.1\r\nHost: localhost\r\nIdempotency-Key: once\r\nConnection: close\r\n";
@@ -218,7 +218,7 @@ fn confirm(nodes: Nodes, timeout: Duration) -> WriteOptions {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_write_says_who_else_holds_it_who_does_not_and_who_was_not_waited_for() {
+async fn a_write_reports_holders_missing_members_and_those_not_waited_for() {
     let (a, b) = (start().await, start_in(tempfile::tempdir().expect("a directory")).await);
     let alone = a.client.put("shop", "d", "{}", &confirm(Nodes::AtLeast(1), Duration::from_millis(50))).await;
     let Written { changed, confirmed, .. } = alone.expect("it is durable here");

@@ -216,10 +216,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_under_an_axis_of_time_are_round_and_do_not_touch() {
+    fn time_axis_labels_are_round_and_do_not_overlap() {
         let mut out = String::new();
         time_marks((3.0, 10.0), |log| LEFT + (RIGHT - LEFT) * (log - 3.0) / 7.0, &mut out);
-        let said: Vec<(f64, &str)> = out
+        let labels: Vec<(f64, &str)> = out
             .split("<text class=\"tick\" x=\"")
             .skip(1)
             .filter_map(|text| {
@@ -227,9 +227,9 @@ mod tests {
                 Some((text.split('"').next()?.parse().ok()?, words))
             })
             .collect();
-        let words: Vec<&str> = said.iter().map(|(_, words)| *words).collect();
+        let words: Vec<&str> = labels.iter().map(|(_, words)| *words).collect();
         assert_eq!(words, ["1 ms", "10 ms", "100 ms", "1 s", "10 s", "1 min", "10 min", "1 h"]);
-        for pair in said.windows(2) {
+        for pair in labels.windows(2) {
             let halves = LETTER * (pair[0].1.len() + pair[1].1.len()) as f64 / 2.0;
             assert!(pair[1].0 - pair[0].0 > halves, "{pair:?}");
         }

@@ -73,10 +73,10 @@ fn propagation(record: &RunRecord, out: &mut String) {
         value: point.us.to_string(),
         label: format!("{:.0} % within {}", point.share * 100.0, figures::time(point.us)),
     });
-    let mut said =
+    let mut caption =
         format!("Time from a write to another node, over {}", figures::several(all.arrivals, "arrival"));
     let _ = write!(
-        said,
+        caption,
         "{}.",
         if all.missing > 0 {
             format!("; {} never arrived", figures::count(all.missing))
@@ -86,7 +86,7 @@ fn propagation(record: &RunRecord, out: &mut String) {
     );
     Chart {
         title: "Delivery latency",
-        words: said,
+        words: caption,
         curves: vec![Curve { class: "c0", name: "arrived", points: points.collect() }],
         unit: figures::count,
     }

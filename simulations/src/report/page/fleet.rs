@@ -129,21 +129,21 @@ fn fired(record: &RunRecord, index: usize, y: f64, time: TimeAxis, out: &mut Str
     let first = fault.spans.iter().map(|span| span.from_us).min().unwrap_or_default();
     let last = fault.spans.iter().map(|span| span.to_us).max().unwrap_or_default();
     let (left, right) = (time.x(first) - 8.0, time.x(last).max(time.x(first) + 3.0) + 8.0);
-    let room = (RIGHT - right).max(left - LEFT);
+    let width = (RIGHT - right).max(left - LEFT);
     let (x, anchor) = if RIGHT - right >= left - LEFT { (right, "start") } else { (left, "end") };
     // The row label already shows the kind. The description goes before the count, because the end may be truncated.
     let what = words::what(record, fault);
-    let (class, said) = match fault.fired {
+    let (class, caption) = match fault.fired {
         0 => ("did never", format!("never fired · {what}")),
         _ => ("did", format!("{what} · {}", words::did(fault))),
     };
-    let said = shortened(&said, (room / LETTER) as usize);
+    let caption = shortened(&caption, (width / LETTER) as usize);
     let _ = write!(
         out,
         "<text class=\"{class}\" x=\"{x:.1}\" y=\"{y:.1}\" text-anchor=\"{anchor}\" \
          data-path=\"/faults/{index}/fired\" data-value=\"{}\">{}</text>",
         fault.fired,
-        escape(&said),
+        escape(&caption),
     );
 }
 
@@ -271,7 +271,7 @@ fn cells(
         let to = bins.get(next).map_or(record.timings.virtual_us, |bin| record.lag.at_us[bin.start]);
         let class = if value < 0 { "down".to_owned() } else { format!("heat{}", heat(value, most)) };
         let name = record.node_name(u32::try_from(node).unwrap_or(u32::MAX));
-        let said = if value < 0 {
+        let caption = if value < 0 {
             "not running".to_owned()
         } else {
             format!("{} missing", figures::count(value.unsigned_abs()))
@@ -279,7 +279,7 @@ fn cells(
         let _ = write!(
             out,
             "<rect class=\"{class}\" x=\"{:.1}\" y=\"{:.1}\" width=\"{:.1}\" height=\"{:.1}\" \
-             data-path=\"/lag/missing/{node}/{index}\" data-value=\"{value}\"><title>{}, {}: {said}</title></rect>",
+             data-path=\"/lag/missing/{node}/{index}\" data-value=\"{value}\"><title>{}, {}: {caption}</title></rect>",
             time.x(from),
             y + 0.5,
             (time.x(to) - time.x(from)).max(0.6),
@@ -329,7 +329,7 @@ mod tests {
     use crate::record::FaultRecord;
 
     #[test]
-    fn faults_of_one_kind_are_told_apart() {
+    fn faults_of_one_kind_get_distinct_labels() {
         let fault = |kind: &str, drawn| FaultRecord { kind: kind.into(), drawn, ..FaultRecord::default() };
         let faults = vec![fault("partition", false), fault("pause", true), fault("partition", true)];
         let record = RunRecord { faults, ..RunRecord::default() };
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn one_missing_write_can_be_told_from_none() {
+    fn one_missing_write_has_a_different_colour_from_none() {
         assert_eq!((heat(0, 1_000), heat(1, 1_000), heat(1_000, 1_000)), (0, 1, HEAT_STEPS));
         assert!(heat(100, 1_000) < heat(400, 1_000));
     }

@@ -39,8 +39,8 @@ impl TimeAxis {
 
     /// Draws ticks and labels below a plot that ends at `y`.
     pub(super) fn marks(self, y: f64, out: &mut String) {
-        let room = if self.right - self.left > 600.0 { 8 } else { 5 };
-        let step = time_step((self.end / f64::from(room)) as u64);
+        let ticks_max = if self.right - self.left > 600.0 { 8 } else { 5 };
+        let step = time_step((self.end / f64::from(ticks_max)) as u64);
         let mut at = 0u64;
         while (at as f64) <= self.end {
             let x = self.x(at);
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn axes_end_on_round_figures() {
+    fn axes_end_on_round_numbers() {
         assert_eq!((round_up(37.0), round_up(100.0), round_up(1_100.0)), (40.0, 100.0, 1_500.0));
         assert_eq!(time_step(23_000_000), 30_000_000);
     }

@@ -163,14 +163,14 @@ mod tests {
     }
 
     #[test]
-    fn nodes_that_are_isolated_do_not_hear_each_other() {
+    fn isolated_nodes_are_separate_islands() {
         let record = record(&[(0, 10, &[&[0, 1]])]);
         let seen = colours(&record, 3, 5);
         assert!(seen[0] != seen[1] && seen[2].is_none(), "{seen:?}");
     }
 
     #[test]
-    fn what_another_cut_does_not_change_is_one_stretch() {
+    fn an_island_unaffected_by_another_partition_stays_one_stretch() {
         let record = record(&[(0, 40, &[&[0], &[1, 2]]), (10, 20, &[&[1], &[2]])]);
         let all = stretches(&record, &[0, 1, 2]);
         assert_eq!(all.iter().filter(|one| one.row == 0).count(), 1, "{all:?}");

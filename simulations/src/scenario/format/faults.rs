@@ -5,7 +5,7 @@ use super::{BEHAVIOURS, NODES};
 use crate::scenario::shape::{Field, Shape, Variant, may, must};
 
 /// A non-zero fraction. With zero, the fault would never fire.
-const SOME: Shape = Shape::Number(0.000_001, 1.0);
+const NONZERO_SHARE: Shape = Shape::Number(0.000_001, 1.0);
 
 /// Every behaviour except `honest`.
 const HOSTILITIES: &[&str] = match BEHAVIOURS {
@@ -20,7 +20,7 @@ const FLAP: Shape = Shape::Table(&[
 
 const SHAPES: &[&str] = &["halves", "ways", "isolate", "bridge", "one-way", "non-transitive", "swizzle-clog"];
 
-const RATE: Field = must("rate", SOME, "Fraction of frames, above 0 to 1.");
+const RATE: Field = must("rate", NONZERO_SHARE, "Fraction of frames, above 0 to 1.");
 
 /// One fault.
 pub(super) const FAULT: Shape = Shape::Tagged {

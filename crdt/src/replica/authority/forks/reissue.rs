@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::replay::{self, Lost};
+use super::replay::{self, LostChange};
 use crate::document::{Commit, Document, RULES, fits};
 use crate::history::{DocumentHistory, StoredChange, changes_up_to, frontier};
 use crate::id::{ChangeHash, DocumentName, SpaceId};
@@ -77,7 +77,7 @@ impl Core {
                     && !suspect.contains(&change)
                     && edit.replay(&mut base, commit, &mut made).is_some());
             for change in made {
-                self.write_beside(step, document.clone(), &incarnation, change)?;
+                self.write_single_use(step, document.clone(), &incarnation, change)?;
             }
             let row = outcome(&edit, if is_reissued { REISSUED } else { NOT_REISSUED }, rows.get(&change));
             step.transaction.put(Table::Quarantine, index.quarantined(document, change), &row);
@@ -151,7 +151,7 @@ fn build(changes: &[StoredChange], wanted: &Hashes) -> Document {
     document
 }
 
-fn outcome(edit: &Lost, code: &str, old: Option<&QuarantineRecord>) -> QuarantineRecord {
+fn outcome(edit: &LostChange, code: &str, old: Option<&QuarantineRecord>) -> QuarantineRecord {
     let result = if code == REISSUED { "written again" } else { "not written again" };
     QuarantineRecord {
         reason: format!("cut off by a fork and {result}: {}", edit.values),

@@ -13,7 +13,7 @@ use crate::id::ChangeHash;
 const VALUES_CHARS_MAX: usize = 64 * 1024;
 
 /// A change by this node that a fork cut off.
-pub(super) struct Lost {
+pub(super) struct LostChange {
     pub(super) hash: ChangeHash,
     /// Human-readable description of its operations.
     pub(super) values: String,
@@ -23,7 +23,7 @@ pub(super) struct Lost {
     tag: String,
     /// The operations that no honest change has overwritten, or `None` if some could not be read. A deletion is a
     /// removal of the root.
-    deeds: Option<Vec<Told>>,
+    operations: Option<Vec<Told>>,
 }
 
 /// Returns the `lost` changes in causal order. `honest` holds the cut changes whose overwrites count, and `whole` is a
@@ -34,17 +34,17 @@ pub(super) fn lost_edits(
     changes: &[StoredChange],
     honest: &BTreeSet<ChangeHash>,
     lost: &BTreeSet<ChangeHash>,
-) -> Vec<Lost> {
+) -> Vec<LostChange> {
     let (mut edits, mut writers) = (Vec::new(), BTreeMap::<Vec<String>, Vec<ChangeHash>>::new());
     for change in changes.iter().filter(|change| honest.contains(&change.chunk.hash)) {
-        let (hash, telling) = (change.chunk.hash, tell(whole, change));
+        let (hash, described) = (change.chunk.hash, read_operations(whole, change));
         if !lost.contains(&hash) {
-            for told in telling
+            for operation in described
                 .told
                 .iter()
-                .filter(|told| !told.gone && matches!(told.deed, Deed::Set(_) | Deed::Remove))
+                .filter(|operation| !operation.gone && matches!(operation.deed, Deed::Set(_) | Deed::Remove))
             {
-                writers.entry(told.pointer.steps().to_vec()).or_default().push(hash);
+                writers.entry(operation.pointer.steps().to_vec()).or_default().push(hash);
             }
             continue;
         }
@@ -54,24 +54,27 @@ pub(super) fn lost_edits(
             .message
             .as_deref()
             .and_then(|message| message.lines().next_back()?.split(' ').next());
-        edits.push(Lost {
+        edits.push(LostChange {
             hash,
-            values: describe(&telling),
+            values: describe(&described),
             message: reissue_message(earlier.chain([hash])),
             tag: tag.filter(|tag| tag.starts_with('~')).unwrap_or("~op").to_owned(),
-            deeds: (telling.omitted == 0 && !telling.told.is_empty()).then_some(telling.told),
+            operations: (described.omitted == 0 && !described.told.is_empty()).then_some(described.told),
         });
     }
     for (path, writers) in writers {
-        let is_below = |told: &Told| told.pointer.steps().starts_with(&path);
-        if edits.iter().flat_map(|edit| edit.deeds.iter().flatten()).any(is_below) {
+        let is_below = |operation: &Told| operation.pointer.steps().starts_with(&path);
+        if edits.iter().flat_map(|edit| edit.operations.iter().flatten()).any(is_below) {
             let overwritten = history.ancestors(writers);
             let edits = edits.iter_mut().filter(|edit| overwritten.contains(&edit.hash));
-            for Lost { deeds, values, .. } in edits {
-                for told in deeds.iter_mut().flat_map(|deeds| deeds.extract_if(.., |told| is_below(told))) {
+            for LostChange { operations, values, .. } in edits {
+                for operation in operations
+                    .iter_mut()
+                    .flat_map(|operations| operations.extract_if(.., |operation| is_below(operation)))
+                {
                     values.push_str(&format!(
                         "; left out {}, which another cut change overwrote",
-                        told.pointer
+                        operation.pointer
                     ));
                 }
             }
@@ -80,18 +83,18 @@ pub(super) fn lost_edits(
     edits
 }
 
-fn tell(whole: &Document, change: &StoredChange) -> Telling {
+fn read_operations(whole: &Document, change: &StoredChange) -> Telling {
     if change.chunk.deletes() {
         return Telling {
             told: vec![Told { pointer: Pointer::root(), deed: Deed::Remove, gone: false }],
             omitted: 0,
         };
     }
-    let told = whole.contains(&change.chunk.hash).then(|| whole.tell(&[&change.bytes]).ok()?.pop());
-    told.flatten().unwrap_or(Telling { told: Vec::new(), omitted: change.chunk.ops as usize })
+    let read = whole.contains(&change.chunk.hash).then(|| whole.tell(&[&change.bytes]).ok()?.pop());
+    read.flatten().unwrap_or(Telling { told: Vec::new(), omitted: change.chunk.ops as usize })
 }
 
-impl Lost {
+impl LostChange {
     /// Replays the change on `base` and appends the new changes to `made`. Returns `None` unless every operation was
     /// replayed.
     pub(super) fn replay(
@@ -100,10 +103,10 @@ impl Lost {
         commit: Commit<'_>,
         made: &mut Vec<Vec<u8>>,
     ) -> Option<()> {
-        let deeds = self.deeds.as_ref()?;
-        deeds.iter().try_for_each(|told| self.edits(base, told).map(drop))?;
-        for told in deeds {
-            for (edit, tag) in self.edits(base, told)? {
+        let operations = self.operations.as_ref()?;
+        operations.iter().try_for_each(|operation| self.edits(base, operation).map(drop))?;
+        for operation in operations {
+            for (edit, tag) in self.edits(base, operation)? {
                 let message = format!("{}\n{tag}", self.message);
                 let edited = base.edit(Commit { message: Some(&message), ..commit }, &edit).ok()?;
                 made.extend(edited.changes.into_iter().map(|change| change.bytes));
@@ -113,11 +116,11 @@ impl Lost {
     }
 
     /// Returns the edits that replay one operation, each with its merge tag.
-    fn edits(&self, base: &Document, told: &Told) -> Option<Vec<(Edit, &str)>> {
+    fn edits(&self, base: &Document, operation: &Told) -> Option<Vec<(Edit, &str)>> {
         let exists = base.changes() > 0 && !base.is_deleted(None);
         let read = |pointer: &Pointer| base.read(Some(pointer), None).ok().filter(|_| exists);
         let (mut edits, mut parent) = (Vec::new(), Pointer::root());
-        for pair in told.pointer.steps().windows(2) {
+        for pair in operation.pointer.steps().windows(2) {
             parent = parent.child(&pair[0]);
             match read(&parent) {
                 Some(Json::Map(_)) => {}
@@ -131,9 +134,9 @@ impl Lost {
                 _ => return None,
             }
         }
-        let pointer = told.pointer.clone();
-        edits.push(match (&told.deed, read(&pointer)) {
-            _ if told.gone => return None,
+        let pointer = operation.pointer.clone();
+        edits.push(match (&operation.deed, read(&pointer)) {
+            _ if operation.gone => return None,
             (Deed::Remove, None) => return Some(Vec::new()),
             (Deed::Remove, Some(_)) if pointer.is_root() => (Edit::Remove, "~op"),
             (Deed::Remove, Some(_)) => (Edit::Unset { pointer }, "~op"),
@@ -149,8 +152,8 @@ impl Lost {
     }
 }
 
-fn describe(telling: &Telling) -> String {
-    let deeds = telling.told.iter().map(|Told { pointer, deed, .. }| match deed {
+fn describe(described: &Telling) -> String {
+    let operations = described.told.iter().map(|Told { pointer, deed, .. }| match deed {
         Deed::Remove if pointer.is_root() => "delete the document".to_owned(),
         Deed::Remove => format!("remove at {pointer}"),
         Deed::Set(value) => format!("set {pointer} to {}", value.to_text()),
@@ -159,8 +162,8 @@ fn describe(telling: &Telling) -> String {
         Deed::InsertText(text) => format!("insert {text:?} into {pointer}"),
         Deed::RemoveText(count) => format!("erase {count} characters of {pointer}"),
     });
-    let omitted = (telling.omitted > 0).then(|| format!("{} more operations", telling.omitted));
-    let text = Vec::from_iter(deeds.chain(omitted)).join("; ");
+    let omitted = (described.omitted > 0).then(|| format!("{} more operations", described.omitted));
+    let text = Vec::from_iter(operations.chain(omitted)).join("; ");
     match text.char_indices().nth(VALUES_CHARS_MAX) {
         Some((end, _)) => format!("{} (truncated)", &text[..end]),
         None if text.is_empty() => "no values".to_owned(),

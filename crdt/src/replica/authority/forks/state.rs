@@ -12,13 +12,13 @@ use crate::time::{Moment, WallTime};
 /// Delay before edits are re-issued, so that the proof can spread and an earlier fork can be found.
 const RECOVERY_DELAY: Duration = Duration::from_secs(3);
 /// Maximum number of unsent proofs per peer. The peer gets any others when it next sends a change that they cut.
-const OWED_MAX: usize = 1_024;
+const UNSENT_PROOFS_MAX: usize = 1_024;
 
 #[derive(Default)]
 pub(crate) struct Forks {
     /// The first cut sequence number of each forked actor. Mirrors the keys of the stored proofs.
     cuts: BTreeMap<DocumentName, BTreeMap<Actor, u64>>,
-    pub(super) owed: BTreeMap<AuthorKey, BTreeSet<(DocumentName, Actor)>>,
+    pub(super) unsent: BTreeMap<AuthorKey, BTreeSet<(DocumentName, Actor)>>,
     /// Documents with a new proof, which must be synced with every peer again.
     pub(super) fresh: BTreeSet<DocumentName>,
     /// Documents to recover, each with the actors whose local branch is not the pinned one.
@@ -53,10 +53,10 @@ impl Forks {
         self.cuts.is_empty()
     }
 
-    pub(super) fn owe(&mut self, peer: AuthorKey, document: &DocumentName, actor: Actor) {
-        let owed = self.owed.entry(peer).or_default();
-        if owed.len() < OWED_MAX {
-            owed.insert((document.clone(), actor));
+    pub(super) fn queue_proof(&mut self, peer: AuthorKey, document: &DocumentName, actor: Actor) {
+        let unsent = self.unsent.entry(peer).or_default();
+        if unsent.len() < UNSENT_PROOFS_MAX {
+            unsent.insert((document.clone(), actor));
         }
     }
 

@@ -38,7 +38,7 @@ pub(super) fn changed_since(
 }
 
 /// Collects the documents of a space with changes quarantined under another release's validation rules.
-pub(super) fn judged_otherwise(
+pub(super) fn with_outdated_quarantine(
     store: &dyn StoreRead,
     space: SpaceIndex,
     into: &mut BTreeSet<DocumentKey>,

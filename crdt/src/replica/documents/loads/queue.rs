@@ -45,11 +45,11 @@ impl Loads {
 
     /// Returns the effort that a step may spend on loading this document.
     pub(crate) fn effort(&self, key: &DocumentKey) -> Effort {
-        let has_room = self.is_enabled && self.documents.len() < DOCUMENTS_MAX;
+        let has_capacity = self.is_enabled && self.documents.len() < DOCUMENTS_MAX;
         let may_wait = self
             .documents
             .get(key)
-            .map_or(has_room, |tracked| !tracked.has_failed && tracked.rounds < ROUNDS_MAX);
+            .map_or(has_capacity, |tracked| !tracked.has_failed && tracked.rounds < ROUNDS_MAX);
         if may_wait { Effort::Brief } else { Effort::Full }
     }
 
@@ -70,8 +70,8 @@ impl Loads {
             .documents
             .values()
             .fold((0, 0), |(writes, bytes), tracked| (writes + tracked.writes.len(), bytes + tracked.bytes));
-        let has_room = writes < INBOX_INPUTS_MAX && bytes < INBOX_BYTES_MAX;
-        let Some(tracked) = self.documents.get_mut(key).filter(|tracked| tracked.is_loading && has_room)
+        let has_capacity = writes < INBOX_INPUTS_MAX && bytes < INBOX_BYTES_MAX;
+        let Some(tracked) = self.documents.get_mut(key).filter(|tracked| tracked.is_loading && has_capacity)
         else {
             return false;
         };

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::{NOT_ALLOWED, Taken};
+use super::{DeltaOutcome, NOT_ALLOWED};
 use crate::admission::Waiting;
 use crate::budget::Offence;
 use crate::charter::MissingTips;
@@ -24,11 +24,11 @@ impl Core {
         step: &mut Step<'_>,
         from: AuthorKey,
         delta: VerifiedDelta,
-        brought: Option<VerifiedIncarnation>,
-    ) -> Result<Taken, StoreError> {
+        attached: Option<VerifiedIncarnation>,
+    ) -> Result<DeltaOutcome, StoreError> {
         let (space, document) = (delta.delta().space, delta.delta().document.clone());
         let mut queue = VecDeque::new();
-        let first = self.admit_one(step, from, delta, brought, &mut queue)?;
+        let first = self.admit_one(step, from, delta, attached, &mut queue)?;
         // This terminates: each retried orphan is either removed or held for a different missing dependency.
         while let Some(change) = queue.pop_front() {
             for orphan in self.documents.wake_change(space, &document, change) {
@@ -52,8 +52,8 @@ impl Core {
     }
 
     /// Admits the stored deltas whose dependencies have arrived.
-    pub(crate) fn admit_ripe(&mut self, step: &mut Step<'_>) -> Result<(), StoreError> {
-        while let Some(delta) = self.documents.take_ripe() {
+    pub(crate) fn admit_unblocked(&mut self, step: &mut Step<'_>) -> Result<(), StoreError> {
+        while let Some(delta) = self.documents.take_unblocked() {
             // The stored tail of an evicted fork branch must not replace the pinned branch again.
             let sent = delta.delta();
             if self
@@ -72,43 +72,43 @@ impl Core {
         step: &mut Step<'_>,
         from: AuthorKey,
         delta: VerifiedDelta,
-        brought: Option<VerifiedIncarnation>,
+        attached: Option<VerifiedIncarnation>,
         woken: &mut VecDeque<ChangeHash>,
-    ) -> Result<Taken, StoreError> {
+    ) -> Result<DeltaOutcome, StoreError> {
         let sent = delta.delta();
         let (space, document, actor) = (sent.space, sent.document.clone(), sent.actor);
-        let writer = match self.writer(step, space, actor, brought.as_ref())? {
+        let writer = match self.writer(step, space, actor, attached.as_ref())? {
             Ok(writer) => writer,
             Err(Some(waiting)) => {
                 // The incarnation is stored only once its author is known to be a member. Cache it for the retry.
-                if let Some(brought) = brought {
-                    self.screener.learn_incarnation(brought);
+                if let Some(attached) = attached {
+                    self.screener.learn_incarnation(attached);
                 }
                 return Ok(self.hold(step, waiting, from, delta));
             }
-            Err(None) => return Ok(Taken::Unknown),
+            Err(None) => return Ok(DeltaOutcome::Unknown),
         };
         if !writer.may_write(&document) && !is_planted("accept-foreign-actor") {
             self.peers.refuse(step, from, Some(Offence::NotAllowed), NOT_ALLOWED);
-            return Ok(Taken::Refused(NOT_ALLOWED));
+            return Ok(DeltaOutcome::Refused(NOT_ALLOWED));
         }
         if !self.has_history(step, space, &document)? {
-            return Ok(Taken::NoRoom);
+            return Ok(DeltaOutcome::Deferred);
         }
-        if self.fullness(space).is_some() {
-            return self.judge_without_room(step, from, &delta);
+        if self.quota_refusal(space).is_some() {
+            return self.check_over_quota(step, from, &delta);
         }
         self.load_history_for(step, (space, &document), delta.chunks(), &[])?;
         let Admission { admitted, out_of_view, begun, ended } = self.admit_changes(space, &delta);
         if let Some((last_seq, last_hash)) = admitted.last().copied() {
-            step.brought_by.insert(from);
-            self.keep(step, space, &delta, writer.unstored, last_seq, last_hash, &out_of_view);
+            step.source_peers.insert(from);
+            self.store_admitted(step, space, &delta, writer.unstored, last_seq, last_hash, &out_of_view);
             step.count(Counted::Admitted, admitted.len() as u64);
             woken.extend(admitted.iter().map(|(_, hash)| *hash));
         }
         self.note_forked_delta(step, from, &delta);
         match ended {
-            None => Ok(Taken::Whole),
+            None => Ok(DeltaOutcome::Whole),
             Some(Misfit::Missing(missing)) => {
                 let first = missing.first().copied().unwrap_or(ChangeHash([0; 32]));
                 Ok(self.hold(step, Waiting::Change(first), from, delta))
@@ -125,14 +125,14 @@ impl Core {
         delta: &VerifiedDelta,
         begun: bool,
         misfit: Misfit,
-    ) -> Result<Taken, StoreError> {
+    ) -> Result<DeltaOutcome, StoreError> {
         let (space, document, actor) = (delta.delta().space, &delta.delta().document, delta.delta().actor);
         match misfit {
             Misfit::Fork { known } => {
                 if self.store_fork(step, space, document, actor, delta, known)? {
                     self.blame_author(step, delta.author(), Offence::Equivocation, "fork");
                 }
-                Ok(Taken::AuthorsFault)
+                Ok(DeltaOutcome::AuthorsFault)
             }
             Misfit::OtherRun { seq, .. } => {
                 step.count(Counted::Refused("other_run"), 1);
@@ -142,17 +142,17 @@ impl Core {
                     .and_then(|held| held.forks.cut(document, actor))
                     .is_none_or(|cut| seq < cut)
                 {
-                    self.sessions().plan_contradiction(step.now.monotonic, from, space, document, actor, seq);
+                    self.sessions().plan_fork_proof(step.now.monotonic, from, space, document, actor, seq);
                 }
-                Ok(Taken::AuthorsFault)
+                Ok(DeltaOutcome::AuthorsFault)
             }
             misfit if begun => {
                 self.blame_author(step, delta.author(), Offence::SequenceViolation, misfit.code());
-                Ok(Taken::AuthorsFault)
+                Ok(DeltaOutcome::AuthorsFault)
             }
             misfit => {
                 self.peers.refuse(step, from, Some(Offence::SequenceViolation), misfit.code());
-                Ok(Taken::Refused(misfit.code()))
+                Ok(DeltaOutcome::Refused(misfit.code()))
             }
         }
     }
@@ -160,31 +160,31 @@ impl Core {
     /// Checks a delta that cannot be admitted because the space is over its quota.
     ///
     /// Fork proofs are still kept, since this may be the only node that sees both branches. Their size is bounded.
-    fn judge_without_room(
+    fn check_over_quota(
         &mut self,
         step: &mut Step<'_>,
         from: AuthorKey,
         delta: &VerifiedDelta,
-    ) -> Result<Taken, StoreError> {
-        if self.meets_history(delta) {
+    ) -> Result<DeltaOutcome, StoreError> {
+        if self.adjoins_history(delta) {
             let (space, document) = (delta.delta().space, &delta.delta().document);
             self.load_history_for(step, (space, document), delta.chunks(), &[])?;
-            let Ok(history) = self.loaded_history(space, document) else { return Ok(Taken::Unknown) };
+            let Ok(history) = self.loaded_history(space, document) else { return Ok(DeltaOutcome::Unknown) };
             let known = delta.chunks().iter().take_while(|chunk| history.contains(&chunk.hash)).count();
             let next = delta.chunks().get(known).map(|chunk| history.check(chunk));
             match next {
-                None => return Ok(Taken::Whole),
+                None => return Ok(DeltaOutcome::Whole),
                 Some(Ok(()) | Err(Misfit::Missing(_))) => {}
                 Some(Err(misfit)) => return self.misfit(step, from, delta, known > 0, misfit),
             }
         }
         step.count(Counted::Refused("space_full"), 1);
-        Ok(Taken::NoRoom)
+        Ok(DeltaOutcome::Deferred)
     }
 
     /// Returns true if the delta overlaps or directly follows its actor's stored changes. A delta that starts later
     /// cannot contradict them.
-    fn meets_history(&self, delta: &VerifiedDelta) -> bool {
+    fn adjoins_history(&self, delta: &VerifiedDelta) -> bool {
         let sent = delta.delta();
         let held = self.spaces.get(&sent.space);
         let item = held.and_then(|space| space.items.item(ItemKey::of(&sent.document, sent.actor)));
@@ -232,7 +232,7 @@ impl Core {
         step: &Step<'_>,
         space_id: SpaceId,
         actor: Actor,
-        brought: Option<&VerifiedIncarnation>,
+        attached: Option<&VerifiedIncarnation>,
     ) -> Result<Result<Writer, Option<Waiting>>, StoreError> {
         let Some(space) = self.spaces.get_mut(&space_id) else {
             return Ok(Err(None));
@@ -240,8 +240,8 @@ impl Core {
         if let Some(writer) = space.writer(actor) {
             return Ok(Ok(writer.clone()));
         }
-        let incarnation = match brought {
-            Some(brought) => Some(brought.clone()),
+        let incarnation = match attached {
+            Some(attached) => Some(attached.clone()),
             None => match self.screener.incarnation(actor) {
                 Some(known) => Some(known),
                 None => space.incarnation(&step.transaction, actor)?,

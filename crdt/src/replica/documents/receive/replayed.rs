@@ -11,12 +11,12 @@ use crate::time::WallTime;
 
 /// Age in milliseconds, by the author's clock, up to which an already known message is still forwarded. Anti-entropy
 /// can overtake gossip that is queued on a slow link.
-const PASSED_ON_MS: i64 = 10 * 60 * 1_000;
+const FORWARD_AGE_MAX_MS: i64 = 10 * 60 * 1_000;
 
 impl Space {
     /// Returns true if the frame is an old delta or statement that this node already has.
     pub(super) fn is_replayed(&self, now: WallTime, frame: &ScreenedFrame) -> bool {
-        let is_old = |made: WallTime| now.0.saturating_sub(made.0) > PASSED_ON_MS;
+        let is_old = |made: WallTime| now.0.saturating_sub(made.0) > FORWARD_AGE_MAX_MS;
         match frame {
             ScreenedFrame::Delta(ScreenedDelta::Verified(delta, _)) => {
                 let sent = delta.delta();

@@ -22,15 +22,15 @@ impl Clocks {
     pub(super) fn time(&mut self, now: Now) -> WallTime {
         let passed =
             |since: Now| i64::try_from(now.monotonic.since(since.monotonic).as_millis()).unwrap_or(0);
-        let put_forward = self
+        let jump = self
             .last
             .replace(now)
             .map_or(0, |last| now.wall.0.saturating_sub(last.wall.0).saturating_sub(passed(last)));
         if now.monotonic >= self.until {
             self.ahead = 0;
         }
-        if put_forward > CLOCK_DRIFT_MS {
-            self.ahead = self.ahead.saturating_add(put_forward);
+        if jump > CLOCK_DRIFT_MS {
+            self.ahead = self.ahead.saturating_add(jump);
             self.until = now.monotonic + REQUEST_MEMORY;
         }
         WallTime(now.wall.0.saturating_sub(self.ahead))
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wall_clock_put_forward_forgets_no_request_early() {
+    fn a_forward_clock_jump_expires_no_request_id_early() {
         const DAY: i64 = 24 * 60 * 60 * 1_000;
         let now = |seconds: u64, ahead: i64| Now {
             monotonic: Moment(seconds * 1_000_000),

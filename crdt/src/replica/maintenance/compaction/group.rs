@@ -15,13 +15,13 @@ pub(super) struct Group {
     pub(super) read: u64,
     pub(super) parts: u64,
     /// Keys of the rows to remove: every part after the first, and deltas that the group already contains.
-    pub(super) gone: Vec<Vec<u8>>,
+    pub(super) obsolete: Vec<Vec<u8>>,
 }
 
 impl Group {
     pub(super) fn of(key: Vec<u8>, (actor, first_seq): (Actor, u64), stored: DeltaRecord, read: u64) -> Self {
         let bytes = stored.changes.iter().map(|change| change.len()).sum();
-        Self { key, actor, first_seq, merged: stored, bytes, read, parts: 1, gone: Vec::new() }
+        Self { key, actor, first_seq, merged: stored, bytes, read, parts: 1, obsolete: Vec::new() }
     }
 
     fn next_seq(&self) -> u64 {
@@ -52,7 +52,7 @@ impl Group {
     pub(super) fn take(&mut self, key: Vec<u8>, first_seq: u64, stored: DeltaRecord, read: u64) {
         self.parts += 1;
         self.read += read;
-        self.gone.push(key);
+        self.obsolete.push(key);
         if first_seq != self.next_seq() {
             return;
         }
@@ -65,6 +65,6 @@ impl Group {
     }
 
     pub(super) fn last_key(&self) -> Vec<u8> {
-        self.gone.last().unwrap_or(&self.key).clone()
+        self.obsolete.last().unwrap_or(&self.key).clone()
     }
 }

@@ -43,7 +43,7 @@ pub(super) struct Pass {
     after: Vec<u8>,
     /// The current document, and the position in its deltas.
     document: Option<(SpaceIndex, DocumentName, Bound<Vec<u8>>)>,
-    pub(super) told: Compacted,
+    pub(super) stats: Compacted,
     pub(super) waiting: Vec<RequestTicket>,
 }
 
@@ -55,29 +55,29 @@ impl Pass {
             space: None,
             after: Vec::new(),
             document: None,
-            told: Compacted::default(),
+            stats: Compacted::default(),
             waiting: Vec::new(),
         }
     }
 
     /// Runs one bounded slice of the pass. Returns true if the pass is complete.
     pub(super) fn slice(&mut self, step: &mut Step<'_>, spaces: &Spaces) -> Result<bool, StoreError> {
-        let mut room = SLICE_DELTAS;
+        let mut remaining = SLICE_DELTAS;
         for _ in 0..SLICE_DOCUMENTS {
             if self.document.is_none() && !self.next_document(step, spaces)? {
                 return Ok(true);
             }
-            let looked = match self.compact_document(step, spaces) {
+            let scanned = match self.compact_document(step, spaces) {
                 // Skip the rest of this document and continue with the others. Verification reports the details.
                 Err(error @ StoreError::Corrupt(_)) => {
-                    self.told.refused += 1;
+                    self.stats.refused += 1;
                     step.note(Note::StoreFault { error });
                     SLICE_DELTAS
                 }
-                looked => looked?,
+                scanned => scanned?,
             };
-            room = room.saturating_sub(looked);
-            if room == 0 {
+            remaining = remaining.saturating_sub(scanned);
+            if remaining == 0 {
                 return Ok(false);
             }
         }
@@ -110,7 +110,7 @@ impl Pass {
             if let Some(name) = name {
                 let start = Bound::Included(space.index.document_rows(&name));
                 self.document = Some((space.index, name, start));
-                self.told.documents += 1;
+                self.stats.documents += 1;
                 return Ok(true);
             }
         }
@@ -127,7 +127,7 @@ impl Pass {
             Bound::Unbounded => Bound::Unbounded,
         };
         let rows = step.transaction.rows(Table::Deltas, KeyRange { start: from, end }, SLICE_DELTAS)?;
-        let (looked, is_full) = (rows.len(), rows.len() == SLICE_DELTAS);
+        let (scanned, is_full) = (rows.len(), rows.len() == SLICE_DELTAS);
         // Decode the whole page before counting or merging anything.
         let deltas = rows.into_iter().map(|(key, value)| {
             let place =
@@ -139,8 +139,8 @@ impl Pass {
         let deltas = deltas.collect::<Result<Vec<_>, StoreError>>()?;
         let mut group: Option<Group> = None;
         for (key, (actor, first_seq), stored, read) in deltas {
-            self.told.deltas_before += 1;
-            self.told.bytes_before += read;
+            self.stats.deltas_before += 1;
+            self.stats.bytes_before += read;
             match &mut group {
                 Some(group) if group.takes(actor, first_seq, &stored) => {
                     group.take(key, first_seq, stored, read);
@@ -153,9 +153,9 @@ impl Pass {
         }
         // The last group of a full page may continue on the next page. Restart from it, unless it filled the page.
         match group {
-            Some(last) if is_full && last.parts < looked as u64 => {
-                self.told.deltas_before -= last.parts;
-                self.told.bytes_before -= last.read;
+            Some(last) if is_full && last.parts < scanned as u64 => {
+                self.stats.deltas_before -= last.parts;
+                self.stats.bytes_before -= last.read;
                 self.document = Some((index, name, Bound::Included(last.key)));
             }
             last => {
@@ -164,7 +164,7 @@ impl Pass {
                 self.document = next.filter(|_| is_full).map(|key| (index, name, Bound::Excluded(key)));
             }
         }
-        Ok(looked)
+        Ok(scanned)
     }
 
     /// Verifies a merged delta's signature and replaces its parts with it.
@@ -176,22 +176,22 @@ impl Pass {
         group: Option<Group>,
     ) -> Result<(), StoreError> {
         let Some(group) = group else { return Ok(()) };
-        if group.gone.is_empty() {
-            self.told.deltas_after += 1;
-            self.told.bytes_after += group.read;
+        if group.obsolete.is_empty() {
+            self.stats.deltas_after += 1;
+            self.stats.bytes_after += group.read;
             return Ok(());
         }
         let (key, value) = (group.key.clone(), crate::codec::encode(&group.merged));
         if !Self::is_signed(step, spaces, index, name, &group)? {
             // One of the parts is corrupt. Leave them all unchanged; verification identifies it.
-            self.told.deltas_after += group.parts;
-            self.told.bytes_after += group.read;
-            self.told.refused += 1;
+            self.stats.deltas_after += group.parts;
+            self.stats.bytes_after += group.read;
+            self.stats.refused += 1;
             return Ok(());
         }
-        self.told.deltas_after += 1;
-        self.told.bytes_after += (key.len() + value.len()) as u64;
-        group.gone.into_iter().for_each(|gone| step.transaction.remove(Table::Deltas, gone));
+        self.stats.deltas_after += 1;
+        self.stats.bytes_after += (key.len() + value.len()) as u64;
+        group.obsolete.into_iter().for_each(|obsolete| step.transaction.remove(Table::Deltas, obsolete));
         step.transaction.put_bytes(Table::Deltas, key, value);
         Ok(())
     }

@@ -18,14 +18,14 @@ const PEERS_STORED_EVERY: Duration = Duration::from_secs(2);
 const PEERS_STORED_BURST: u32 = 8;
 /// Key in [`Table::Meta`] of this node's highest heartbeat counter. It is stored with the members' states.
 const HEARTBEAT_KEY: &[u8] = b"heartbeat";
-/// Upper bound on the heartbeats that a node sends within [`SIGHTINGS_STORED_EVERY`].
+/// Upper bound on the heartbeats that a node sends within [`MEMBERS_STORED_EVERY`].
 const HEARTBEATS_UNSTORED_MAX: u64 = 1_000;
 /// Delay before peers and member states are written again after a failed commit. It is long because every further
 /// failure reloads the store.
-const TOLD_AGAIN_AFTER: Duration = Duration::from_secs(60);
+const REWRITE_DELAY: Duration = Duration::from_secs(60);
 /// Interval between writes of all member records. State changes are written sooner, with the peers. After a crash, a
 /// member's other data can be stale by this much.
-const SIGHTINGS_STORED_EVERY: Duration = Duration::from_secs(600);
+const MEMBERS_STORED_EVERY: Duration = Duration::from_secs(600);
 
 pub(super) struct WriteSchedule {
     /// Earliest time for the next write of changed peers.
@@ -33,12 +33,12 @@ pub(super) struct WriteSchedule {
     /// Time at which the writes so far would have been due at the sustained rate.
     paid_at: Moment,
     /// Time of the next write of all member states.
-    sightings_at: Moment,
+    members_at: Moment,
 }
 
 impl WriteSchedule {
     pub(super) fn new(now: Moment) -> Self {
-        Self { peers_at: now, paid_at: now, sightings_at: now + SIGHTINGS_STORED_EVERY }
+        Self { peers_at: now, paid_at: now, members_at: now + MEMBERS_STORED_EVERY }
     }
 }
 
@@ -64,29 +64,29 @@ impl Peers {
     /// Writes the peers and member states that are due.
     pub(crate) fn persist(&mut self, step: &mut Step<'_>, spaces: &mut Spaces) {
         let now = step.now.monotonic;
-        if now >= self.writes.sightings_at {
-            self.writes.sightings_at = now + SIGHTINGS_STORED_EVERY;
-            store_sightings(spaces, step, Everybody::Too);
+        if now >= self.writes.members_at {
+            self.writes.members_at = now + MEMBERS_STORED_EVERY;
+            store_members(spaces, step, Everybody::Too);
         }
         if now >= self.writes.peers_at && self.has_unstored(spaces) {
             let paid_at = self.writes.paid_at.max(now) + PEERS_STORED_EVERY;
             self.writes.paid_at = paid_at;
             self.writes.peers_at = now + paid_at.since(now + PEERS_STORED_EVERY * PEERS_STORED_BURST);
             self.store_peers(step);
-            store_sightings(spaces, step, Everybody::Not);
+            store_members(spaces, step, Everybody::Not);
         }
     }
 
     /// Writes all changed peers and all member states, before a shutdown.
     pub(crate) fn persist_all(&mut self, step: &mut Step<'_>, spaces: &mut Spaces) {
         self.store_peers(step);
-        store_sightings(spaces, step, Everybody::Too);
+        store_members(spaces, step, Everybody::Too);
     }
 
     /// Schedules a rewrite of the peers, because the failed commit may have lost them.
     pub(crate) fn commit_failed(&mut self, now: Moment) {
         self.connect.forget_stored();
-        self.writes.peers_at = now + TOLD_AGAIN_AFTER;
+        self.writes.peers_at = now + REWRITE_DELAY;
     }
 
     pub(crate) fn wakeup(&self, spaces: &Spaces) -> Option<Moment> {
@@ -114,7 +114,7 @@ impl Peers {
 }
 
 /// Stores member states and this node's heartbeat counter.
-fn store_sightings(spaces: &mut Spaces, step: &mut Step<'_>, everybody: Everybody) {
+fn store_members(spaces: &mut Spaces, step: &mut Step<'_>, everybody: Everybody) {
     for space in spaces.values_mut() {
         for (member, seen) in space.presence.take_news(step.now, everybody) {
             let key = space.index.sighting(member);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Wish;
+use super::CompareRequest;
 use super::outcome::Difference;
 use crate::exchange::{ItemName, Reconciliation, Standing};
 use crate::history::{ItemKey, Items};
@@ -13,7 +13,7 @@ use crate::replica::step::Step;
 use crate::store::StoreError;
 
 /// The differing items, with the peer's sequence numbers.
-pub(super) struct Found {
+pub(super) struct DifferingItems {
     items: BTreeMap<ItemKey, u64>,
     forked: BTreeSet<ItemKey>,
     /// Lower bound on the number of differing items.
@@ -23,7 +23,7 @@ pub(super) struct Found {
     pub(super) unknown: Vec<ItemKey>,
 }
 
-impl Found {
+impl DifferingItems {
     pub(super) fn nothing() -> Self {
         Self {
             items: BTreeMap::new(),
@@ -42,10 +42,10 @@ impl Found {
         let forks = forked.iter().map(|key| (*key, seq(key)));
         let less = offers.iter().map(|offer| (offer.mine.key, offer.theirs));
         let all: BTreeMap<ItemKey, u64> = wants.into_iter().chain(less).chain(forks).collect();
-        let told: BTreeMap<ItemKey, u64> = all.into_iter().take(COMPARED_ITEMS_MAX).collect();
-        let unknown = told.keys().filter(|key| items.item(**key).is_none()).copied().collect();
+        let listed: BTreeMap<ItemKey, u64> = all.into_iter().take(COMPARED_ITEMS_MAX).collect();
+        let unknown = listed.keys().filter(|key| items.item(**key).is_none()).copied().collect();
         let forked = forked.into_iter().collect();
-        Self { complete: complete && count <= told.len() as u64, items: told, forked, count, unknown }
+        Self { complete: complete && count <= listed.len() as u64, items: listed, forked, count, unknown }
     }
 }
 
@@ -53,11 +53,11 @@ impl Found {
 pub(super) fn differences(
     step: &Step<'_>,
     space: &Space,
-    wish: &Wish,
-    found: &Found,
+    params: &CompareRequest,
+    found: &DifferingItems,
     after: &Standing,
 ) -> Result<(Vec<Difference>, u64), StoreError> {
-    let told = names(&found.unknown, after);
+    let listed = names(&found.unknown, after);
     let mut authors: BTreeMap<Actor, Option<AuthorKey>> = BTreeMap::new();
     let (mut differences, mut arrived) = (Vec::new(), 0);
     for (key, theirs) in &found.items {
@@ -68,9 +68,9 @@ pub(super) fn differences(
             continue;
         }
         let held = item.map(|item| ItemName { document: (*item.document).clone(), actor: item.actor });
-        let name = held.or_else(|| told.get(key).cloned());
+        let name = held.or_else(|| listed.get(key).cloned());
         let is_other =
-            |name: &ItemName| wish.document.as_ref().is_some_and(|wanted| *wanted != name.document);
+            |name: &ItemName| params.document.as_ref().is_some_and(|wanted| *wanted != name.document);
         if name.as_ref().is_some_and(is_other) {
             continue;
         }
@@ -87,7 +87,7 @@ pub(super) fn differences(
 }
 
 /// Returns the item names in the peer's response, dropping any that do not hash to their key.
-fn names(asked: &[ItemKey], told: &Standing) -> BTreeMap<ItemKey, ItemName> {
-    let pairs = asked.iter().zip(&told.named).filter_map(|(key, name)| Some((*key, name.clone()?)));
+fn names(asked: &[ItemKey], listed: &Standing) -> BTreeMap<ItemKey, ItemName> {
+    let pairs = asked.iter().zip(&listed.named).filter_map(|(key, name)| Some((*key, name.clone()?)));
     pairs.filter(|(key, name)| ItemKey::of(&name.document, name.actor) == *key).collect()
 }

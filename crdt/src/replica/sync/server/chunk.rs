@@ -22,7 +22,7 @@ use crate::store::tables::DeltaRecord;
 pub(crate) const CHUNK_BYTES: usize = EXCHANGE_CHUNK_BYTES / 2;
 /// Maximum bytes of oversized deltas (above the requester's limit) skipped per response. Skipped deltas are read again
 /// for every response, so beyond this limit they are sent before the remaining documents.
-const LONG_BYTES_MAX: usize = 4 * EXCHANGE_CHUNK_BYTES;
+const OVERSIZED_BYTES_MAX: usize = 4 * EXCHANGE_CHUNK_BYTES;
 /// Maximum number of a document's runs merged for one response. Each holds one delta in memory.
 const CURSORS_MAX: usize = 64;
 
@@ -33,14 +33,14 @@ pub(super) struct Chunk {
     bytes_max: Option<usize>,
     pub(super) incarnations: Vec<Incarnation>,
     /// Actors whose incarnations are included.
-    told: BTreeSet<Actor>,
+    included: BTreeSet<Actor>,
     pub(super) deltas: Vec<ByteVec>,
     pub(super) bytes: usize,
     /// The smallest oversized delta, which is the most likely to arrive in time, with its actor and the preceding
     /// sequence number. It is sent if the chunk would otherwise be empty.
-    long: Option<((Actor, u64), Vec<u8>)>,
+    oversized: Option<((Actor, u64), Vec<u8>)>,
     /// Total bytes of the oversized deltas that were read.
-    pub(super) long_bytes: usize,
+    pub(super) oversized_bytes: usize,
     pub(super) more: bool,
 }
 
@@ -54,11 +54,11 @@ impl Chunk {
         delta: Vec<u8>,
     ) -> Result<(), StoreError> {
         if after == 0
-            && !self.told.contains(&actor)
+            && !self.included.contains(&actor)
             && let Some(incarnation) = space.incarnation(&step.transaction, actor)?
         {
             let certificate = incarnation.certificate();
-            self.told.insert(actor);
+            self.included.insert(actor);
             self.bytes += codec::encode(certificate).len();
             self.incarnations.push(certificate.clone());
         }
@@ -90,10 +90,10 @@ pub(super) fn deltas(
             break;
         }
     }
-    if let Some((run, delta)) = chunk.long.take().filter(|_| chunk.deltas.is_empty()) {
+    if let Some((run, delta)) = chunk.oversized.take().filter(|_| chunk.deltas.is_empty()) {
         faults.extend(chunk.take(step, space, run, delta).err());
     }
-    chunk.more |= chunk.long_bytes > 0;
+    chunk.more |= chunk.oversized_bytes > 0;
     (chunk, faults)
 }
 
@@ -139,11 +139,11 @@ fn document_deltas(
             codec::encode(&delta.into_delta(space.id, (*item.document).clone(), item.actor, first_seq));
         if chunk.bytes_max.is_some_and(|most| encoded.len() > most) {
             // Skip the rest of the document, which may depend on this delta.
-            chunk.long_bytes += encoded.len();
-            if chunk.long.as_ref().is_none_or(|(_, shortest)| encoded.len() < shortest.len()) {
-                chunk.long = Some(((item.actor, after), encoded));
+            chunk.oversized_bytes += encoded.len();
+            if chunk.oversized.as_ref().is_none_or(|(_, shortest)| encoded.len() < shortest.len()) {
+                chunk.oversized = Some(((item.actor, after), encoded));
             }
-            chunk.more = chunk.long_bytes > LONG_BYTES_MAX;
+            chunk.more = chunk.oversized_bytes > OVERSIZED_BYTES_MAX;
             return Ok(());
         }
         if !chunk.deltas.is_empty() && chunk.bytes + encoded.len() > chunk.bytes_max.unwrap_or(CHUNK_BYTES) {

@@ -31,7 +31,7 @@ pub(crate) struct Fetches {
 
 impl Fetches {
     /// Queues a fetch. Returns a "busy" response if the queue is full.
-    pub(crate) fn put_off(&mut self, mut fetch: Fetch) -> Option<Response> {
+    pub(crate) fn enqueue(&mut self, mut fetch: Fetch) -> Option<Response> {
         let of_space = self.waiting.iter().filter(|waiting| waiting.space == fetch.space).count();
         if self.waiting.len() >= WAITING_MAX || of_space >= WAITING_OF_SPACE_MAX {
             return Some(Response::Busy { retry_after_ms: FULL_RETRY_MS });
@@ -65,17 +65,17 @@ impl Fetches {
 mod tests {
     use super::*;
 
-    fn put_off(fetches: &mut Fetches, space: u8, id: u64) -> bool {
+    fn enqueue(fetches: &mut Fetches, space: u8, id: u64) -> bool {
         let (peer, space) = (AuthorKey([1; 32]), SpaceId([space; 32]));
-        fetches.put_off(Fetch { peer, id, space, wants: Vec::new(), bytes_max: None }).is_none()
+        fetches.enqueue(Fetch { peer, id, space, wants: Vec::new(), bytes_max: None }).is_none()
     }
 
     #[test]
-    fn a_small_space_waits_for_one_fetch_of_a_large_one_and_keeps_its_place() {
+    fn a_large_space_does_not_starve_a_small_one() {
         let mut fetches = Fetches::default();
-        let large = (0..1_000).filter(|id| put_off(&mut fetches, 1, *id)).count();
+        let large = (0..1_000).filter(|id| enqueue(&mut fetches, 1, *id)).count();
         assert_eq!(large, WAITING_OF_SPACE_MAX);
-        assert!(put_off(&mut fetches, 2, 1_000) && put_off(&mut fetches, 2, 1_001));
+        assert!(enqueue(&mut fetches, 2, 1_000) && enqueue(&mut fetches, 2, 1_001));
         let mut served = || fetches.take().map(|fetch| fetch.id);
         assert_eq!([served(), served(), served(), served(), served()], [0, 1_000, 1, 1_001, 2].map(Some));
         assert_eq!(std::iter::from_fn(served).count(), large - 3);

@@ -1,7 +1,7 @@
 //! Fetch planning: selects the items to request from each peer, and the follow-up fetches after a response.
 
 use super::rounds::Round;
-use super::{Asked, Goal, Goals, Sessions, Task};
+use super::{Goal, Goals, InFlight, Sessions, Task};
 use crate::exchange::{OfferedItem, Request, Want};
 use crate::history::ItemKey;
 use crate::id::{AuthorKey, SpaceId};
@@ -13,28 +13,28 @@ pub(super) const OFFERED_ITEMS_MAX: usize = 8_192;
 
 impl Sessions<'_> {
     /// Builds a fetch request for as many of `goals` as fit. Returns `None` if nothing needs requesting now.
-    pub(super) fn fetch_question(
+    pub(super) fn fetch_request(
         &mut self,
         peer: AuthorKey,
         space: SpaceId,
         mut goals: Goals,
-    ) -> Option<(Asked, Request)> {
+    ) -> Option<(InFlight, Request)> {
         if self.is_full(space) {
             // Fork proofs are fetched even when the quota is full.
-            goals.retain(|_, goal| matches!(goal, Goal::Contradict(_)));
+            goals.retain(|_, goal| matches!(goal, Goal::ProveFork(_)));
         }
         let items = &self.context.spaces.get(&space)?.items;
         let tip = |key: ItemKey| items.item(key).map_or(0, |item| item.tip.seq);
-        let asked = self.state.peers.get_mut(&peer)?;
+        let peer_state = self.state.peers.get_mut(&peer)?;
         goals.retain(|key, goal| !matches!(goal, Goal::Reach(seq) if tip(*key) >= *seq));
         let rounds = Round::split_off(&mut goals).into_iter();
-        asked.tasks.extend(rounds.map(|round| Task::Round { space, round: Box::new(round) }));
+        peer_state.tasks.extend(rounds.map(|round| Task::Round { space, round: Box::new(round) }));
         // Skip items in flight from another peer, or from this one, which may have offered them again.
         goals.retain(|key, goal| {
             let by = self.state.fetching.get(&(space, *key)).copied();
-            let comes = matches!(goal, Goal::Reach(_)) && by == Some(peer);
+            let is_in_flight = matches!(goal, Goal::Reach(_)) && by == Some(peer);
             let elsewhere = by.is_some_and(|by| by != peer);
-            !comes && (!elsewhere || !asked.leaves(self.context.now, (space, *key)))
+            !is_in_flight && (!elsewhere || !peer_state.defer(self.context.now, (space, *key)))
         });
         if goals.is_empty() {
             return None;
@@ -44,19 +44,19 @@ impl Sessions<'_> {
     }
 
     /// Builds the request for a round's next page. At the end of the round, plans a fetch of the remainder.
-    pub(super) fn round_question(
+    pub(super) fn round_request(
         &mut self,
         peer: AuthorKey,
         space: SpaceId,
         mut round: Box<Round>,
-    ) -> Option<(Asked, Request)> {
+    ) -> Option<(InFlight, Request)> {
         let items = &self.context.spaces.get(&space).filter(|_| !self.is_full(space))?.items;
-        let asked = self.state.peers.get_mut(&peer)?;
+        let peer_state = self.state.peers.get_mut(&peer)?;
         // The runs depend on each other, so skip the whole document while any part of it is being fetched.
         if let Some(first) = round.first()
             && let Some((item, by)) = self.state.fetching.range((space, first.first_of_document())..).next()
             && (item.0, item.1.document()) == (space, first.document())
-            && (*by == peer || asked.leaves(self.context.now, *item))
+            && (*by == peer || peer_state.defer(self.context.now, *item))
         {
             return None;
         }
@@ -67,14 +67,14 @@ impl Sessions<'_> {
                 return self.fetch_page(peer, space, [page, Goals::new()], Some(round));
             }
         }
-        asked.tasks.push_back(Task::Fetch { space, goals: round.rest() });
+        peer_state.tasks.push_back(Task::Fetch { space, goals: round.rest() });
         None
     }
 
     /// Queues the next page of a round after a response.
-    pub(crate) fn round_on(&mut self, key: AuthorKey, space: SpaceId, grew: bool, round: Box<Round>) {
+    pub(crate) fn continue_round(&mut self, key: AuthorKey, space: SpaceId, grew: bool, round: Box<Round>) {
         if let Some(peer) = self.state.peers.get_mut(&key) {
-            peer.brought += u64::from(grew);
+            peer.productive_fetches += u64::from(grew);
             peer.tasks.push_back(Task::Round { space, round });
         }
     }
@@ -85,7 +85,7 @@ impl Sessions<'_> {
         space: SpaceId,
         [goals, rest]: [Goals; 2],
         round: Option<Box<Round>>,
-    ) -> Option<(Asked, Request)> {
+    ) -> Option<(InFlight, Request)> {
         let items = &self.context.spaces.get(&space)?.items;
         let tip = |key: ItemKey| items.item(key).map_or(0, |item| item.tip.seq);
         let bytes_max = self.state.peers.get(&peer)?.pace.bytes_max();
@@ -93,12 +93,12 @@ impl Sessions<'_> {
             .iter()
             .map(|(key, goal)| match goal {
                 Goal::Reach(_) => Want { key: *key, after: tip(*key) },
-                Goal::Contradict(seq) => Want { key: *key, after: seq - 1 },
+                Goal::ProveFork(seq) => Want { key: *key, after: seq - 1 },
             })
             .collect();
         self.state.fetching.extend(goals.keys().map(|key| ((space, *key), peer)));
         Some((
-            Asked::Fetch { space, goals, rest, round, at: self.context.now },
+            InFlight::Fetch { space, goals, rest, round, at: self.context.now },
             Request::Fetch { space, wants, bytes_max },
         ))
     }
@@ -111,7 +111,7 @@ impl Sessions<'_> {
     /// progress or covers fewer runs.
     ///
     /// The new tasks go to the back of the queue, so that a large space does not delay small ones.
-    pub(crate) fn fetch_on(
+    pub(crate) fn continue_fetch(
         &mut self,
         key: AuthorKey,
         space: SpaceId,
@@ -119,16 +119,19 @@ impl Sessions<'_> {
         [more, rest, again]: [Goals; 3],
     ) {
         let Some(peer) = self.state.peers.get_mut(&key) else { return };
-        peer.brought += u64::from(grew);
+        peer.productive_fetches += u64::from(grew);
         // If the session has no other work, split `more` into two concurrent fetches.
-        let is_alone =
-            rest.is_empty() && peer.tasks.is_empty() && !peer.is_waiting() && peer.fetches_beside();
+        let is_alone = rest.is_empty() && peer.tasks.is_empty() && !peer.is_waiting() && peer.may_pipeline();
         let (more, other) = if is_alone { halves(more) } else { (more, Goals::new()) };
         for goals in [more, other, rest].into_iter().filter(|goals| !goals.is_empty()) {
             peer.tasks.push_back(Task::Fetch { space, goals });
         }
         if !again.is_empty() {
-            peer.tasks.push_back(Task::FetchAgain { space, goals: again, brought: peer.brought });
+            peer.tasks.push_back(Task::FetchAgain {
+                space,
+                goals: again,
+                productive_fetches: peer.productive_fetches,
+            });
         }
     }
 

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use rand_chacha::rand_core::Rng;
 
-use super::standoff::Holdings;
-use super::{Pull, REPAIR_LATER, Sessions, Task};
+use super::stall::Fingerprints;
+use super::{Pull, SYNC_LATER, Sessions, Task};
 use crate::charter::VerifiedStatement;
 use crate::exchange::{Greeting, Reconciliation, greeting_tag};
 use crate::id::{AuthorKey, SpaceId};
@@ -56,17 +56,17 @@ impl Sessions<'_> {
 
     /// Schedules a sync with the peers whose membership may have changed, and allows another push of statements to
     /// them.
-    pub(crate) fn show_charter_again(&mut self, space: SpaceId, is_affected: impl Fn(&AuthorKey) -> bool) {
+    pub(crate) fn resync_charter(&mut self, space: SpaceId, is_affected: impl Fn(&AuthorKey) -> bool) {
         for key in self.state.peers.keys().copied().filter(is_affected).collect::<Vec<_>>() {
             self.state.peers.entry(key).and_modify(|peer| {
                 peer.pushed.remove(&space);
             });
-            self.repair_soon(self.context.now, key);
+            self.sync_soon(self.context.now, key);
         }
     }
 
     /// Plans a reconciliation for each shared space whose items differ, unless its sync is stalled.
-    pub(crate) fn plan_comparisons(
+    pub(crate) fn plan_reconciliations(
         &mut self,
         now: Moment,
         key: AuthorKey,
@@ -79,24 +79,24 @@ impl Sessions<'_> {
         }
         for (id, greeting) in common {
             let Some(space) = self.context.spaces.get(id) else { continue };
-            let holdings = Holdings { mine: space.items.fingerprint(), theirs: greeting.items };
-            if holdings.mine == holdings.theirs {
+            let fingerprints = Fingerprints { mine: space.items.fingerprint(), theirs: greeting.items };
+            if fingerprints.mine == fingerprints.theirs {
                 equal.push(*id);
-            } else if !self.is_standoff(now, key, *id, greeting.items) {
+            } else if !self.is_stalled(now, key, *id, greeting.items) {
                 let run = Box::new(Reconciliation::new(&space.items, self.context.rng.next_u64()));
-                tasks.push(Task::Reconcile { space: *id, holdings, run });
+                tasks.push(Task::Reconcile { space: *id, fingerprints, run });
             }
         }
         let own = self.context.identity.key();
         let Some(peer) = self.state.peers.get_mut(&key) else { return };
         for space in equal {
-            peer.standoffs.remove(&space);
+            peer.stalls.remove(&space);
         }
         // Both sides start a session on connect. The lower key reconciles immediately, and the other waits.
         if !peer.greeting || own < key {
             peer.tasks.extend(tasks);
         } else if !tasks.is_empty() {
-            let due = now + between(self.context.rng, REPAIR_LATER.1, REPAIR_LATER.1 * 2);
+            let due = now + between(self.context.rng, SYNC_LATER.1, SYNC_LATER.1 * 2);
             peer.due = peer.due.min(due);
         }
     }

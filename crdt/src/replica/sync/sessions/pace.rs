@@ -64,7 +64,7 @@ impl Pace {
     }
 
     /// Clears the loss history after a completed session.
-    pub(super) fn settled(&mut self) {
+    pub(super) fn clear_losses(&mut self) {
         self.lost.clear();
     }
 
@@ -81,7 +81,7 @@ mod tests {
     const SPACES: [SpaceId; 3] = [SpaceId([1; 32]), SpaceId([2; 32]), SpaceId([3; 32])];
 
     #[test]
-    fn over_any_line_answers_soon_come_in_time() {
+    fn the_response_size_adapts_to_any_link_speed() {
         for bytes_per_second in [250, 1_000, 4_000, 16_000, 64_000, 1_000_000] {
             let (mut pace, mut last_lost) = (Pace::default(), 0);
             for answer in 1..=100 {
@@ -99,18 +99,18 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_breaks_loses_no_more_than_it_brought() {
-        let (mut pace, mut brought) = (Pace::default(), 0);
+    fn a_broken_link_loses_no_more_than_it_delivered() {
+        let (mut pace, mut delivered) = (Pace::default(), 0);
         while !pace.is_full() {
-            brought += pace.bytes;
+            delivered += pace.bytes;
             pace.filled(Duration::ZERO);
-            assert!(pace.bytes <= brought);
+            assert!(pace.bytes <= delivered);
         }
         assert_eq!(pace.bytes_max(), None);
     }
 
     #[test]
-    fn spaces_of_which_something_was_lost_come_last_in_turns() {
+    fn spaces_are_ordered_by_their_last_lost_response() {
         let mut pace = Pace::default();
         let order = |pace: &Pace| {
             let mut spaces = SPACES;
@@ -123,7 +123,7 @@ mod tests {
         assert_eq!(order(&pace), [3, 1, 2]);
         pace.lost(SPACES[0]);
         assert_eq!(order(&pace), [3, 2, 1]);
-        pace.settled();
+        pace.clear_losses();
         assert_eq!(order(&pace), [1, 2, 3]);
     }
 }

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::pace::Pace;
-use super::standoff::Standoff;
-use super::{Asked, FETCHES_MAX, Goals, Task};
+use super::stall::Stall;
+use super::{FETCHES_MAX, Goals, InFlight, Task};
 use crate::address::Address;
 use crate::history::ItemKey;
 use crate::id::SpaceId;
@@ -16,14 +16,14 @@ use crate::time::Moment;
 const OFFERED_GOALS_MAX: usize = 65_536;
 /// Time for which a rejected item is not requested from the same peer again. Otherwise the two sides of a fork would
 /// exchange their branches in every session.
-const REFUSED_MEMORY: Duration = Duration::from_secs(10 * 60);
+const REFUSED_TTL: Duration = Duration::from_secs(10 * 60);
 
 /// Time for which an item is left to the peer that is already fetching it. Equal to the shell's request timeout.
 /// Without a limit, a peer could block an item by offering it and never sending it.
-const LEFT_TO_OTHERS: Duration = Duration::from_secs(20);
+const DEFERRAL_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum number of deferred items per peer, enough for every fetch that can be in flight. Further items are not
 /// deferred and may be fetched twice.
-const LEFT_ITEMS_MAX: usize = EXCHANGES_MAX * FETCHES_MAX * FETCH_WANTS_MAX;
+const DEFERRED_ITEMS_MAX: usize = EXCHANGES_MAX * FETCHES_MAX * FETCH_WANTS_MAX;
 
 /// A connected peer.
 pub(crate) struct Peer {
@@ -32,10 +32,10 @@ pub(crate) struct Peer {
     pub(crate) since: Moment,
     pub(crate) round_trip: Option<Duration>,
     /// True once a message has arrived on this connection.
-    pub(crate) spoke: bool,
+    pub(crate) has_sent: bool,
     /// True if the peer is a member of at least one space.
     pub(crate) member: bool,
-    pub(crate) asked: BTreeMap<u64, Asked>,
+    pub(crate) in_flight: BTreeMap<u64, InFlight>,
     /// Earliest time for the next confirmation request, after a "busy" response.
     pub(crate) confirms_from: Moment,
     pub(super) tasks: VecDeque<Task>,
@@ -46,12 +46,12 @@ pub(crate) struct Peer {
     pub(super) begun: Moment,
     pub(super) failures: u32,
     /// Number of fetch responses that added changes to a history.
-    pub(super) brought: u64,
+    pub(super) productive_fetches: u64,
     pub(super) pace: Pace,
     /// True if the current session has found work to do.
     pub(super) busy: bool,
     /// Consecutive sessions that found nothing, capped. The exponent of the idle backoff.
-    pub(super) calm: u32,
+    pub(super) idle_sessions: u32,
     /// Spaces whose statements were already pushed to prove a membership or a removal.
     pub(super) pushed: BTreeSet<SpaceId>,
     /// Spaces in which this node's own join was pushed to the peer, a stranger.
@@ -59,9 +59,9 @@ pub(crate) struct Peer {
     /// Items rejected from this peer, with the highest rejected sequence number and the entry's expiry.
     pub(super) refused: BTreeMap<(SpaceId, ItemKey), (u64, Moment)>,
     /// Items deferred because they are being fetched from another peer, with the time of the first deferral.
-    left: BTreeMap<(SpaceId, ItemKey), Moment>,
+    deferred: BTreeMap<(SpaceId, ItemKey), Moment>,
     /// Spaces whose sync is stalled: the items differ, but nothing can be fetched.
-    pub(super) standoffs: BTreeMap<SpaceId, Standoff>,
+    pub(super) stalls: BTreeMap<SpaceId, Stall>,
     /// True until the first session on this connection completes. The peer starts one at the same time.
     pub(super) greeting: bool,
 }
@@ -73,38 +73,40 @@ impl Peer {
             inbound,
             since: now,
             round_trip: None,
-            spoke: false,
+            has_sent: false,
             member: false,
-            asked: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             confirms_from: now,
             tasks: VecDeque::new(),
             due: now,
             running: false,
             begun: now,
             failures: 0,
-            brought: 0,
+            productive_fetches: 0,
             pace: Pace::default(),
             busy: false,
-            calm: 0,
+            idle_sessions: 0,
             pushed: BTreeSet::new(),
             introduced: BTreeSet::new(),
             refused: BTreeMap::new(),
-            left: BTreeMap::new(),
-            standoffs: BTreeMap::new(),
+            deferred: BTreeMap::new(),
+            stalls: BTreeMap::new(),
             greeting: true,
         }
     }
 
     /// Returns the number of session requests in flight, and true if all of them are fetches.
-    fn under_way(&self) -> (usize, bool) {
-        let fetches = self.asked.values().filter(|asked| matches!(asked, Asked::Fetch { .. })).count();
-        let others = self.asked.values().filter(|asked| matches!(asked, Asked::Task(_))).count();
+    fn requests_in_flight(&self) -> (usize, bool) {
+        let fetches =
+            self.in_flight.values().filter(|in_flight| matches!(in_flight, InFlight::Fetch { .. })).count();
+        let others =
+            self.in_flight.values().filter(|in_flight| matches!(in_flight, InFlight::Task(_))).count();
         (fetches + others, others == 0)
     }
 
     /// Returns true if the session has a request in flight.
     pub(super) fn is_waiting(&self) -> bool {
-        self.under_way().0 > 0
+        self.requests_in_flight().0 > 0
     }
 
     /// Returns true if a fetch other than a retry is queued.
@@ -114,23 +116,23 @@ impl Peer {
 
     /// Returns true if fetches may be pipelined: only at the full response size, and not after a failure, which may
     /// have been a timeout on a slow link.
-    pub(super) fn fetches_beside(&self) -> bool {
+    pub(super) fn may_pipeline(&self) -> bool {
         self.failures == 0 && self.pace.is_full()
     }
 
     /// Removes the running session's next task, if nothing is in flight or it is a fetch that can be pipelined.
     pub(super) fn take_task(&mut self) -> Option<Task> {
-        let (count, only_fetches) = self.under_way();
+        let (count, only_fetches) = self.requests_in_flight();
         let is_fetch = matches!(self.tasks.front(), Some(Task::Fetch { .. }));
-        let goes_beside = is_fetch && only_fetches && count < FETCHES_MAX && self.fetches_beside();
-        if self.running && (count == 0 || goes_beside) { self.tasks.pop_front() } else { None }
+        let is_pipelined = is_fetch && only_fetches && count < FETCHES_MAX && self.may_pipeline();
+        if self.running && (count == 0 || is_pipelined) { self.tasks.pop_front() } else { None }
     }
 
     /// Records that the peer's changes for an item, up to `seq`, were rejected.
     pub(super) fn refuse(&mut self, now: Moment, item: (SpaceId, ItemKey), seq: u64) {
         let known = self.refused.get(&item).filter(|(_, until)| now < *until);
         let seq = known.map_or(seq, |(known, _)| seq.max(*known));
-        self.refused.insert(item, (seq, now + REFUSED_MEMORY));
+        self.refused.insert(item, (seq, now + REFUSED_TTL));
         if self.refused.len() > REFUSED_ITEMS_MAX {
             let oldest = self.refused.iter().min_by_key(|(_, (_, until))| *until).map(|(item, _)| *item);
             oldest.and_then(|oldest| self.refused.remove(&oldest));
@@ -144,32 +146,32 @@ impl Peer {
 
     /// Returns true if an item that another peer is fetching should be deferred. If so, schedules a session with this
     /// peer for when the deferral expires.
-    pub(super) fn leaves(&mut self, now: Moment, item: (SpaceId, ItemKey)) -> bool {
-        if self.left.len() >= LEFT_ITEMS_MAX && !self.left.contains_key(&item) {
+    pub(super) fn defer(&mut self, now: Moment, item: (SpaceId, ItemKey)) -> bool {
+        if self.deferred.len() >= DEFERRED_ITEMS_MAX && !self.deferred.contains_key(&item) {
             return false;
         }
-        let until = *self.left.entry(item).or_insert(now) + LEFT_TO_OTHERS;
+        let until = *self.deferred.entry(item).or_insert(now) + DEFERRAL_TIMEOUT;
         if now < until {
             self.due = self.due.min(until);
         } else {
-            self.left.remove(&item);
+            self.deferred.remove(&item);
         }
         now < until
     }
 
     /// Drops the deferrals that expired before this session began. The session did not need those items, so other peers
     /// delivered them.
-    pub(super) fn forget_left(&mut self) {
-        self.left.retain(|_, since| self.begun < *since + LEFT_TO_OTHERS);
+    pub(super) fn expire_deferrals(&mut self) {
+        self.deferred.retain(|_, since| self.begun < *since + DEFERRAL_TIMEOUT);
     }
 
     /// Clears the state for a space that this node is leaving, so that a rejoin fetches everything.
     pub(crate) fn forget_space(&mut self, space: SpaceId) {
         self.pushed.remove(&space);
         self.introduced.remove(&space);
-        self.standoffs.remove(&space);
+        self.stalls.remove(&space);
         self.refused.retain(|(of, _), _| *of != space);
-        self.left.retain(|(of, _), _| *of != space);
+        self.deferred.retain(|(of, _), _| *of != space);
     }
 
     /// Plans a fetch, merging it into the space's queued fetch if there is one. This bounds memory if a peer offers
@@ -181,8 +183,8 @@ impl Peer {
         });
         match planned {
             Some(goals) => {
-                let room = OFFERED_GOALS_MAX.saturating_sub(goals.len());
-                goals.extend(more.into_iter().take(room));
+                let capacity = OFFERED_GOALS_MAX.saturating_sub(goals.len());
+                goals.extend(more.into_iter().take(capacity));
             }
             None => self.tasks.push_back(Task::Fetch { space, goals: more }),
         }

@@ -59,10 +59,10 @@ impl Round {
 
     /// Classifies a page's runs as early or late, given the runs that had deltas in the response and whether the
     /// document grew.
-    pub(crate) fn answered(&mut self, page: Goals, told: &BTreeSet<ItemKey>, has_grown: bool) {
+    pub(crate) fn on_response(&mut self, page: Goals, received: &BTreeSet<ItemKey>, has_grown: bool) {
         self.has_grown |= has_grown;
         let early: BTreeSet<_> =
-            page.keys().filter(|key| told.contains(*key)).take(EARLY_MAX).copied().collect();
+            page.keys().filter(|key| received.contains(*key)).take(EARLY_MAX).copied().collect();
         for (key, goal) in page {
             let is_early = if self.is_probed { has_grown } else { early.contains(&key) };
             if is_early { &mut self.early } else { &mut self.late }.insert(key, goal);
@@ -90,7 +90,7 @@ mod tests {
         while let Some(page) = round.next_page() {
             assert!(page.len() <= FETCH_WANTS_MAX);
             pages += 1;
-            round.answered(page.clone(), &page.into_keys().collect(), false);
+            round.on_response(page.clone(), &page.into_keys().collect(), false);
         }
         assert_eq!((pages, round.rest().len()), (20 + 3 + 1, 0));
     }

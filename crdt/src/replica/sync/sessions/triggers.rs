@@ -19,9 +19,9 @@ impl Sessions<'_> {
     ) {
         let now = self.context.now;
         let fetches = other_items
-            .is_some_and(|theirs| !self.is_full(space) && !self.is_standoff(now, author, space, theirs));
+            .is_some_and(|theirs| !self.is_full(space) && !self.is_stalled(now, author, space, theirs));
         if statements_differ || fetches {
-            self.repair_later(now, author);
+            self.sync_later(now, author);
         }
     }
 
@@ -31,7 +31,7 @@ impl Sessions<'_> {
         let may_have_more = theirs.fingerprint != own.fingerprint
             && own.changes.saturating_sub(theirs.changes) <= CATCHING_UP;
         if may_have_more && !self.is_full(space) {
-            self.repair_soon(self.context.now, peer);
+            self.sync_soon(self.context.now, peer);
         }
     }
 }

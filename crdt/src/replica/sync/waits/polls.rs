@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::waiter::Question;
+use super::waiter::PendingRequest;
 use crate::id::SpaceId;
 use crate::time::Moment;
 
@@ -14,7 +14,7 @@ const OPEN_MAX: usize = 256;
 
 #[derive(Default)]
 pub(super) struct Polls {
-    open: VecDeque<((SpaceId, [u8; 32]), Question)>,
+    open: VecDeque<((SpaceId, [u8; 32]), PendingRequest)>,
     serial: u64,
     next_at: Moment,
 }
@@ -32,12 +32,12 @@ impl Polls {
         self.serial
     }
 
-    pub(super) fn remember(&mut self, space: SpaceId, digest: [u8; 32], question: Question) {
-        self.open.push_front(((space, digest), question));
+    pub(super) fn remember(&mut self, space: SpaceId, digest: [u8; 32], pending: PendingRequest) {
+        self.open.push_front(((space, digest), pending));
         self.open.truncate(OPEN_MAX);
     }
 
-    pub(super) fn find(&self, space: SpaceId, digest: [u8; 32]) -> Option<&Question> {
-        self.open.iter().find(|(id, _)| *id == (space, digest)).map(|(_, question)| question)
+    pub(super) fn find(&self, space: SpaceId, digest: [u8; 32]) -> Option<&PendingRequest> {
+        self.open.iter().find(|(id, _)| *id == (space, digest)).map(|(_, pending)| pending)
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::Waits;
-use super::waiter::{Question, Then, Waiter};
+use super::waiter::{OnConfirmed, PendingRequest, Waiter};
 use crate::codec;
 use crate::exchange::confirm::{Ack, ConfirmRequest, REQUEST_DOCUMENTS_MAX, Signed};
 use crate::gossip::ExtendedFrame;
@@ -36,7 +36,7 @@ impl Waits {
     }
 
     fn poll_due(waiter: &Waiter, peers: &Connected) -> Option<Moment> {
-        if waiter.then == Then::Leave || peers.is_empty() {
+        if waiter.on_confirmed == OnConfirmed::Leave || peers.is_empty() {
             return None;
         }
         remote(waiter, peers).next()?;
@@ -58,9 +58,9 @@ impl Waits {
         let (_, id) = self.next_poll(peers).filter(|(at, _)| *at <= now)?;
         let serial = self.polls.begin(now);
         let space = spaces.get(&id)?;
-        let mut question = Question {
+        let mut pending = PendingRequest {
             space: id,
-            everything: Vec::new(),
+            whole_space: Vec::new(),
             items: space.items.fingerprint(),
             documents: Vec::new(),
         };
@@ -76,10 +76,10 @@ impl Waits {
             // A document with too many heads to list is confirmed through the whole space's fingerprint.
             match waiter.document.as_ref().filter(|_| bytes(waiter) <= DOCUMENTS_BYTES_MAX) {
                 Some(document) => {
-                    question.documents.push(waiter.ticket);
+                    pending.documents.push(waiter.ticket);
                     documents.push(document.clone());
                 }
-                None => question.everything.push(waiter.ticket),
+                None => pending.whole_space.push(waiter.ticket),
             }
             self.waiters[place].poll_at = Some(now + (waited / 2).clamp(REPEAT.0, REPEAT.1));
         }
@@ -87,10 +87,10 @@ impl Waits {
             number: (space.presence.own_counter(), serial),
             targets: targets.into_iter().take(TARGETS_MAX).map(Into::into).collect(),
             documents,
-            items: (!question.everything.is_empty()).then_some(question.items),
+            items: (!pending.whole_space.is_empty()).then_some(pending.items),
         };
         let request = Signed::sign(identity, id, request);
-        self.polls.remember(id, request.digest(), question);
+        self.polls.remember(id, request.digest(), pending);
         let payload = ExtendedFrame::ConfirmRequest(request.into_envelope()).seal(space.key.current());
         step.effects.push(Effect::Publish { topic: space.topic, payload });
         Some((id, overdue))
@@ -114,9 +114,9 @@ impl Waits {
 
     /// Applies a member's acknowledgement of one of this node's polls.
     pub(crate) fn on_ack(&mut self, now: Moment, space: &mut Space, ack: &Signed<Ack>) {
-        if let Some(question) = self.polls.find(space.id, ack.request) {
+        if let Some(pending) = self.polls.find(space.id, ack.request) {
             space.presence.on_progress(now, ack.author(), ack.progress);
-            question.credit(&mut self.waiters, ack.author(), &ack.held);
+            pending.credit(&mut self.waiters, ack.author(), &ack.held);
         }
     }
 }

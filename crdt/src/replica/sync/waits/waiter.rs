@@ -17,7 +17,7 @@ pub(super) struct Waiter {
     /// The document and heads to confirm, or `None` for the whole space.
     pub(super) document: Option<DocumentHeads>,
     pub(super) nodes: Nodes,
-    pub(super) then: Then,
+    pub(super) on_confirmed: OnConfirmed,
     pub(super) began: Moment,
     pub(super) until: Moment,
     pub(super) holders: BTreeSet<AuthorKey>,
@@ -26,7 +26,7 @@ pub(super) struct Waiter {
     /// Alive or suspect members that have not confirmed yet.
     pub(super) missing: BTreeSet<AuthorKey>,
     /// Earliest time for the next request to each peer already asked.
-    pub(super) asked: BTreeMap<AuthorKey, Moment>,
+    pub(super) retry_at: BTreeMap<AuthorKey, Moment>,
     /// Time of the next gossiped request. `None` before the first.
     pub(super) poll_at: Option<Moment>,
     /// Members that have responded, whether or not they confirmed.
@@ -35,9 +35,9 @@ pub(super) struct Waiter {
 
 /// The action to take once enough nodes have confirmed.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Then {
+pub(super) enum OnConfirmed {
     /// Reply to the client.
-    Tell,
+    Reply,
     /// Leave the space. The confirmation must match this node's items at that moment.
     Leave,
 }
@@ -55,13 +55,13 @@ impl Waiter {
             space,
             document: None,
             nodes,
-            then: Then::Tell,
+            on_confirmed: OnConfirmed::Reply,
             began: now,
             until: now + timeout,
             holders: BTreeSet::new(),
             confirmed: None,
             missing: BTreeSet::new(),
-            asked: BTreeMap::new(),
+            retry_at: BTreeMap::new(),
             poll_at: None,
             acknowledged: BTreeSet::new(),
         }
@@ -69,13 +69,14 @@ impl Waiter {
 
     /// Returns the earliest time for a request to `peer`, or `None` if its confirmation is not needed.
     pub(super) fn due(&self, peer: AuthorKey) -> Option<Moment> {
-        self.missing.contains(&peer).then(|| self.asked.get(&peer).copied().unwrap_or(self.began))
+        self.missing.contains(&peer).then(|| self.retry_at.get(&peer).copied().unwrap_or(self.began))
     }
 
     /// Updates `holders` and `missing` from member states and heartbeats. Returns the members that are away or have
     /// left. `fingerprint` covers the whole space, and is `None` while this step has pending writes.
-    pub(super) fn look(&mut self, space: &Space, fingerprint: Option<u64>) -> Vec<AuthorKey> {
-        if self.then == Then::Leave && (fingerprint.is_none() || self.confirmed != fingerprint) {
+    pub(super) fn update_holders(&mut self, space: &Space, fingerprint: Option<u64>) -> Vec<AuthorKey> {
+        if self.on_confirmed == OnConfirmed::Leave && (fingerprint.is_none() || self.confirmed != fingerprint)
+        {
             // The items changed after they were confirmed.
             self.holders.clear();
         }
@@ -90,15 +91,15 @@ impl Waiter {
             let in_sync = |beacon: &VerifiedBeacon| {
                 fingerprint.is_some_and(|all| beacon.facts.documents == all.to_be_bytes())
             };
-            match self.then {
+            match self.on_confirmed {
                 // A member that left may have deleted the data in its last heartbeat.
-                Then::Tell if !has_left && seen.beacon.as_ref().is_some_and(in_sync) => {
+                OnConfirmed::Reply if !has_left && seen.beacon.as_ref().is_some_and(in_sync) => {
                     self.holders.insert(member);
                 }
-                Then::Leave if has_left => {
+                OnConfirmed::Leave if has_left => {
                     self.holders.remove(&member);
                 }
-                Then::Tell | Then::Leave => {}
+                OnConfirmed::Reply | OnConfirmed::Leave => {}
             }
         }
         self.missing = present.difference(&self.holders).copied().collect();
@@ -115,22 +116,22 @@ impl Waiter {
 }
 
 /// The waits covered by one confirmation request.
-pub(crate) struct Question {
+pub(crate) struct PendingRequest {
     pub(super) space: SpaceId,
-    pub(super) everything: Vec<RequestTicket>,
+    pub(super) whole_space: Vec<RequestTicket>,
     /// The item fingerprint sent in the request.
     pub(super) items: u64,
     /// One wait per document in the request, in request order.
     pub(super) documents: Vec<RequestTicket>,
 }
 
-impl Question {
+impl PendingRequest {
     /// Applies a member's response. Documents that it omits are requested again later.
     pub(super) fn credit(&self, waiters: &mut [Waiter], member: AuthorKey, held: &[bool]) {
-        let Some((everything, documents)) = held.split_first() else { return };
-        let everything = self.everything.iter().map(|ticket| (ticket, everything));
+        let Some((whole_space, documents)) = held.split_first() else { return };
+        let whole_space = self.whole_space.iter().map(|ticket| (ticket, whole_space));
         let answers: BTreeMap<&RequestTicket, &bool> =
-            everything.chain(self.documents.iter().zip(documents)).collect();
+            whole_space.chain(self.documents.iter().zip(documents)).collect();
         for waiter in waiters {
             let Some(holds) = answers.get(&waiter.ticket) else { continue };
             waiter.acknowledged.insert(member);

@@ -18,7 +18,7 @@ use starling_crdt::presence::{Beacon, Facts, Lost, VerifiedBeacon};
 use starling_crdt::replica::{Condition, Input, LocalRequest, MessageToken, Nodes, RequestTicket, Write};
 use starling_crdt::time::WallTime;
 
-use super::doubtful::Fate;
+use super::flaky_store::Fate;
 use super::{BEGINNING, Life};
 use crate::mesh::rogue::{Made, make, no_signature, poison, put};
 
@@ -70,13 +70,13 @@ impl Life<'_> {
             19 => self.now += u64::from(self.choices.next()) * 500_000,
             20 => self.restart(),
             21 | 22 => self.meet(),
-            23 | 24 => self.question(),
+            23 | 24 => self.peer_request(),
             25 | 26 => self.answer(),
             27 => self.ask_for_more(),
             28 => self.state(),
-            29 => self.beacon(),
+            29 => self.heartbeat(),
             30 => self.look(),
-            _ => self.doubt(),
+            _ => self.fail_next_commit(),
         }
     }
 
@@ -176,7 +176,7 @@ impl Life<'_> {
         ItemKey::of(&name(self.choices.below(DOCUMENTS)), actor)
     }
 
-    fn question(&mut self) {
+    fn peer_request(&mut self) {
         let (space, number) = (self.space, u64::from(self.choices.next()));
         let request = match self.choices.below(8) {
             0 => Request::Hello(Vec::new()),
@@ -242,8 +242,8 @@ impl Life<'_> {
         let before = RangeFingerprint { start: ItemKey::LOWEST, end: Some(cut), fingerprint };
         let behind = RangeFingerprint { start: cut, end: None, fingerprint };
         let ranges = [before, behind];
-        let told = [&ranges[..], &ranges[..1], &ranges[1..]][self.choices.below(3)];
-        Tiles::of(told).expect("a hash is not the lowest key")
+        let chosen = [&ranges[..], &ranges[..1], &ranges[1..]][self.choices.below(3)];
+        Tiles::of(chosen).expect("a hash is not the lowest key")
     }
 
     /// Returns a statement signed by a member that is not an admin.
@@ -277,7 +277,7 @@ impl Life<'_> {
         self.gossip(Frame::Statement(statement).seal(&self.rogue.epoch));
     }
 
-    fn beacon(&mut self) {
+    fn heartbeat(&mut self) {
         let label = Label::new("rogue").expect("a label");
         let number = u64::from(self.choices.next());
         let facts = Facts {
@@ -291,7 +291,7 @@ impl Life<'_> {
             commit: number,
         };
         let lost = Lost { author: self.replica.key(), counter: number << 56 };
-        let beacon = Beacon {
+        let heartbeat = Beacon {
             space: self.space,
             author: self.rogue.key(),
             counter: number,
@@ -302,8 +302,8 @@ impl Life<'_> {
             time: WallTime(i64::MAX),
             signature: Signature([0; 64]),
         };
-        let beacon = ByteVec::from(VerifiedBeacon::sign(beacon, &self.rogue.identity).to_bytes());
-        self.gossip(Frame::Beacon(beacon).seal(&self.rogue.epoch));
+        let heartbeat = ByteVec::from(VerifiedBeacon::sign(heartbeat, &self.rogue.identity).to_bytes());
+        self.gossip(Frame::Beacon(heartbeat).seal(&self.rogue.epoch));
     }
 
     /// Reads a document and reports its invalid changes to the replica.
@@ -316,7 +316,7 @@ impl Life<'_> {
     }
 
     /// Makes the next commit fail, either before or after it is applied.
-    fn doubt(&mut self) {
+    fn fail_next_commit(&mut self) {
         self.store.decide(if self.choices.one_in(2) { Fate::FailsAfter } else { Fate::FailsBefore });
     }
 

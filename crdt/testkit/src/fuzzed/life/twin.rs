@@ -6,7 +6,7 @@ use starling_crdt::replica::{Action, Effect, Event, Input, Replica};
 use starling_crdt::store::{MemoryStore, Store};
 use starling_crdt::verify::verify;
 
-use super::{BEGINNING, Shown, now, open, question, shown};
+use super::{BEGINNING, Shown, decode_request, now, open, shown};
 
 /// Rounds of half a second: two minutes in total, which is enough for anti-entropy to finish.
 const ROUNDS_MAX: u64 = 240;
@@ -31,7 +31,7 @@ impl<S: Store> Side<'_, S> {
             let Action::Effect(effect) = action else { continue };
             match effect {
                 Effect::Ask { peer: asked, id, body } if asked == peer => {
-                    other.inputs.push(question(other.replica, own, id, &body));
+                    other.inputs.push(decode_request(other.replica, own, id, &body));
                 }
                 Effect::Ask { peer, id, .. } => {
                     let answer = Err("nobody is there".to_owned());

@@ -16,7 +16,7 @@ pub enum Event {
     /// A sync by the thread that created the disk. Once the store is open, this is a WAL append.
     Appended,
     /// A sync by another thread: a checkpoint.
-    TakenOver,
+    Checkpointed,
 }
 
 /// A gated disk. Clones share the same disk.
@@ -91,8 +91,8 @@ impl Gated {
     }
 
     fn change(&self, change: impl FnOnce(&LossyBackend) -> IoResult<()>) -> IoResult<()> {
-        let taking_over = thread::current().id() != self.writer;
-        if taking_over {
+        let in_checkpoint = thread::current().id() != self.writer;
+        if in_checkpoint {
             let mut passing = self.passing();
             passing.waits = true;
             self.gate.changed.notify_all();
@@ -123,10 +123,10 @@ impl StorageBackend for Gated {
 
     fn sync_data(&self) -> IoResult<()> {
         self.change(LossyBackend::sync_data)?;
-        let taken_over = thread::current().id() != self.writer;
+        let is_checkpoint = thread::current().id() != self.writer;
         let mut passing = self.passing();
-        passing.over |= taken_over;
-        passing.events.push(if taken_over { Event::TakenOver } else { Event::Appended });
+        passing.over |= is_checkpoint;
+        passing.events.push(if is_checkpoint { Event::Checkpointed } else { Event::Appended });
         self.gate.changed.notify_all();
         Ok(())
     }

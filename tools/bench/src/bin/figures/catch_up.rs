@@ -17,7 +17,7 @@ use starling_node::node::STORE_FILE;
 use starling_store::{RedbStore, StoreOptions};
 use tokio::time::{sleep, timeout};
 
-use super::{Node, Outcome, PATIENCE, judged, percentile, shown, value};
+use super::{Node, Outcome, WAIT_TIMEOUT, check_bound, percentile, print_latency, value};
 use starling_bench::history::{History, authors, automerge_alone};
 use starling_bench::support::{self, Clock, median};
 
@@ -33,12 +33,12 @@ const ROUNDS: usize = 5;
 /// Concurrent document reads.
 const READERS: u64 = 4;
 /// Interval for polling progress.
-const LOOK_EVERY: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// Minimum fraction of Automerge's rate on the same changes.
 const SHARE_MIN: f64 = 0.25;
 /// Interval between the joining node's writes, and the number of baseline writes after it has caught up.
 const WRITE_PERIOD: Duration = Duration::from_millis(2);
-const WRITES_AT_REST: u64 = 1_000;
+const BASELINE_WRITES: u64 = 1_000;
 /// Maximum p99 write latency during catch-up. A user does not notice a delay of 50 ms.
 const WRITE_MAX: Duration = Duration::from_millis(50);
 
@@ -57,9 +57,9 @@ pub(super) async fn catch_up(program: &Path, directory: &Path) -> Outcome<bool> 
         let (idle, began) = (node.processor_seconds()?, Instant::now());
         let client = node.client();
         client.join(&ticket).await?;
-        timeout(PATIENCE, async {
+        timeout(WAIT_TIMEOUT, async {
             while held(&client).await? < count {
-                sleep(LOOK_EVERY).await;
+                sleep(POLL_INTERVAL).await;
             }
             Ok::<_, Box<dyn Error>>(())
         })
@@ -129,9 +129,9 @@ async fn writes(program: &Path, directory: &Path, ticket: &str) -> Outcome<bool>
     let node = Node::start(program, directory.join("new")).await?;
     let client = node.client();
     client.join(ticket).await?;
-    timeout(PATIENCE, async {
+    timeout(WAIT_TIMEOUT, async {
         while client.spaces().await?.items.iter().any(|space| space.state != JoinState::Joined) {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
         Ok::<_, Box<dyn Error>>(())
     })
@@ -148,11 +148,11 @@ async fn writes(program: &Path, directory: &Path, ticket: &str) -> Outcome<bool>
     while held(&client).await? < DOCUMENTS * CHANGES + during.len() as u64 {
         during.push(put(during.len() as u64).await?);
     }
-    let mut rest = Vec::new();
-    for number in 0..WRITES_AT_REST {
-        rest.push(put(number).await?);
+    let mut baseline = Vec::new();
+    for number in 0..BASELINE_WRITES {
+        baseline.push(put(number).await?);
     }
-    shown("at rest", &mut rest);
-    shown(&format!("while all comes, {} writes", during.len()), &mut during);
-    Ok(judged("p99 of a write meanwhile", percentile(&during, 99), WRITE_MAX))
+    print_latency("at rest", &mut baseline);
+    print_latency(&format!("while all comes, {} writes", during.len()), &mut during);
+    Ok(check_bound("p99 of a write meanwhile", percentile(&during, 99), WRITE_MAX))
 }

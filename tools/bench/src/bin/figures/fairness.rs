@@ -8,7 +8,7 @@ use starling_api::client::WriteOptions;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-use super::{DOCUMENTS, Node, Outcome, SPACE, fill, judged, percentile, shown, value};
+use super::{DOCUMENTS, Node, Outcome, SPACE, check_bound, fill, percentile, print_latency, value};
 
 const QUIET: &str = "quiet";
 /// Rounds with and without the flood. They alternate, so that a temporarily slow machine affects both.
@@ -33,19 +33,22 @@ pub(super) async fn fairness(program: &Path, directory: &Path) -> Outcome<bool> 
     for _ in 0..TURNS {
         quietly(&client, UNCOUNTED).await?;
         alone.extend(quietly(&client, WRITES).await?);
-        let (before, began) = (node.figure("starling_writes_total", "").await?, Instant::now());
+        let (before, began) = (node.metric("starling_writes_total", "").await?, Instant::now());
         let ((enough, until), flooder) = (oneshot::channel(), node.client());
         let flood = std::thread::spawn(move || flood(&flooder, until));
         beside.extend(quietly(&client, WRITES).await?);
-        flooded += node.figure("starling_writes_total", "").await? - before - WRITES as f64;
+        flooded += node.metric("starling_writes_total", "").await? - before - WRITES as f64;
         flooding += began.elapsed();
         // If the flood ended early, the receiver is gone and joining the thread returns the error.
         enough.send(()).ok();
         flood.join().map_err(|_| "the flood panicked")??;
     }
-    shown("alone", &mut alone);
-    shown(&format!("beside a flood of {:.0} writes/s", flooded / flooding.as_secs_f64()), &mut beside);
-    Ok(judged("p99 beside the flood", percentile(&beside, 99), 2 * percentile(&alone, 99)))
+    print_latency("alone", &mut alone);
+    print_latency(
+        &format!("beside a flood of {:.0} writes/s", flooded / flooding.as_secs_f64()),
+        &mut beside,
+    );
+    Ok(check_bound("p99 beside the flood", percentile(&beside, 99), 2 * percentile(&alone, 99)))
 }
 
 /// Writes to the quiet space and returns each latency.

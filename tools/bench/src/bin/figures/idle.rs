@@ -8,7 +8,7 @@ use starling_api::client::WriteOptions;
 use starling_api::member::{Nodes, Wait};
 use tokio::time::sleep;
 
-use super::{Node, Outcome, PATIENCE, SPACE, fill, value};
+use super::{Node, Outcome, SPACE, WAIT_TIMEOUT, fill, value};
 
 /// Idle time of the short measurement.
 const IDLE: Duration = Duration::from_secs(60);
@@ -62,7 +62,7 @@ pub(super) async fn traffic(nodes: &[Node]) -> Outcome<bool> {
 
 /// Waits until every node has all of this node's changes.
 async fn everywhere(client: &Client) -> Outcome<()> {
-    let wait = Wait { doc: None, nodes: Nodes::All, timeout_ms: PATIENCE.as_millis() as u64 };
+    let wait = Wait { doc: None, nodes: Nodes::All, timeout_ms: WAIT_TIMEOUT.as_millis() as u64 };
     if client.wait(SPACE, &wait).await?.satisfied {
         Ok(())
     } else {
@@ -88,5 +88,5 @@ async fn rates(nodes: &[Node], time: Duration) -> Outcome<Vec<(f64, f64)>> {
 
 async fn traffic_of(node: &Node) -> Outcome<(f64, f64)> {
     let name = "libp2p_bandwidth_bytes";
-    Ok((node.figure(name, "Inbound").await?, node.figure(name, "Outbound").await?))
+    Ok((node.metric(name, "Inbound").await?, node.metric(name, "Outbound").await?))
 }

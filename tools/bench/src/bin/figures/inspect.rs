@@ -11,7 +11,10 @@ use starling_api::document::BatchLine;
 use starling_api::peer::BlockPeer;
 use tokio::time::{interval, sleep, timeout};
 
-use super::{Node, Outcome, PATIENCE, SPACE, TICKS_PER_SECOND, batch, fill, judged, pair, shown, value};
+use super::{
+    Node, Outcome, SPACE, TICKS_PER_SECOND, WAIT_TIMEOUT, batch, check_bound, fill, pair, print_latency,
+    value,
+};
 
 /// Documents on the inspected node.
 const DOCUMENTS: u64 = 100_000;
@@ -26,7 +29,7 @@ const PAST_SAMPLES: usize = 10;
 /// Documents in which the compared nodes differ.
 const DIFFERENT: u64 = 10;
 /// Maximum attempts to partition the nodes and compare them before anti-entropy removes the difference.
-const PARTINGS: usize = 10;
+const PARTITION_ATTEMPTS: usize = 10;
 /// The time for which `top` runs, and the interval between writes meanwhile.
 const TOP: Duration = Duration::from_secs(60);
 const TOP_PERIOD: Duration = Duration::from_millis(10);
@@ -66,7 +69,7 @@ fn first_line(program: &Path, node: &Node, words: &[&str]) -> Outcome<Duration> 
 }
 
 /// Commands on one node of many documents, and a comparison with another.
-pub(super) async fn looks(program: &Path, directory: &Path) -> Outcome<bool> {
+pub(super) async fn inspect_commands(program: &Path, directory: &Path) -> Outcome<bool> {
     println!("a node of {DOCUMENTS} documents, each command a process of its own");
     let (node, other) = pair(program, directory).await?;
     let client = node.client();
@@ -82,15 +85,15 @@ pub(super) async fn looks(program: &Path, directory: &Path) -> Outcome<bool> {
         // The first run only warms the caches.
         took(program, &node, words)?;
         let mut all = (0..samples).map(|_| took(program, &node, words)).collect::<Outcome<Vec<_>>>()?;
-        Ok::<_, Box<dyn std::error::Error>>(shown(&words.join(" "), &mut all))
+        Ok::<_, Box<dyn std::error::Error>>(print_latency(&words.join(" "), &mut all))
     };
     p50(&["version"], SAMPLES, whole)?;
     for words in [&["status"][..], &["get", "d/777"], &["members"]] {
-        held &= judged("p50", p50(words, SAMPLES, whole)?, QUICK_MAX);
+        held &= check_bound("p50", p50(words, SAMPLES, whole)?, QUICK_MAX);
     }
-    held &= judged("p50 to the first line", p50(&["ls"], SAMPLES, first_line)?, FIRST_LINE_MAX);
+    held &= check_bound("p50 to the first line", p50(&["ls"], SAMPLES, first_line)?, FIRST_LINE_MAX);
     for words in [&["history", "past"][..], &["blame", "past"]] {
-        held &= judged("p50", p50(words, PAST_SAMPLES, whole)?, PAST_MAX);
+        held &= check_bound("p50", p50(words, PAST_SAMPLES, whole)?, PAST_MAX);
     }
     held &= comparison(&node, &other).await?;
     Ok(held)
@@ -99,42 +102,45 @@ pub(super) async fn looks(program: &Path, directory: &Path) -> Outcome<bool> {
 /// Measures a comparison of two nodes right after they reconnect.
 async fn comparison(node: &Node, other: &Node) -> Outcome<bool> {
     let (client, name) = (node.client(), other.client().status().await?.key);
-    alike(node, &name).await?;
-    for parting in 0..PARTINGS {
+    wait_until_converged(node, &name).await?;
+    for parting in 0..PARTITION_ATTEMPTS {
         client.block_peer(&name, &BlockPeer::default()).await?;
         let names =
             (0..DIFFERENT).map(|n| (format!("d/{}", n * 7_919), value(DOCUMENTS + n + parting as u64)));
         fill(&client, names).await?;
         client.unblock_peer(&name).await?;
         let compare = Compare { nodes: vec![name.clone()], doc: None, timeout_ms: None };
-        let told = loop {
+        let difference = loop {
             let began = Instant::now();
             let item = client.compare(SPACE, &compare).await?.items.remove(0);
             match item.outcome {
                 // They have not reconnected yet.
                 Found::Unasked { .. } => sleep(Duration::from_millis(5)).await,
                 Found::Equal(_) => break None,
-                Found::Differs(told) => break Some((told, began.elapsed())),
+                Found::Differs(difference) => break Some((difference, began.elapsed())),
             }
         };
-        alike(node, &name).await?;
-        let Some((told, took)) = told.filter(|(told, _)| told.differing == DIFFERENT) else { continue };
+        wait_until_converged(node, &name).await?;
+        let Some((difference, took)) = difference.filter(|(difference, _)| difference.differing == DIFFERENT)
+        else {
+            continue;
+        };
         println!(
             "  compare, {} documents differ: {} bytes, {} round trips",
-            told.differing, told.bytes, told.round_trips
+            difference.differing, difference.bytes, difference.round_trips
         );
-        let small = told.bytes <= COMPARE_BYTES_MAX;
+        let small = difference.bytes <= COMPARE_BYTES_MAX;
         println!("  bound {COMPARE_BYTES_MAX} bytes: {}", if small { "holds" } else { "MISSED" });
-        return Ok(judged("compare", took, COMPARE_MAX) && small);
+        return Ok(check_bound("compare", took, COMPARE_MAX) && small);
     }
     Err("repair was always faster than the comparison".into())
 }
 
 /// Waits until two nodes have converged.
-async fn alike(node: &Node, name: &str) -> Outcome<()> {
+async fn wait_until_converged(node: &Node, name: &str) -> Outcome<()> {
     let (client, compare) =
         (node.client(), Compare { nodes: vec![name.to_owned()], doc: None, timeout_ms: None });
-    timeout(PATIENCE, async {
+    timeout(WAIT_TIMEOUT, async {
         while !matches!(client.compare(SPACE, &compare).await?.items[0].outcome, Found::Equal(_)) {
             sleep(Duration::from_millis(50)).await;
         }

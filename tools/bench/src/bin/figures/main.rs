@@ -62,7 +62,7 @@ const LOAD: Duration = Duration::from_secs(5);
 /// Nodes of the cluster.
 const NODES: usize = 5;
 /// A generous timeout for anything that should eventually happen.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The unit of CPU times in `/proc`. Linux always reports it to programs as 100.
 const TICKS_PER_SECOND: f64 = 100.0;
 
@@ -103,7 +103,7 @@ impl Node {
     /// Waits until the node responds and listens.
     async fn ready(&self) -> Outcome<()> {
         let client = self.client();
-        timeout(PATIENCE, async {
+        timeout(WAIT_TIMEOUT, async {
             while !client.status().await.is_ok_and(|status| !status.listen.is_empty()) {
                 sleep(Duration::from_millis(10)).await;
             }
@@ -116,7 +116,7 @@ impl Node {
         Client::new(NodeAddress::Unix(self.directory.join(SOCKET_FILE)))
     }
 
-    async fn figure(&self, name: &str, label: &str) -> Outcome<f64> {
+    async fn metric(&self, name: &str, label: &str) -> Outcome<f64> {
         Ok(summed(&self.client().metrics().await?, name, label))
     }
 
@@ -176,14 +176,14 @@ fn percentile(sorted: &[Duration], percent: usize) -> Duration {
     sorted[(sorted.len() - 1) * percent / 100]
 }
 
-fn shown(label: &str, samples: &mut [Duration]) -> Duration {
+fn print_latency(label: &str, samples: &mut [Duration]) -> Duration {
     samples.sort();
     let of = |percent| percentile(samples, percent).as_secs_f64() * 1e3;
     println!("  {label:<44} p50 {:7.3} ms   p99 {:7.3} ms", of(50), of(99));
     percentile(samples, 50)
 }
 
-fn judged(what: &str, reached: Duration, bound: Duration) -> bool {
+fn check_bound(what: &str, reached: Duration, bound: Duration) -> bool {
     let held = reached <= bound;
     let word = if held { "holds" } else { "MISSED" };
     println!(
@@ -204,19 +204,19 @@ async fn main() -> Outcome<()> {
             .into());
     };
     let (program, directory) = (PathBuf::from(program), PathBuf::from(directory).join("figures"));
-    let figures: Vec<String> = arguments.map(|figure| figure.to_string_lossy().into_owned()).collect();
-    let wanted = |name: &str| figures.is_empty() || figures.iter().any(|figure| figure == name);
+    let selected: Vec<String> = arguments.map(|metric| metric.to_string_lossy().into_owned()).collect();
+    let wanted = |name: &str| selected.is_empty() || selected.iter().any(|metric| metric == name);
     let mut held = true;
     if wanted("writes") {
         held &= writes(&program, &directory).await?;
     }
-    if figures.iter().any(|figure| figure == "peers") {
+    if selected.iter().any(|metric| metric == "peers") {
         peers::peers(&program, &directory).await?;
     }
-    if figures.iter().any(|figure| figure == "trace") {
+    if selected.iter().any(|metric| metric == "trace") {
         trace::trace()?;
     }
-    if figures.iter().any(|figure| figure == "shops") {
+    if selected.iter().any(|metric| metric == "shops") {
         shops::shops(&program, &directory).await?;
     }
     if wanted("bulk") {
@@ -241,7 +241,7 @@ async fn main() -> Outcome<()> {
         held &= open::open(&program, &directory).await?;
     }
     if wanted("inspect") {
-        held &= inspect::looks(&program, &directory).await?;
+        held &= inspect::inspect_commands(&program, &directory).await?;
     }
     if wanted("top") {
         held &= inspect::top(&program, &directory).await?;
@@ -269,8 +269,8 @@ async fn writes(program: &Path, directory: &Path) -> Outcome<bool> {
             puts.push(began.elapsed());
         }
     }
-    let append = shown("append of 400 bytes and fdatasync", &mut appends);
-    let put = shown("one client", &mut puts);
+    let append = print_latency("append of 400 bytes and fdatasync", &mut appends);
+    let put = print_latency("one client", &mut puts);
     let after = spent(&node).await?;
     let mean = |of: fn(&Spent) -> f64| (of(&after) - of(&before)) / WRITES as f64 * 1e3;
     println!(
@@ -279,14 +279,14 @@ async fn writes(program: &Path, directory: &Path) -> Outcome<bool> {
         mean(|spent| spent.steps - spent.commits),
         mean(|spent| spent.processor)
     );
-    let held = judged("p50 of one client", put, 3 * append + Duration::from_micros(200));
+    let held = check_bound("p50 of one client", put, 3 * append + Duration::from_micros(200));
     let aim = 2 * append + Duration::from_micros(100);
     println!("  aimed at: {:.3} ms", aim.as_secs_f64() * 1e3);
     for clients in [16, 64] {
         let before = node.threads()?;
         let mut done = load(&node, clients).await?;
         let per_second = done.len() as f64 / LOAD.as_secs_f64();
-        shown(&format!("{clients} clients, {per_second:.0} writes/s"), &mut done);
+        print_latency(&format!("{clients} clients, {per_second:.0} writes/s"), &mut done);
         let each = node.threads()?.into_iter().filter_map(|(thread, ran)| {
             let ran = ran.saturating_sub(before.get(&thread).copied().unwrap_or_default());
             let micros = ran.as_micros() / done.len() as u128;
@@ -332,8 +332,8 @@ struct Spent {
 
 async fn spent(node: &Node) -> Outcome<Spent> {
     Ok(Spent {
-        steps: node.figure("starling_step_seconds_sum", "").await?,
-        commits: node.figure("starling_commit_seconds_sum", "").await?,
+        steps: node.metric("starling_step_seconds_sum", "").await?,
+        commits: node.metric("starling_commit_seconds_sum", "").await?,
         processor: node.processor_seconds()?,
     })
 }
@@ -381,7 +381,7 @@ async fn join_all(nodes: &[Node]) -> Outcome<()> {
     for node in &nodes[1..] {
         node.client().join(&ticket).await?;
     }
-    timeout(PATIENCE, async {
+    timeout(WAIT_TIMEOUT, async {
         for node in nodes {
             let client = node.client();
             loop {

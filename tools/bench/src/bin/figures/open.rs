@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use starling_api::document::BatchLine;
 
-use super::{Node, Outcome, SPACE, batch, judged};
+use super::{Node, Outcome, SPACE, batch, check_bound};
 
 /// Documents, and changes of each.
 const DOCUMENTS: u64 = 10_000;
@@ -46,7 +46,7 @@ pub(super) async fn open(program: &Path, directory: &Path) -> Outcome<bool> {
         KIB_MAX / 1024,
         if resident <= KIB_MAX { "holds" } else { "MISSED" }
     );
-    Ok(judged("start to first answer", starts[STARTS / 2], OPEN_MAX) && resident <= KIB_MAX)
+    Ok(check_bound("start to first answer", starts[STARTS / 2], OPEN_MAX) && resident <= KIB_MAX)
 }
 
 fn edit(document: u64, number: u64) -> BatchLine {

@@ -26,7 +26,7 @@ use tokio::time::{sleep, timeout};
 use self::etcd::Etcd;
 use self::redis::Redis;
 use super::watch::one_way;
-use super::{DOCUMENTS, Node, Outcome, PATIENCE, SPACE, append, shown, value};
+use super::{DOCUMENTS, Node, Outcome, SPACE, WAIT_TIMEOUT, append, print_latency, value};
 
 const SITES: usize = 3;
 const CLIENTS: [usize; 3] = [1, 16, 64];
@@ -60,7 +60,7 @@ impl Drop for Server {
 
 /// Retries `attempt` until it succeeds or times out.
 async fn once_ready<T>(mut attempt: impl AsyncFnMut() -> Outcome<T>) -> Outcome<T> {
-    let ready = timeout(PATIENCE, async {
+    let ready = timeout(WAIT_TIMEOUT, async {
         loop {
             match attempt().await {
                 Ok(ready) => break ready,
@@ -81,7 +81,7 @@ pub(super) async fn peers(program: &Path, directory: &Path) -> Outcome<()> {
         let etcd = Etcd::start(&scratch.join("etcd"), round_trip).await?;
         let mut file = File::create(scratch.join("append"))?;
         let mut appends = (0..APPENDS).map(|_| append(&mut file)).collect::<Outcome<Vec<_>>>()?;
-        shown("append of 400 bytes and fdatasync", &mut appends);
+        print_latency("append of 400 bytes and fdatasync", &mut appends);
         watches(&nodes, &etcd).await?;
         reads(&nodes[0], &etcd, &sequence).await?;
         for clients in CLIENTS {
@@ -118,7 +118,7 @@ async fn load<C>(
     });
     let mut latencies = try_join_all(running).await?.concat();
     let rate = latencies.len() as f64 / began.elapsed().as_secs_f64();
-    shown(&format!("{label}, {count} clients, {rate:.0}/s"), &mut latencies);
+    print_latency(&format!("{label}, {count} clients, {rate:.0}/s"), &mut latencies);
     Ok(latencies.len())
 }
 
@@ -131,7 +131,7 @@ async fn writes(nodes: &[Node], etcd: &Etcd, clients: usize, sequence: &Cell<u64
         Ok(etcd.put(key, value, None).await.map(drop)?)
     })
     .await?;
-    let one = Confirm { nodes: Nodes::AtLeast(1), timeout: PATIENCE };
+    let one = Confirm { nodes: Nodes::AtLeast(1), timeout: WAIT_TIMEOUT };
     for (label, confirm) in [("Starling put", None), ("Starling put, confirm 1", Some(one))] {
         let (options, began) = (WriteOptions { confirm, ..WriteOptions::default() }, Instant::now());
         let connections = (0..clients).map(|_| nodes[0].client()).collect();
@@ -180,9 +180,9 @@ async fn watches(nodes: &[Node], etcd: &Etcd) -> Outcome<()> {
             while events.message().await?.ok_or("etcd ended the watch")?.events().is_empty() {}
             Ok::<_, Box<dyn Error>>(began.elapsed())
         };
-        others.push(timeout(PATIENCE, try_join(put, seen)).await??.1);
+        others.push(timeout(WAIT_TIMEOUT, try_join(put, seen)).await??.1);
     }
-    shown("Starling, write to remote watcher", &mut own);
-    shown("etcd, write to remote watcher", &mut others);
+    print_latency("Starling, write to remote watcher", &mut own);
+    print_latency("etcd, write to remote watcher", &mut others);
     Ok(())
 }

@@ -18,7 +18,7 @@ use starling_crdt::id::SpaceId;
 use tokio::time::{sleep, timeout};
 
 use super::catch_up::{SPACE, founded, held};
-use super::{Node, Outcome, PATIENCE};
+use super::{Node, Outcome, WAIT_TIMEOUT};
 
 const SHOPS: u8 = 30;
 /// Turns of each shop in a day, and changes in a turn, which share a signature.
@@ -77,7 +77,7 @@ async fn join(old: &Node, new: &Node) -> Outcome<()> {
         }
         Ok::<_, Box<dyn Error>>(())
     };
-    timeout(10 * PATIENCE, arrived).await??;
+    timeout(10 * WAIT_TIMEOUT, arrived).await??;
     if sales(&client).await? != sales(&old.client()).await? {
         return Err("the new node shows another document".into());
     }

@@ -15,8 +15,8 @@ use starling_api::document::WatchQuery;
 use tokio::time::{interval, sleep, timeout};
 
 use super::{
-    DOCUMENTS, Node, Outcome, PATIENCE, SPACE, append, cluster, judged, pair, percentile, shown, summed,
-    value,
+    DOCUMENTS, Node, Outcome, SPACE, WAIT_TIMEOUT, append, check_bound, cluster, pair, percentile,
+    print_latency, summed, value,
 };
 
 const SAMPLES: u64 = 1_000;
@@ -24,47 +24,48 @@ const SAMPLES: u64 = 1_000;
 const PERIOD: Duration = Duration::from_millis(100);
 /// Pause between reading the metrics and writing, because a node that has just served a request is faster than an idle
 /// one.
-const REST: Duration = Duration::from_millis(50);
+const PAUSE: Duration = Duration::from_millis(50);
 /// Maximum p50 and p99 latency, excluding both commits.
 const P50_MAX: Duration = Duration::from_millis(2);
 const P99_MAX: Duration = Duration::from_millis(10);
 
 /// Checks the bounds with five nodes, then repeats with two to show the effect of five sharing one machine's cores.
 pub(super) async fn watch(program: &Path, directory: &Path) -> Outcome<bool> {
-    let rests = ways(&cluster(program, directory).await?).await?;
-    let held = judged("p50 beyond both commits", percentile(&rests, 50), P50_MAX)
-        & judged("p99 beyond both commits", percentile(&rests, 99), P99_MAX);
+    let without_commits = latencies(&cluster(program, directory).await?).await?;
+    let held = check_bound("p50 beyond both commits", percentile(&without_commits, 50), P50_MAX)
+        & check_bound("p99 beyond both commits", percentile(&without_commits, 99), P99_MAX);
     let (a, b) = pair(program, &directory.join("two")).await?;
-    ways(&[a, b]).await?;
+    latencies(&[a, b]).await?;
     Ok(held)
 }
 
 /// Returns the latencies excluding both commits, sorted.
-async fn ways(nodes: &[Node]) -> Outcome<Vec<Duration>> {
+async fn latencies(nodes: &[Node]) -> Outcome<Vec<Duration>> {
     println!("a write on A to a watcher on B, {} nodes, one each {PERIOD:?}, {SAMPLES} samples", nodes.len());
     let (a, b) = (&nodes[0], &nodes[1]);
     let (writer, watcher) = (a.client(), b.client());
     let mut watch = watcher.watch(SPACE, WatchQuery::default()).await?;
-    let (mut puts, mut ways, mut rests, mut appends) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let (mut puts, mut latencies, mut without_commits, mut appends) =
+        (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     let mut file = File::create(a.directory.join("append"))?;
     let mut ticks = interval(PERIOD);
     for sample in 0..SAMPLES {
         ticks.tick().await;
         let before = try_join(Commits::of(a), Commits::of(b)).await?;
-        sleep(REST).await;
+        sleep(PAUSE).await;
         let (put, way) = one_way(&writer, &mut watch, sample).await?;
         let after = try_join(Commits::of(a), Commits::of(b)).await?;
         puts.push(put);
-        ways.push(way);
-        rests.push(way.saturating_sub(after.0.one_since(&before.0) + after.1.one_since(&before.1)));
+        latencies.push(way);
+        without_commits.push(way.saturating_sub(after.0.one_since(&before.0) + after.1.one_since(&before.1)));
         // Append at the same pace, because a disk and CPU that idle in between are slower than busy ones.
         appends.push(append(&mut file)?);
     }
-    shown("append of 400 bytes and fdatasync, same pace", &mut appends);
-    shown("acknowledged by A", &mut puts);
-    shown("seen at B", &mut ways);
-    shown("seen at B, without the commits of both", &mut rests);
-    Ok(rests)
+    print_latency("append of 400 bytes and fdatasync, same pace", &mut appends);
+    print_latency("acknowledged by A", &mut puts);
+    print_latency("seen at B", &mut latencies);
+    print_latency("seen at B, without the commits of both", &mut without_commits);
+    Ok(without_commits)
 }
 
 /// Times one write until its acknowledgement, and until the watcher receives it.
@@ -82,7 +83,7 @@ pub(super) async fn one_way(
         while watch.next().await?.name != name {}
         Ok::<_, Box<dyn Error>>(began.elapsed())
     };
-    timeout(PATIENCE, try_join(put, seen)).await?
+    timeout(WAIT_TIMEOUT, try_join(put, seen)).await?
 }
 
 /// A node's cumulative commit time and count.
@@ -94,10 +95,10 @@ struct Commits {
 impl Commits {
     async fn of(node: &Node) -> Outcome<Self> {
         let metrics = node.client().metrics().await?;
-        let figure = |name| summed(&metrics, name, "");
+        let metric = |name| summed(&metrics, name, "");
         Ok(Self {
-            seconds: figure("starling_commit_seconds_sum"),
-            count: figure("starling_commit_seconds_count"),
+            seconds: metric("starling_commit_seconds_sum"),
+            count: metric("starling_commit_seconds_count"),
         })
     }
 

@@ -16,14 +16,14 @@ use crate::limits::EXCHANGES_MAX;
 use crate::time::Moment;
 
 /// Initial delay. It doubles with each failure that follows a completed delay.
-const REST_FIRST: Duration = Duration::from_secs(1);
+const DELAY_FIRST: Duration = Duration::from_secs(1);
 /// Maximum doublings, giving a longest delay of 16 to 24 s. With more, a node without writes or gossip would be slow to
 /// notice that its disk has recovered.
-const REST_DOUBLINGS: u32 = 4;
+const DOUBLINGS_MAX: u32 = 4;
 
 /// Backoff state while commits fail.
 #[derive(Debug, Default)]
-pub(crate) struct Rest {
+pub(crate) struct StoreBackoff {
     until: Option<Moment>,
     failures: u32,
     /// Peers whose data was lost, up to the number of concurrent sessions. A few suffice, because most peers hold the
@@ -31,20 +31,20 @@ pub(crate) struct Rest {
     lost: BTreeSet<AuthorKey>,
 }
 
-impl Rest {
+impl StoreBackoff {
     /// Records a store failure and starts the next delay. Failures during a delay are ignored.
     pub(crate) fn store_failed(&mut self, now: Moment, rng: &mut ChaCha8Rng) {
         if self.until.is_some_and(|until| now < until) {
             return;
         }
-        let rest = REST_FIRST * 2_u32.pow(self.failures.min(REST_DOUBLINGS));
+        let backoff = DELAY_FIRST * 2_u32.pow(self.failures.min(DOUBLINGS_MAX));
         self.failures = self.failures.saturating_add(1);
-        self.until = Some(now + between(rng, rest, rest * 3 / 2));
+        self.until = Some(now + between(rng, backoff, backoff * 3 / 2));
     }
 
     /// Records peers whose data was lost in a failed commit.
-    pub(super) fn lose(&mut self, brought_by: impl IntoIterator<Item = AuthorKey>) {
-        for peer in brought_by {
+    pub(super) fn record_lost(&mut self, source_peers: impl IntoIterator<Item = AuthorKey>) {
+        for peer in source_peers {
             if self.lost.len() < EXCHANGES_MAX {
                 self.lost.insert(peer);
             }
@@ -52,7 +52,7 @@ impl Rest {
     }
 
     /// Resets the backoff after a successful commit. Returns the peers whose data was lost.
-    fn store_works(&mut self) -> BTreeSet<AuthorKey> {
+    fn store_recovered(&mut self) -> BTreeSet<AuthorKey> {
         std::mem::take(self).lost
     }
 
@@ -64,17 +64,18 @@ impl Rest {
 
 impl Sessions<'_> {
     /// Schedules a sync, for the end of the backoff, with one connected peer whose data was lost.
-    pub(crate) fn ask_after_rest(&mut self, now: Moment) {
-        let asked = self.state.rest.lost.iter().find(|peer| self.state.peers.contains_key(*peer)).copied();
-        if let Some(peer) = asked {
-            self.repair_now(now, peer);
+    pub(crate) fn sync_after_backoff(&mut self, now: Moment) {
+        let connected =
+            self.state.backoff.lost.iter().find(|peer| self.state.peers.contains_key(*peer)).copied();
+        if let Some(peer) = connected {
+            self.sync_now(now, peer);
         }
     }
 
     /// Ends the backoff after a successful commit, and schedules a sync with each peer whose data was lost.
-    pub(crate) fn store_works(&mut self) {
-        for peer in self.state.rest.store_works() {
-            self.repair_soon(self.context.now, peer);
+    pub(crate) fn store_recovered(&mut self) {
+        for peer in self.state.backoff.store_recovered() {
+            self.sync_soon(self.context.now, peer);
         }
     }
 }
@@ -86,32 +87,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rests_grow_while_the_store_fails_and_end_when_it_works() {
-        let (mut rest, mut rng) = (Rest::default(), ChaCha8Rng::from_seed([1; 32]));
+    fn the_backoff_grows_until_the_store_recovers() {
+        let (mut backoff, mut rng) = (StoreBackoff::default(), ChaCha8Rng::from_seed([1; 32]));
         let mut now = Moment(0);
-        assert_eq!(rest.after(now), now);
+        assert_eq!(backoff.after(now), now);
         for seconds in [1, 2, 4, 8, 16, 16] {
-            rest.store_failed(now, &mut rng);
-            let after = rest.after(now);
-            rest.store_failed(now + Duration::from_millis(1), &mut rng);
-            assert_eq!(rest.after(now), after, "another failure within the rest changes nothing");
+            backoff.store_failed(now, &mut rng);
+            let after = backoff.after(now);
+            backoff.store_failed(now + Duration::from_millis(1), &mut rng);
+            assert_eq!(backoff.after(now), after, "another failure within the backoff changes nothing");
             let length = after.since(now);
             let least = Duration::from_secs(seconds);
             assert!((least..=least * 3 / 2).contains(&length), "{length:?}");
             now = after;
         }
-        rest.store_works();
-        assert_eq!(rest.after(now), now);
+        backoff.store_recovered();
+        assert_eq!(backoff.after(now), now);
     }
 
     #[test]
-    fn those_who_brought_what_is_lost_are_told_once_and_are_few() {
-        let mut rest = Rest::default();
+    fn peers_with_lost_data_are_bounded_and_returned_once() {
+        let mut backoff = StoreBackoff::default();
         let peers = (0..10).map(|number| AuthorKey([number; 32]));
-        rest.lose(peers.clone().take(2));
-        rest.lose(peers.clone());
-        assert_eq!(rest.lost.len(), EXCHANGES_MAX);
-        assert_eq!(rest.store_works(), peers.take(EXCHANGES_MAX).collect());
-        assert!(rest.store_works().is_empty());
+        backoff.record_lost(peers.clone().take(2));
+        backoff.record_lost(peers.clone());
+        assert_eq!(backoff.lost.len(), EXCHANGES_MAX);
+        assert_eq!(backoff.store_recovered(), peers.take(EXCHANGES_MAX).collect());
+        assert!(backoff.store_recovered().is_empty());
     }
 }

@@ -5,7 +5,7 @@
 //! and new batches go to the other. A checkpoint then writes the frozen segment to redb in one commit, together with
 //! the number of its last batch.
 //!
-//! A batch accepted by [`Log::append`] survives any crash until [`Log::release`] or [`Log::restart`] marks it as
+//! A batch accepted by [`Wal::append`] survives any crash until [`Wal::release`] or [`Wal::restart`] marks it as
 //! checkpointed, and its blocks are not overwritten with other data before then. A batch torn by a crash is discarded.
 //! Corruption before the tail is distinguished from a torn tail.
 //!
@@ -21,16 +21,16 @@ use crate::fault::io_error;
 use crate::image::BLOCK_BYTES;
 use crate::layout::Layout;
 use crate::medium::Handle;
-use block::{batch_at, batch_of, blocks_of, decode, sealed};
+use block::{batch_at, batch_of, blocks_of, decode, encode_blocks};
 
 /// A batch larger than `1 / LARGE_SHARE` of a segment goes directly to redb: two of them would fill the segment.
 const LARGE_SHARE: usize = 2;
 
 /// The WAL of an open store.
-pub(crate) struct Log {
-    parts: usize,
+pub(crate) struct Wal {
+    segments: usize,
     /// Blocks per segment.
-    part_blocks: usize,
+    segment_blocks: usize,
     /// Index of the active segment.
     current: usize,
     /// Blocks used in the active segment.
@@ -46,7 +46,7 @@ pub(crate) enum Place {
     /// The active segment.
     Here,
     /// The other segment, once it has been checkpointed.
-    OtherPart,
+    OtherSegment,
     /// Directly to redb.
     Redb,
 }
@@ -62,7 +62,7 @@ pub(crate) enum Damage {
 
 /// The result of WAL replay: the batches that are not yet in redb, in order.
 #[derive(Default)]
-pub(crate) struct Held {
+pub(crate) struct Replayed {
     /// Batches of the frozen segment.
     pub(crate) frozen: Vec<WriteBatch>,
     /// Batches of the active segment.
@@ -75,77 +75,90 @@ pub(crate) struct Held {
 
 /// The batches of one segment.
 struct Run {
-    part: usize,
+    segment: usize,
     blocks: usize,
     batches: Vec<WriteBatch>,
 }
 
-impl Log {
-    fn new(layout: Layout, kept: u64) -> Self {
-        let part_blocks = layout.part_blocks();
-        Self { parts: layout.parts(), part_blocks, current: 0, used: 0, frozen: false, last: kept }
+impl Wal {
+    fn new(layout: Layout, checkpointed: u64) -> Self {
+        let segment_blocks = layout.segment_blocks();
+        Self {
+            segments: layout.segments(),
+            segment_blocks,
+            current: 0,
+            used: 0,
+            frozen: false,
+            last: checkpointed,
+        }
     }
 
-    /// Reads the WAL. `kept` is the number of the last batch that is already in redb.
-    pub(crate) fn read(handle: &Handle, kept: u64, means: Damage) -> Result<(Self, Held), StoreError> {
-        let mut log = Self::new(handle.layout(), kept);
-        if log.part_blocks == 0 {
-            return Ok((log, Held::default()));
+    /// Reads the WAL. `checkpointed` is the number of the last batch that is already in redb.
+    pub(crate) fn read(
+        handle: &Handle,
+        checkpointed: u64,
+        means: Damage,
+    ) -> Result<(Self, Replayed), StoreError> {
+        let mut wal = Self::new(handle.layout(), checkpointed);
+        if wal.segment_blocks == 0 {
+            return Ok((wal, Replayed::default()));
         }
-        let mut bytes = vec![0; log.parts * log.part_blocks * BLOCK_BYTES];
-        let unreadable = match (handle.read_log(0, &mut bytes), means) {
+        let mut bytes = vec![0; wal.segments * wal.segment_blocks * BLOCK_BYTES];
+        let unreadable = match (handle.read_wal(0, &mut bytes), means) {
             (Ok(()), _) => 0,
             (Err(error), Damage::Refuse) => return Err(io_error(&error)),
             (Err(_), Damage::ReadBefore) => read_blocks(handle, &mut bytes),
         };
         let blocks: Vec<&[u8]> = bytes.chunks_exact(BLOCK_BYTES).collect();
-        let parts: Vec<&[&[u8]]> = blocks.chunks_exact(log.part_blocks).collect();
+        let segments: Vec<&[&[u8]]> = blocks.chunks_exact(wal.segment_blocks).collect();
         let mut runs: Vec<Run> = Vec::new();
-        while let Some(run) = next_run(&parts, &runs, log.last + 1)? {
-            log.last += run.batches.len() as u64;
+        while let Some(run) = next_run(&segments, &runs, wal.last + 1)? {
+            wal.last += run.batches.len() as u64;
             runs.push(run);
         }
         // A batch is written only after the previous one is durable, so a valid block of a later batch means corruption
         // rather than a torn tail.
-        let is_later = |block: &&[u8]| batch_of(block).is_some_and(|batch| batch > log.last + 1);
+        let is_later = |block: &&[u8]| batch_of(block).is_some_and(|batch| batch > wal.last + 1);
         let damage = blocks
             .iter()
             .any(is_later)
-            .then(|| format!("its WAL is corrupt after commit {} of those it contains", log.last - kept))
+            .then(|| {
+                format!("its WAL is corrupt after commit {} of those it contains", wal.last - checkpointed)
+            })
             .or_else(|| (unreadable > 0).then(|| format!("{unreadable} of its WAL blocks cannot be read")));
         if means == Damage::Refuse
             && let Some(what) = damage
         {
             return Err(StoreError::Corrupt(what));
         }
-        let settled = log.settled(&bytes, &runs);
-        let mut held = Held { settled, damage, ..Held::default() };
+        let settled = wal.settled(&bytes, &runs);
+        let mut held = Replayed { settled, damage, ..Replayed::default() };
         if let Some(run) = runs.pop() {
-            (log.current, log.used, held.current) = (run.part, run.blocks, run.batches);
+            (wal.current, wal.used, held.current) = (run.segment, run.blocks, run.batches);
         }
         if let Some(run) = runs.pop() {
-            (log.frozen, held.frozen) = (true, run.batches);
+            (wal.frozen, held.frozen) = (true, run.batches);
         }
-        Ok((log, held))
+        Ok((wal, held))
     }
 
     /// Returns each segment's offset and valid blocks, followed by a zeroed block if one fits.
     fn settled(&self, bytes: &[u8], runs: &[Run]) -> Vec<(usize, Vec<u8>)> {
-        let part = |part: usize| {
-            let used = runs.iter().find(|run| run.part == part).map_or(0, |run| run.blocks);
-            let start = part * self.part_blocks * BLOCK_BYTES;
+        let segment = |segment: usize| {
+            let used = runs.iter().find(|run| run.segment == segment).map_or(0, |run| run.blocks);
+            let start = segment * self.segment_blocks * BLOCK_BYTES;
             let mut content = bytes[start..start + used * BLOCK_BYTES].to_vec();
-            content.resize((used + 1).min(self.part_blocks) * BLOCK_BYTES, 0);
+            content.resize((used + 1).min(self.segment_blocks) * BLOCK_BYTES, 0);
             (start, content)
         };
-        (0..self.parts).map(part).collect()
+        (0..self.segments).map(segment).collect()
     }
 
     /// Rewrites the replayed batches and syncs the medium. After a failed sync they may exist only in the page cache.
     /// Also erases the remains of a failed append, because the next batch reuses its number and may go to the other
     /// segment.
-    pub(crate) fn settle(&self, handle: &Handle, held: &Held) -> Result<(), StoreError> {
-        handle.settle_log(&held.settled).map_err(|error| io_error(&error))
+    pub(crate) fn settle(&self, handle: &Handle, held: &Replayed) -> Result<(), StoreError> {
+        handle.rewrite_wal(&held.settled).map_err(|error| io_error(&error))
     }
 
     /// Splits an empty WAL into the two segments of the upgraded layout.
@@ -165,7 +178,7 @@ impl Log {
 
     /// Returns true if the active segment is more than half full.
     pub(crate) fn is_half_full(&self) -> bool {
-        self.used * 2 > self.part_blocks
+        self.used * 2 > self.segment_blocks
     }
 
     /// Number of the last accepted batch.
@@ -176,12 +189,12 @@ impl Log {
     /// Chooses the batch's destination by its size and the free space.
     pub(crate) fn place(&self, batch: &WriteBatch) -> Place {
         let taken = blocks_of(batch);
-        if taken > self.part_blocks / LARGE_SHARE {
+        if taken > self.segment_blocks / LARGE_SHARE {
             Place::Redb
-        } else if self.used + taken <= self.part_blocks {
+        } else if self.used + taken <= self.segment_blocks {
             Place::Here
-        } else if self.parts > 1 {
-            Place::OtherPart
+        } else if self.segments > 1 {
+            Place::OtherSegment
         } else {
             Place::Redb
         }
@@ -189,9 +202,9 @@ impl Log {
 
     /// Appends a batch durably, with one sync. The batch must fit in the [active segment](Place::Here).
     pub(crate) fn append(&mut self, handle: &Handle, batch: &WriteBatch) -> Result<(), StoreError> {
-        let blocks = sealed(self.last + 1, batch);
-        let at = (self.current * self.part_blocks + self.used) * BLOCK_BYTES;
-        handle.append_log(at, &blocks).map_err(|error| io_error(&error))?;
+        let blocks = encode_blocks(self.last + 1, batch);
+        let at = (self.current * self.segment_blocks + self.used) * BLOCK_BYTES;
+        handle.append_wal(at, &blocks).map_err(|error| io_error(&error))?;
         self.used += blocks.len() / BLOCK_BYTES;
         self.last += 1;
         Ok(())
@@ -199,7 +212,7 @@ impl Log {
 
     /// Freezes the active segment and switches to the other, which must have been checkpointed.
     pub(crate) fn freeze(&mut self) {
-        assert!(!self.frozen && self.parts > 1, "the other WAL segment is in use");
+        assert!(!self.frozen && self.segments > 1, "the other WAL segment is in use");
         (self.current, self.used, self.frozen) = (1 - self.current, 0, true);
     }
 
@@ -208,9 +221,9 @@ impl Log {
         self.frozen = false;
     }
 
-    /// Resets the WAL once redb holds every batch up to number `kept`.
-    pub(crate) fn restart(&mut self, kept: u64) {
-        (self.used, self.frozen, self.last) = (0, false, kept);
+    /// Resets the WAL once redb holds every batch up to number `checkpointed`.
+    pub(crate) fn restart(&mut self, checkpointed: u64) {
+        (self.used, self.frozen, self.last) = (0, false, checkpointed);
     }
 }
 
@@ -219,17 +232,19 @@ fn read_blocks(handle: &Handle, bytes: &mut [u8]) -> usize {
     let blocks = bytes.chunks_exact_mut(BLOCK_BYTES).enumerate();
     blocks
         .filter_map(|(number, block)| {
-            handle.read_log(number * BLOCK_BYTES, block).err().map(|_| block.fill(0))
+            handle.read_wal(number * BLOCK_BYTES, block).err().map(|_| block.fill(0))
         })
         .count()
 }
 
 /// Reads the segment that starts with batch `next`, if any. Skips the segments already in `read`.
-fn next_run(parts: &[&[&[u8]]], read: &[Run], mut next: u64) -> Result<Option<Run>, StoreError> {
-    let mut unread = (0..parts.len()).filter(|part| read.iter().all(|run| run.part != *part));
-    let Some(part) = unread.find(|part| batch_at(parts[*part], next).is_some()) else { return Ok(None) };
-    let mut run = Run { part, blocks: 0, batches: Vec::new() };
-    while let Some((batch, taken)) = batch_at(&parts[part][run.blocks..], next) {
+fn next_run(segments: &[&[&[u8]]], read: &[Run], mut next: u64) -> Result<Option<Run>, StoreError> {
+    let mut unread = (0..segments.len()).filter(|segment| read.iter().all(|run| run.segment != *segment));
+    let Some(segment) = unread.find(|segment| batch_at(segments[*segment], next).is_some()) else {
+        return Ok(None);
+    };
+    let mut run = Run { segment, blocks: 0, batches: Vec::new() };
+    while let Some((batch, taken)) = batch_at(&segments[segment][run.blocks..], next) {
         run.batches.push(decode(&batch)?);
         run.blocks += taken;
         next += 1;

@@ -105,7 +105,7 @@ fn a_full_disk_refuses_writes_serves_reads_and_recovers_by_itself() {
     let codes: Vec<_> =
         status["warnings"].as_array().expect("warnings").iter().map(|one| &one["code"]).collect();
     assert!(codes.iter().any(|code| *code == "no-room" || *code == "low-room"), "{status}");
-    assert!(status["store"]["room"].as_u64().is_some_and(|room| room < 16 * 1024 * 1024), "{status}");
+    assert!(status["store"]["room"].as_u64().is_some_and(|free| free < 16 * 1024 * 1024), "{status}");
     assert!(status["store"]["grown"].as_u64().is_some_and(|grown| grown > 0), "{status}");
 
     fs::remove_file(&node.filler).expect("own file");
@@ -115,7 +115,7 @@ fn a_full_disk_refuses_writes_serves_reads_and_recovers_by_itself() {
 }
 
 #[test]
-fn on_a_full_disk_compaction_answers_and_a_space_is_left_which_makes_room() {
+fn a_full_disk_allows_compaction_and_leaving_a_space() {
     let directory = tempfile::tempdir().expect("a directory");
     let Some(node) = SmallDisk::start(directory.path()) else { return };
     let log = || fs::read_to_string(&node.log).unwrap_or_default();
@@ -167,7 +167,7 @@ fn a_space_past_its_quota_refuses_writes_and_catches_up_with_a_larger_one() {
 }
 
 #[test]
-fn an_import_stops_where_the_space_is_full_and_says_how_far_it_came() {
+fn an_import_stops_at_the_quota_and_reports_its_progress() {
     let directory = tempfile::tempdir().expect("a directory");
     let node = Node::start(directory.path(), &["--space-quota", "64KiB"]);
     node.run(&["space", "create", "shop"]).expect(0);
@@ -178,8 +178,8 @@ fn an_import_stops_where_the_space_is_full_and_says_how_far_it_came() {
     assert_eq!(ran.failure()["code"], "space-full");
     assert!(ran.stdout.lines().count() < records, "it went on: {}", ran.stderr);
     let kept = node.run(&["ls", "--count"]).expect(0);
-    let told = ran.failure()["what"].to_string();
-    assert!(told.contains(&format!("stopped after {} documents", kept.line())), "{told}");
+    let reported = ran.failure()["what"].to_string();
+    assert!(reported.contains(&format!("stopped after {} documents", kept.line())), "{reported}");
     // Deletions are rejected too.
     let refused = node.run(&["--output", "json", "rm", "--all", "--yes"]).expect(9).failure();
     assert!(refused["next"].to_string().contains("--space-quota"), "{refused}");

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use rand_chacha::rand_core::Rng;
 
-use super::standoff::Holdings;
-use super::{Goal, Goals, REPAIR_BUSY, REPAIR_RETRY, REPAIR_RETRY_DOUBLINGS, Sessions, Task};
+use super::stall::Fingerprints;
+use super::{BUSY_DELAY, Goal, Goals, RETRY_DELAY, RETRY_DOUBLINGS_MAX, Sessions, Task};
 use crate::exchange::Reconciliation;
 use crate::history::ItemKey;
 use crate::id::{Actor, AuthorKey, DocumentName, SpaceId};
@@ -15,13 +15,13 @@ use crate::time::Moment;
 
 impl Sessions<'_> {
     /// Aborts a session and schedules a retry, after `retry` or with exponential backoff.
-    pub(crate) fn dialogue_failed(&mut self, now: Moment, key: AuthorKey, retry: Option<Duration>) {
+    pub(crate) fn session_failed(&mut self, now: Moment, key: AuthorKey, retry: Option<Duration>) {
         let Some(peer) = self.state.peers.get_mut(&key) else { return };
         peer.running = false;
         peer.tasks.clear();
-        let doubled = REPAIR_RETRY * 2_u32.pow(peer.failures.min(REPAIR_RETRY_DOUBLINGS));
+        let doubled = RETRY_DELAY * 2_u32.pow(peer.failures.min(RETRY_DOUBLINGS_MAX));
         peer.failures = peer.failures.saturating_add(1);
-        let delay = retry.map_or(doubled, |retry| retry.clamp(REPAIR_BUSY.0, REPAIR_BUSY.1));
+        let delay = retry.map_or(doubled, |retry| retry.clamp(BUSY_DELAY.0, BUSY_DELAY.1));
         peer.due = now + between(self.context.rng, delay, delay * 3 / 2);
     }
 
@@ -32,16 +32,16 @@ impl Sessions<'_> {
         }
     }
 
-    pub(crate) fn reconcile_on(
+    pub(crate) fn continue_reconcile(
         &mut self,
         step: &Step<'_>,
         key: AuthorKey,
         space: SpaceId,
-        holdings: Holdings,
+        fingerprints: Fingerprints,
         run: Box<Reconciliation>,
     ) {
         if !run.is_done() {
-            self.push_task(key, Task::Reconcile { space, holdings, run });
+            self.push_task(key, Task::Reconcile { space, fingerprints, run });
             return;
         }
         let is_complete = run.is_complete();
@@ -56,14 +56,14 @@ impl Sessions<'_> {
         let mut goals: Goals = wants.map(|(item, seq)| (item, Goal::Reach(seq))).collect();
         for (item, seq) in forked {
             if !peer.is_refused(now, (space, item), seq) {
-                goals.insert(item, Goal::Contradict(seq));
+                goals.insert(item, Goal::ProveFork(seq));
             }
         }
         // With a full quota, an incomplete reconciliation is a stall too: nothing more would be fetched.
         if goals.is_empty() && (is_complete || !takes) {
-            self.stand_off(now, key, space, holdings);
+            self.record_stall(now, key, space, fingerprints);
         } else {
-            self.end_standoff(key, space);
+            self.clear_stall(key, space);
         }
         if !offers.is_empty() {
             let items = offers.into_iter().map(|offer| offer.mine).collect();
@@ -88,7 +88,7 @@ impl Sessions<'_> {
     }
 
     /// Plans a fetch of the peer's conflicting change at `seq`, which proves a fork.
-    pub(crate) fn plan_contradiction(
+    pub(crate) fn plan_fork_proof(
         &mut self,
         now: Moment,
         key: AuthorKey,
@@ -103,8 +103,8 @@ impl Sessions<'_> {
             if is_full && peer.is_refused(now, (space, item), seq) {
                 return;
             }
-            peer.plan_fetch(space, Goals::from([(item, Goal::Contradict(seq))]));
+            peer.plan_fetch(space, Goals::from([(item, Goal::ProveFork(seq))]));
         }
-        self.repair_soon(now, key);
+        self.sync_soon(now, key);
     }
 }

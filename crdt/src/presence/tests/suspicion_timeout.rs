@@ -3,20 +3,20 @@
 use super::*;
 
 #[test]
-fn what_nobody_said_anything_new_about_is_not_stored_again() {
+fn unchanged_members_are_not_stored_again() {
     let mut presence = presence(3);
     presence.on_beacon(at(0), &mut rng(), heard(2, 1));
-    let told = |presence: &mut Presence, millis| presence.take_news(now(millis), Everybody::Too).len();
-    assert_eq!((told(&mut presence, 1), told(&mut presence, 600_000)), (1, 0));
+    let recorded = |presence: &mut Presence, millis| presence.take_news(now(millis), Everybody::Too).len();
+    assert_eq!((recorded(&mut presence, 1), recorded(&mut presence, 600_000)), (1, 0));
     presence.on_beacon(at(601_000), &mut rng(), heard(2, 2));
-    assert_eq!((told(&mut presence, 602_000), told(&mut presence, 603_000)), (1, 0));
+    assert_eq!((recorded(&mut presence, 602_000), recorded(&mut presence, 603_000)), (1, 0));
 }
 
 #[test]
-fn one_loss_that_many_report_makes_this_node_doubt_itself_once() {
-    let patience = |reporters: std::ops::Range<u8>| {
+fn many_reports_of_one_loss_raise_the_health_penalty_once() {
+    let suspicion_timeout = |reporters: std::ops::Range<u8>| {
         let mut presence = presence(9);
-        let counter = presence.voice.counter;
+        let counter = presence.schedule.counter;
         for seed in reporters {
             let lost = vec![Lost { author: who(1).key(), counter }];
             let report = VerifiedBeacon::sign(beacon(seed, 1, lost), &who(seed));
@@ -26,12 +26,12 @@ fn one_loss_that_many_report_makes_this_node_doubt_itself_once() {
         presence.on_peer_down(at(2), &mut rng(), who(9).key());
         presence.member(who(9).key()).and_then(|member| member.deadline)
     };
-    assert_eq!(patience(2..8), patience(2..3));
-    assert!(patience(2..3) > patience(2..2));
+    assert_eq!(suspicion_timeout(2..8), suspicion_timeout(2..3));
+    assert!(suspicion_timeout(2..3) > suspicion_timeout(2..2));
 }
 
 #[test]
-fn who_came_back_from_a_doubt_just_now_gets_longer_the_next_time() {
+fn a_recent_recovery_lengthens_the_suspicion_timeout() {
     let mut presence = presence(3);
     let member = who(2).key();
     presence.on_peer_up(at(0), member);
@@ -50,7 +50,7 @@ fn who_came_back_from_a_doubt_just_now_gets_longer_the_next_time() {
 }
 
 #[test]
-fn a_node_that_stood_still_gives_suspects_their_time_anew_once() {
+fn a_paused_node_restarts_suspicion_timeouts_once() {
     let mut presence = presence(3);
     for member in [2, 3] {
         presence.on_peer_up(at(0), who(member).key());
@@ -61,8 +61,13 @@ fn a_node_that_stood_still_gives_suspects_their_time_anew_once() {
     assert_eq!(presence.tick(at(awake)), []);
     presence.on_beacon(at(awake + 500), &mut rng(), heard(2, 9));
     let changes = pass(&mut presence, awake, awake + 14_000);
-    let told: Vec<_> = changes.iter().map(|(at, change)| (*at - awake, change.author, change.to)).collect();
-    assert_eq!(told, [(8_000, who(3).key(), State::Away)], "twice the patience, for the one that is gone");
+    let recorded: Vec<_> =
+        changes.iter().map(|(at, change)| (*at - awake, change.author, change.to)).collect();
+    assert_eq!(
+        recorded,
+        [(8_000, who(3).key(), State::Away)],
+        "twice the patience, for the one that is gone"
+    );
     // Repeated pauses do not postpone the timeout indefinitely.
     presence.on_peer_up(at(awake + 20_000), who(3).key());
     presence.on_peer_down(at(awake + 21_000), &mut rng(), who(3).key());
@@ -75,9 +80,9 @@ fn a_node_that_stood_still_gives_suspects_their_time_anew_once() {
 }
 
 #[test]
-fn a_node_that_was_reported_lost_is_slower_to_judge_others() {
+fn being_reported_lost_lengthens_the_suspicion_timeout() {
     let mut presence = presence(3);
-    let counter = presence.voice.counter;
+    let counter = presence.schedule.counter;
     presence.on_beacon(at(2_000), &mut rng(), reports(2, 1, 1, counter));
     presence.on_peer_up(at(2_000), who(3).key());
     presence.on_peer_down(at(3_000), &mut rng(), who(3).key());
@@ -86,7 +91,7 @@ fn a_node_that_was_reported_lost_is_slower_to_judge_others() {
 }
 
 #[test]
-fn only_a_change_of_who_is_counted_on_is_more_than_a_doubt() {
+fn only_transitions_between_alive_and_suspect_count_as_suspicion() {
     use State::{Alive, Away, Left, Suspect};
     for (from, to, doubt) in [
         (Alive, Suspect, true),
@@ -102,7 +107,7 @@ fn only_a_change_of_who_is_counted_on_is_more_than_a_doubt() {
 }
 
 #[test]
-fn how_members_stood_is_known_again_after_a_restart() {
+fn member_states_survive_a_restart() {
     let mut before = presence(5);
     before.on_beacon(at(0), &mut rng(), heard(2, 7));
     let mut leaving = beacon(3, 5, vec![]);
@@ -150,7 +155,7 @@ fn how_members_stood_is_known_again_after_a_restart() {
 }
 
 #[test]
-fn what_a_store_remembers_is_never_believed_over_what_was_heard() {
+fn a_stored_record_never_overrides_a_received_heartbeat() {
     let mut presence = presence(3);
     presence.on_beacon(at(0), &mut rng(), heard(2, 7));
     let stale = SightingRecord {
@@ -174,7 +179,7 @@ fn what_a_store_remembers_is_never_believed_over_what_was_heard() {
 }
 
 #[test]
-fn after_a_commit_in_doubt_everything_is_told_the_store_again() {
+fn all_members_are_stored_again_after_an_uncertain_commit() {
     let mut before = presence(4);
     before.on_beacon(at(0), &mut rng(), heard(2, 7));
     before.on_peer_up(at(0), who(3).key());
@@ -197,12 +202,12 @@ fn after_a_commit_in_doubt_everything_is_told_the_store_again() {
     read.resume(before);
     assert_eq!(state(&read, 3), (State::Alive, Reason::Connected), "it is as it was");
     assert!(read.has_news());
-    let told = read.take_news(now(3), Everybody::Not);
-    let mut told: Vec<_> = told.into_iter().map(|(author, row)| (author, row.is_some())).collect();
+    let recorded = read.take_news(now(3), Everybody::Not);
+    let mut recorded: Vec<_> = recorded.into_iter().map(|(author, row)| (author, row.is_some())).collect();
     let mut expected = vec![(who(2).key(), true), (who(3).key(), true), (who(9).key(), false)];
-    told.sort();
+    recorded.sort();
     expected.sort();
-    assert_eq!(told, expected, "of who was never heard there is nothing to tell");
+    assert_eq!(recorded, expected, "of who was never heard there is nothing to tell");
 }
 
 #[test]
@@ -217,7 +222,7 @@ fn a_loss_is_not_reported_again_after_three_unrefuted_reports() {
         presence.on_beacon(at(2), &mut rng(), heard(9, last_counter));
         presence.on_peer_down(at(3), &mut rng(), member);
         assert_eq!(state(&presence, 9), (State::Suspect, Reason::ConnectionLost));
-        assert_eq!(presence.voice.lost.contains_key(&member), is_reported);
+        assert_eq!(presence.schedule.lost.contains_key(&member), is_reported);
     }
 }
 

@@ -10,7 +10,7 @@ use crate::planted::is_planted;
 use crate::replica::space::Space;
 use crate::store::{StoreError, StoreRead};
 
-pub(super) struct Judgement {
+pub(super) struct Exclusions {
     pub(super) excluded: BTreeMap<ChangeHash, Exclusion>,
     /// Cut changes that anti-entropy omits. Nodes hold different branches, so their items would never match otherwise.
     pub(super) withheld: BTreeSet<ChangeHash>,
@@ -19,12 +19,12 @@ pub(super) struct Judgement {
 }
 
 impl Space {
-    pub(super) fn judge(
+    pub(super) fn evaluate(
         &mut self,
         store: &dyn StoreRead,
         document: &DocumentName,
         history: &DocumentHistory,
-    ) -> Result<Judgement, StoreError> {
+    ) -> Result<Exclusions, StoreError> {
         let mut late = BTreeMap::new();
         for (actor, _) in history.actors().filter(|_| !is_planted("keep-revoked-changes")) {
             if let Some(cutoff) = self.cutoff(store, document, actor)? {
@@ -57,7 +57,7 @@ impl Space {
         }
         let excluding = |cut: &[ChangeHash]| exclusions(history, late.clone(), [cut, &undecided].concat());
         if !pinned.is_empty() {
-            cut.extend(self.given_up(
+            cut.extend(self.superseded(
                 store,
                 document,
                 history,
@@ -65,11 +65,11 @@ impl Space {
                 &excluding(&cut),
             )?);
         }
-        Ok(Judgement { excluded: excluding(&cut), withheld: history.descendants(cut), losers })
+        Ok(Exclusions { excluded: excluding(&cut), withheld: history.descendants(cut), losers })
     }
 
     /// Returns the changes in `saved` (those kept only by a pin) that their authors have already re-issued.
-    fn given_up(
+    fn superseded(
         &self,
         store: &dyn StoreRead,
         document: &DocumentName,
@@ -80,7 +80,7 @@ impl Space {
         let authors = history.actors().map(|(actor, _)| Ok((actor, self.author(store, actor)?)));
         let authors = authors.collect::<Result<BTreeMap<_, _>, StoreError>>()?;
         let author = |hash: &ChangeHash| authors.get(&history.actor_of(hash)?).copied();
-        let (equivocators, mut given_up) = (self.equivocators(store, document)?, Vec::new());
+        let (equivocators, mut superseded) = (self.equivocators(store, document)?, Vec::new());
         for (reissue, originals) in
             history.reissues().iter().filter(|(hash, _)| !excluded.contains_key(*hash))
         {
@@ -88,9 +88,9 @@ impl Space {
             // An equivocator must not be able to withdraw its own accepted changes.
             let is_own =
                 |hash| author(hash).is_some_and(|key| keys.contains(&key) && !equivocators.contains(&key));
-            given_up.extend(originals.iter().filter(|hash| saved.contains(*hash) && is_own(*hash)));
+            superseded.extend(originals.iter().filter(|hash| saved.contains(*hash) && is_own(*hash)));
         }
-        Ok(given_up)
+        Ok(superseded)
     }
 
     /// Returns the *pin* of a forked actor: its last change that a revocation accepted, if that is at or after the cut.

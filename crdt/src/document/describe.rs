@@ -25,7 +25,7 @@ use draft::{Drafts, Spot, Value};
 pub const TOLD_OPS_MAX: usize = 1_000;
 /// Maximum total pointer size in bytes for one call. Beyond it, the change's remaining operations are only counted and
 /// later changes are left out.
-const TOLD_PLACES_BYTES_MAX: usize = 4 * 1024 * 1024;
+const POINTER_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Maximum length of a list in which element positions are looked up.
 const PLACES_MAX: usize = 10_000;
 
@@ -80,16 +80,16 @@ impl Document {
         self.viewed(None, |view| {
             let mut places =
                 Places { document: self, view, objects: BTreeMap::new(), lists: BTreeMap::new() };
-            let (mut tellings, mut places_bytes) = (Vec::with_capacity(changes.len()), 0);
+            let (mut descriptions, mut pointer_bytes) = (Vec::with_capacity(changes.len()), 0);
             for bytes in changes {
-                if places_bytes > TOLD_PLACES_BYTES_MAX {
+                if pointer_bytes > POINTER_BYTES_MAX {
                     break;
                 }
-                let telling = tell(&mut places, bytes)?;
-                places_bytes += telling.told.iter().map(|told| told.pointer.bytes()).sum::<usize>();
-                tellings.push(telling);
+                let description = tell(&mut places, bytes)?;
+                pointer_bytes += description.told.iter().map(|told| told.pointer.bytes()).sum::<usize>();
+                descriptions.push(description);
             }
-            Ok(tellings)
+            Ok(descriptions)
         })
     }
 }
@@ -175,29 +175,29 @@ fn tell(places: &mut Places<'_>, bytes: &[u8]) -> Result<Telling, AutomergeError
     let Ok(chunk) = ChangeChunk::parse(bytes) else { return Err(unread) };
     let Ok(mut operations) = chunk.operations(bytes) else { return Err(unread) };
     let actors = operations.actors().to_vec();
-    let mut teller =
-        Teller { places, actors: &actors, drafts: Drafts::default(), told: Vec::new(), places_bytes: 0 };
-    let mut told_ops = 0;
-    while told_ops < chunk.ops.min(TOLD_OPS_MAX as u64) && teller.places_bytes <= TOLD_PLACES_BYTES_MAX {
+    let mut describer =
+        Describer { places, actors: &actors, drafts: Drafts::default(), told: Vec::new(), pointer_bytes: 0 };
+    let mut described_ops = 0;
+    while described_ops < chunk.ops.min(TOLD_OPS_MAX as u64) && describer.pointer_bytes <= POINTER_BYTES_MAX {
         let Ok(Some(op)) = operations.next() else { return Err(unread) };
-        teller.op((chunk.start_op + told_ops, chunk.actor), &op)?;
-        told_ops += 1;
+        describer.op((chunk.start_op + described_ops, chunk.actor), &op)?;
+        described_ops += 1;
     }
-    Ok(teller.end((chunk.ops - told_ops) as usize))
+    Ok(describer.end((chunk.ops - described_ops) as usize))
 }
 
 /// Builds the description of one change. Later operations may still fill in a value that was already listed.
-struct Teller<'a, 'b> {
+struct Describer<'a, 'b> {
     places: &'a mut Places<'b>,
     /// The change's actors, its own first.
     actors: &'a [Actor],
     drafts: Drafts,
     told: Vec<(Told, Option<usize>)>,
     /// Total size in bytes of the pointers so far.
-    places_bytes: usize,
+    pointer_bytes: usize,
 }
 
-impl Teller<'_, '_> {
+impl Describer<'_, '_> {
     fn id(&self, id: OpId) -> Id {
         (id.counter, self.actors[id.actor])
     }
@@ -230,7 +230,7 @@ impl Teller<'_, '_> {
             Key::Head => None,
             Key::Element(id) => Some(id.counter),
         };
-        let spot = if op.insert { Spot::Behind(key) } else { Spot::On(key) };
+        let spot = if op.insert { Spot::After(key) } else { Spot::On(key) };
         self.drafts.element(holder, spot, own, value);
     }
 
@@ -297,7 +297,7 @@ impl Teller<'_, '_> {
     }
 
     fn push(&mut self, told: Told, draft: Option<usize>) {
-        self.places_bytes += told.pointer.bytes();
+        self.pointer_bytes += told.pointer.bytes();
         self.told.push((told, draft));
     }
 

@@ -4,25 +4,28 @@ use starling_crdt::replica::{Counted, Effect, Note};
 
 use crate::metrics::Metrics;
 
+/// Log filters refer to this released target, so it does not follow the module's name.
+const TARGET: &str = "starling_node::driver::tell";
+
 /// Logs and counts an informational effect. Ignores all other effects.
-pub(super) fn tell(metrics: &Metrics, effect: &Effect) {
+pub(super) fn report(metrics: &Metrics, effect: &Effect) {
     match effect {
         Effect::Offence { peer, offence, code } => {
             metrics.offence(offence.code());
-            tracing::warn!(event = "offence", %peer, offence = offence.code(), code, "peer violated the protocol");
+            tracing::warn!(target: TARGET, event = "offence", %peer, offence = offence.code(), code, "peer violated the protocol");
         }
         Effect::MemberChanged { space, change } => {
             let (member, state, reason) = (change.author, change.to.name(), change.reason.code());
             if change.is_doubt() {
-                tracing::debug!(event = "member_doubt", %space, %member, state, reason, "member is {state}");
+                tracing::debug!(target: TARGET, event = "member_doubt", %space, %member, state, reason, "member is {state}");
             } else {
-                tracing::info!(event = "member", %space, %member, state, reason, "member is {state}");
+                tracing::info!(target: TARGET, event = "member", %space, %member, state, reason, "member is {state}");
             }
         }
         Effect::Count { what, by } => count(metrics, *what, *by),
         Effect::Note(note) => {
-            let is_told = !matches!(note, Note::StoreFault { .. }) || metrics.store_fault();
-            if is_told {
+            let should_log = !matches!(note, Note::StoreFault { .. }) || metrics.store_fault();
+            if should_log {
                 log(note);
             }
         }
@@ -36,11 +39,11 @@ fn count(metrics: &Metrics, what: Counted, by: u64) {
         Counted::Admitted => metrics.deltas_admitted(by),
         Counted::Refused(code) => {
             (0..by).for_each(|_| metrics.delta_refused(code));
-            tracing::debug!(event = "refused", code, count = by, "rejected data from peer");
+            tracing::debug!(target: TARGET, event = "refused", code, count = by, "rejected data from peer");
         }
         Counted::Orphaned => {
             metrics.orphans(by);
-            tracing::debug!(event = "orphaned", count = by, "delta is waiting for its dependencies");
+            tracing::debug!(target: TARGET, event = "orphaned", count = by, "delta is waiting for its dependencies");
         }
         Counted::OrphansDropped => metrics.orphans_dropped(by),
         Counted::Forks => metrics.forks(by),
@@ -53,24 +56,24 @@ fn count(metrics: &Metrics, what: Counted, by: u64) {
 
 fn log(note: &Note) {
     match note {
-        Note::Joined { space } => tracing::info!(event = "joined", %space, "joined space"),
+        Note::Joined { space } => tracing::info!(target: TARGET, event = "joined", %space, "joined space"),
         Note::JoinRefused { space, peer, reason } => {
-            tracing::warn!(event = "join_refused", %space, %peer, reason, "a member refused the join");
+            tracing::warn!(target: TARGET, event = "join_refused", %space, %peer, reason, "a member refused the join");
         }
         Note::Fork { space, document, author, seq } => {
-            tracing::error!(event = "fork", %space, %document, %author, seq, "fork detected: an author signed two changes with the same sequence number");
+            tracing::error!(target: TARGET, event = "fork", %space, %document, %author, seq, "fork detected: an author signed two changes with the same sequence number");
         }
         Note::Quarantined { space, document, change, reason } => {
-            tracing::warn!(event = "quarantined", %space, %document, %change, reason, "change quarantined");
+            tracing::warn!(target: TARGET, event = "quarantined", %space, %document, %change, reason, "change quarantined");
         }
         Note::ExchangeRefused { peer, reason } => {
-            tracing::warn!(event = "exchange_refused", %peer, reason, "peer refused a sync request");
+            tracing::warn!(target: TARGET, event = "exchange_refused", %peer, reason, "peer refused a sync request");
         }
         Note::VoidStatement { space, reason } => {
-            tracing::warn!(event = "void_statement", %space, reason = reason.code(), "membership statement has no effect");
+            tracing::warn!(target: TARGET, event = "void_statement", %space, reason = reason.code(), "membership statement has no effect");
         }
         Note::StoreFault { error } => {
-            tracing::error!(event = "store_fault", %error, "store operation failed; request rejected");
+            tracing::error!(target: TARGET, event = "store_fault", %error, "store operation failed; request rejected");
         }
     }
 }
@@ -101,7 +104,7 @@ mod tests {
     }
 
     /// Reports an effect to fresh metrics, and returns the log output and the rendered metrics.
-    fn told(effect: &Effect) -> (String, String) {
+    fn reported(effect: &Effect) -> (String, String) {
         let (lines, metrics) = (Lines::default(), Metrics::new());
         let writer = lines.clone();
         let subscriber = tracing_subscriber::fmt()
@@ -109,43 +112,43 @@ mod tests {
             .with_ansi(false)
             .with_writer(move || writer.clone())
             .finish();
-        tracing::subscriber::with_default(subscriber, || tell(&metrics, effect));
+        tracing::subscriber::with_default(subscriber, || report(&metrics, effect));
         let logged = String::from_utf8(lines.0.lock().unwrap().clone()).unwrap();
         (logged, metrics.render())
     }
 
     #[test]
-    fn every_offence_is_one_line_and_one_more_in_the_figures() {
+    fn every_offence_is_logged_once_and_counted() {
         for offence in Offence::ALL {
             let effect = Effect::Offence { peer: AuthorKey([7; 32]), offence, code: "the_fault" };
-            let (logged, figures) = told(&effect);
+            let (logged, rendered) = reported(&effect);
             assert_eq!(logged.lines().count(), 1, "{logged}");
             for word in
                 ["event=\"offence\"", "code=\"the_fault\"", offence.code(), &AuthorKey([7; 32]).to_string()]
             {
                 assert!(logged.contains(word), "{word} is not in {logged}");
             }
-            let figure = format!("starling_offences_total{{kind=\"{}\"}} 1", offence.code());
-            assert!(figures.contains(&figure), "{figure} is not in {figures}");
+            let metric = format!("starling_offences_total{{kind=\"{}\"}} 1", offence.code());
+            assert!(rendered.contains(&metric), "{metric} is not in {rendered}");
         }
     }
 
     #[test]
-    fn every_refusal_by_code_is_one_line_and_one_more_in_the_figures() {
+    fn every_refusal_code_is_logged_once_and_counted() {
         // The rejection codes that occur in the core's hostile-peer tests.
         for code in
             ["bad_signature", "foreign_actor", "broken_chain", "sequence", "start_op", "fork", "not_allowed"]
         {
-            let (logged, figures) = told(&Effect::Count { what: Counted::Refused(code), by: 1 });
+            let (logged, rendered) = reported(&Effect::Count { what: Counted::Refused(code), by: 1 });
             assert_eq!(logged.lines().count(), 1, "{logged}");
             assert!(logged.contains("event=\"refused\"") && logged.contains(code), "{logged}");
-            let figure = format!("starling_deltas_refused_total{{code=\"{code}\"}} 1");
-            assert!(figures.contains(&figure), "{figure} is not in {figures}");
+            let metric = format!("starling_deltas_refused_total{{code=\"{code}\"}} 1");
+            assert!(rendered.contains(&metric), "{metric} is not in {rendered}");
         }
     }
 
     #[test]
-    fn what_waits_forks_or_leaves_a_view_is_told_and_counted() {
+    fn orphans_forks_and_quarantines_are_reported() {
         let document: DocumentName = "a/b".parse().unwrap();
         let space = SpaceId([1; 32]);
         let fork = Note::Fork { space, document: document.clone(), author: AuthorKey([2; 32]), seq: 3 };
@@ -156,18 +159,18 @@ mod tests {
             reason: "nested too deep".into(),
         };
         for (note, event) in [(fork, "fork"), (poison, "quarantined")] {
-            let (logged, _) = told(&Effect::Note(note));
+            let (logged, _) = reported(&Effect::Note(note));
             assert_eq!(logged.lines().count(), 1, "{logged}");
             assert!(logged.contains(&format!("event=\"{event}\"")), "{logged}");
         }
-        for (what, figure) in [
+        for (what, metric) in [
             (Counted::Orphaned, "starling_orphans_total 2"),
             (Counted::OrphansDropped, "starling_orphans_dropped_total 2"),
             (Counted::Forks, "starling_forks_total 2"),
             (Counted::Quarantined, "starling_quarantined_total 2"),
         ] {
-            let (_, figures) = told(&Effect::Count { what, by: 2 });
-            assert!(figures.contains(figure), "{figure} is not in {figures}");
+            let (_, rendered) = reported(&Effect::Count { what, by: 2 });
+            assert!(rendered.contains(metric), "{metric} is not in {rendered}");
         }
     }
 }

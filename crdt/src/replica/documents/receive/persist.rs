@@ -1,6 +1,6 @@
 //! Stores admitted deltas and fork proofs, and buffers orphans.
 
-use super::Taken;
+use super::DeltaOutcome;
 use crate::admission::{Orphan, Waiting};
 use crate::codec;
 use crate::delta::VerifiedDelta;
@@ -18,7 +18,7 @@ use crate::time::WallTime;
 impl Core {
     /// Stores a delta of which at least one change was admitted.
     #[expect(clippy::too_many_arguments, reason = "one place writes all that an admission means")]
-    pub(super) fn keep(
+    pub(super) fn store_admitted(
         &mut self,
         step: &mut Step<'_>,
         space_id: SpaceId,
@@ -55,8 +55,9 @@ impl Core {
             .spaces
             .get_mut(&space_id)
             .map(|space| space.cutoff(&step.transaction, &sent.document, sent.actor));
-        let stands = matches!(cutoff, Some(Ok(cutoff)) if cutoff.is_none_or(|cutoff| last_seq <= cutoff.seq));
-        if !stands || !out_of_view.is_empty() {
+        let is_within_cutoff =
+            matches!(cutoff, Some(Ok(cutoff)) if cutoff.is_none_or(|cutoff| last_seq <= cutoff.seq));
+        if !is_within_cutoff || !out_of_view.is_empty() {
             self.mark_for_review(step, space_id, &sent.document);
         }
         let last = delta.chunks().iter().find(|chunk| chunk.seq == last_seq);
@@ -64,7 +65,7 @@ impl Core {
         let touch = Touch { author: delta.author(), time: WallTime(time.saturating_mul(1_000)) };
         step.touch(space_id, &sent.document, touch);
         if let Ok(document) = self.document_key(space_id, &sent.document) {
-            self.documents.unchecked().note(step.now.monotonic, step.commit, document);
+            self.documents.validation_queue().note(step.now.monotonic, step.commit, document);
         }
     }
 
@@ -74,9 +75,9 @@ impl Core {
         waiting: Waiting,
         from: AuthorKey,
         delta: VerifiedDelta,
-    ) -> Taken {
+    ) -> DeltaOutcome {
         step.count(Counted::Orphaned, 1);
-        step.brought_by.insert(from);
+        step.source_peers.insert(from);
         if is_planted("drop-orphan-silently") {
             // The frontier includes the dropped delta, so it is never requested again.
             let sent = delta.delta();
@@ -84,11 +85,11 @@ impl Core {
                 let tip = FrontierRecord { seq: delta.last_seq(), hash: delta.last_hash() };
                 space.items.raise(&std::sync::Arc::new(sent.document.clone()), sent.actor, tip);
             }
-            return Taken::Whole;
+            return DeltaOutcome::Whole;
         }
         let dropped = self.documents.hold(waiting, Orphan { delta, from });
         step.count(Counted::OrphansDropped, dropped as u64);
-        Taken::Waiting
+        DeltaOutcome::Waiting
     }
 
     /// Stores both conflicting deltas as proof that their author equivocated. Only an actor's earliest fork in a

@@ -7,21 +7,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::scan::{changed_since, judged_otherwise};
+use super::scan::{changed_since, with_outdated_quarantine};
 use crate::store::tables::{MetaRecord, SpaceIndex};
 use crate::store::{StoreError, StoreRead};
 use crate::time::Moment;
 use crate::view::DocumentKey;
 
 /// Time without remote changes after which the node counts as idle.
-const CHECK_QUIET: Duration = Duration::from_secs(5);
+const IDLE_AFTER: Duration = Duration::from_secs(5);
 /// Maximum delay before validation on a node that is never idle.
 const CHECK_WAIT_MAX: Duration = Duration::from_secs(600);
 /// Pause between validation steps, so that reads and writes can run in between.
 const CHECK_PAUSE: Duration = Duration::from_millis(50);
 /// After a slow build, the next one waits this multiple of its duration, up to [`CHECK_WAIT_MAX`]. Otherwise a document
 /// that changes constantly would be rebuilt continuously.
-const CHECK_LONG_REST: u32 = 20;
+const SLOW_PAUSE_FACTOR: u32 = 20;
 
 /// A set of documents ordered by rank.
 #[derive(Default)]
@@ -56,7 +56,7 @@ impl Ranked {
 
 /// The validation queue and its timers.
 #[derive(Default)]
-pub(crate) struct Unchecked {
+pub(crate) struct ValidationQueue {
     /// Queued documents, ranked by the commit that queued them.
     waiting: Ranked,
     due: Option<Moment>,
@@ -65,16 +65,16 @@ pub(crate) struct Unchecked {
     /// End of the pause after the last validation step.
     paused_until: Moment,
     /// Slow documents, ranked by the commit that queued them.
-    long: Ranked,
+    slow: Ranked,
     /// Rank and start time of the slow build that is running on a reader.
     building: Option<(u64, Moment)>,
     /// Earliest start of the next slow build.
-    long_at: Moment,
+    slow_at: Moment,
     /// Documents with changes quarantined under another release's rules.
     outdated: BTreeSet<DocumentKey>,
 }
 
-impl Unchecked {
+impl ValidationQueue {
     /// Rebuilds the queue from the store.
     pub(super) fn reload(
         &mut self,
@@ -86,7 +86,7 @@ impl Unchecked {
         let (mut changed, mut outdated) = (Vec::new(), BTreeSet::new());
         for space in spaces {
             changed_since(store, space, meta.checked, &mut changed)?;
-            judged_otherwise(store, space, &mut outdated)?;
+            with_outdated_quarantine(store, space, &mut outdated)?;
         }
         changed.extend(outdated.iter().map(|document| (meta.commit, document.clone())));
         changed.sort_unstable();
@@ -95,7 +95,7 @@ impl Unchecked {
             self.note(now, commit, document);
         }
         self.outdated = outdated;
-        self.go_on(&before);
+        self.carry_over(&before);
         Ok(())
     }
 
@@ -109,20 +109,20 @@ impl Unchecked {
         if self.waiting.lowest().is_none() {
             self.overdue = now + CHECK_WAIT_MAX;
         }
-        self.due = Some((now + CHECK_QUIET).min(self.overdue).max(self.paused_until));
+        self.due = Some((now + IDLE_AFTER).min(self.overdue).max(self.paused_until));
         self.waiting.insert(document, commit);
     }
 
     /// Dequeues a document that was built with all its changes.
     pub(crate) fn built(&mut self, document: &DocumentKey) {
         self.waiting.remove(document);
-        self.long.remove(document);
+        self.slow.remove(document);
     }
 
     /// Returns the commit up to which every document has been validated. `commit` is the current commit.
     pub(crate) fn checked(&self, commit: u64) -> u64 {
         let building = self.building.map(|(commit, _)| commit);
-        let oldest = [self.waiting.lowest(), self.long.lowest(), building].into_iter().flatten().min();
+        let oldest = [self.waiting.lowest(), self.slow.lowest(), building].into_iter().flatten().min();
         oldest.map_or(commit, |oldest| oldest.saturating_sub(1))
     }
 
@@ -144,43 +144,43 @@ impl Unchecked {
     /// Moves a queued document to the queue of slow documents, which a reader builds.
     pub(crate) fn takes_long(&mut self, document: &DocumentKey) {
         if let Some(commit) = self.waiting.remove(document) {
-            self.long.insert(document.clone(), commit);
+            self.slow.insert(document.clone(), commit);
         }
     }
 
-    /// Takes the next slow document if a build is due. Returns no other until [`Unchecked::built_beside`] is called.
-    pub(crate) fn next_long(&mut self, now: Moment) -> Option<DocumentKey> {
-        self.long_due().filter(|due| *due <= now)?;
-        let document = self.long.first()?;
-        self.building = self.long.remove(&document).map(|commit| (commit, now));
+    /// Takes the next slow document if a build is due. Returns no other until [`ValidationQueue::slow_build_finished`] is called.
+    pub(crate) fn next_slow(&mut self, now: Moment) -> Option<DocumentKey> {
+        self.slow_due().filter(|due| *due <= now)?;
+        let document = self.slow.first()?;
+        self.building = self.slow.remove(&document).map(|commit| (commit, now));
         Some(document)
     }
 
     /// Records the end of a slow build and starts the pause. Changes that arrived meanwhile are queued separately.
-    pub(crate) fn built_beside(&mut self, now: Moment) {
+    pub(crate) fn slow_build_finished(&mut self, now: Moment) {
         if let Some((_, since)) = self.building.take() {
-            let rest = now.since(since).saturating_mul(CHECK_LONG_REST);
-            self.long_at = now + rest.min(CHECK_WAIT_MAX);
+            let delay = now.since(since).saturating_mul(SLOW_PAUSE_FACTOR);
+            self.slow_at = now + delay.min(CHECK_WAIT_MAX);
         }
     }
 
-    fn long_due(&self) -> Option<Moment> {
-        let is_free = self.building.is_none() && self.long.lowest().is_some();
-        is_free.then_some(self.long_at)
+    fn slow_due(&self) -> Option<Moment> {
+        let is_free = self.building.is_none() && self.slow.lowest().is_some();
+        is_free.then_some(self.slow_at)
     }
 
     /// Time of the next validation step or slow build.
     pub(crate) fn wakeup(&self) -> Option<Moment> {
-        self.due.into_iter().chain(self.long_due()).min()
+        self.due.into_iter().chain(self.slow_due()).min()
     }
 
     /// Carries the timers and the running build over a reload.
-    fn go_on(&mut self, before: &Self) {
+    fn carry_over(&mut self, before: &Self) {
         if before.waiting.lowest().is_some() {
             // A failed commit must not extend the deadline.
             self.overdue = before.overdue;
         }
-        (self.building, self.long_at) = (before.building, before.long_at);
+        (self.building, self.slow_at) = (before.building, before.slow_at);
     }
 }
 
@@ -195,77 +195,77 @@ mod tests {
     }
 
     #[test]
-    fn what_is_overdue_is_put_off_by_nothing_that_arrives() {
-        let mut unchecked = Unchecked::default();
+    fn new_changes_do_not_postpone_the_deadline() {
+        let mut validation_queue = ValidationQueue::default();
         let overdue = Moment(0) + CHECK_WAIT_MAX;
         for step in 0..=62_000 {
             let now = Moment(step * 10_000);
-            unchecked.note(now, 8, document("a"));
-            assert_eq!(unchecked.due, Some((now + CHECK_QUIET).min(overdue)));
+            validation_queue.note(now, 8, document("a"));
+            assert_eq!(validation_queue.due, Some((now + IDLE_AFTER).min(overdue)));
         }
-        unchecked.paused_until = Moment(0) + 2 * CHECK_WAIT_MAX;
-        unchecked.note(overdue, 9, document("b"));
-        assert_eq!(unchecked.due, Some(unchecked.paused_until));
+        validation_queue.paused_until = Moment(0) + 2 * CHECK_WAIT_MAX;
+        validation_queue.note(overdue, 9, document("b"));
+        assert_eq!(validation_queue.due, Some(validation_queue.paused_until));
     }
 
     #[test]
-    fn what_was_checked_ends_before_the_oldest_that_was_not() {
-        let mut unchecked = Unchecked::default();
-        assert_eq!(unchecked.checked(7), 7);
-        unchecked.note(Moment(0), 8, document("a"));
-        unchecked.note(Moment(0), 9, document("b"));
-        unchecked.note(Moment(0), 10, document("a"));
-        assert_eq!(unchecked.checked(10), 7);
+    fn the_checked_commit_precedes_the_oldest_queued_document() {
+        let mut validation_queue = ValidationQueue::default();
+        assert_eq!(validation_queue.checked(7), 7);
+        validation_queue.note(Moment(0), 8, document("a"));
+        validation_queue.note(Moment(0), 9, document("b"));
+        validation_queue.note(Moment(0), 10, document("a"));
+        assert_eq!(validation_queue.checked(10), 7);
         for commit in 10..20 {
-            unchecked.built(&document("b"));
-            let waiting = unchecked.waiting.order.len();
-            assert_eq!((unchecked.checked(commit), waiting), (7, 1), "the oldest waits alone");
-            unchecked.note(Moment(0), commit, document("b"));
+            validation_queue.built(&document("b"));
+            let waiting = validation_queue.waiting.order.len();
+            assert_eq!((validation_queue.checked(commit), waiting), (7, 1), "the oldest waits alone");
+            validation_queue.note(Moment(0), commit, document("b"));
         }
-        unchecked.built(&document("b"));
-        unchecked.built(&document("a"));
-        assert_eq!((unchecked.checked(11), unchecked.next()), (11, None));
+        validation_queue.built(&document("b"));
+        validation_queue.built(&document("a"));
+        assert_eq!((validation_queue.checked(11), validation_queue.next()), (11, None));
         // Commit 0, as in an empty store.
-        unchecked.note(Moment(0), 0, document("a"));
-        assert_eq!(unchecked.checked(1), 0);
+        validation_queue.note(Moment(0), 0, document("a"));
+        assert_eq!(validation_queue.checked(1), 0);
     }
 
     #[test]
-    fn those_that_take_long_are_built_one_at_a_time_and_forgotten_by_no_restart() {
-        let mut unchecked = Unchecked::default();
+    fn slow_documents_are_built_one_at_a_time_and_hold_back_the_checked_commit() {
+        let mut validation_queue = ValidationQueue::default();
         for (commit, name) in [(3, "busy"), (4, "a"), (5, "b")] {
-            unchecked.note(Moment(0), commit, document(name));
-            unchecked.takes_long(&document(name));
+            validation_queue.note(Moment(0), commit, document(name));
+            validation_queue.takes_long(&document(name));
         }
-        unchecked.pause(Moment(0));
-        assert_eq!((unchecked.wakeup(), unchecked.checked(9)), (Some(Moment(0)), 2));
-        assert_eq!(unchecked.next_long(Moment(0)), Some(document("busy")));
-        assert_eq!((unchecked.next_long(Moment(1)), unchecked.wakeup()), (None, None));
+        validation_queue.pause(Moment(0));
+        assert_eq!((validation_queue.wakeup(), validation_queue.checked(9)), (Some(Moment(0)), 2));
+        assert_eq!(validation_queue.next_slow(Moment(0)), Some(document("busy")));
+        assert_eq!((validation_queue.next_slow(Moment(1)), validation_queue.wakeup()), (None, None));
         // The document changes during its build, and another is built on demand.
-        unchecked.note(Moment(1), 9, document("busy"));
-        unchecked.built(&document("a"));
-        assert_eq!(unchecked.checked(9), 2);
+        validation_queue.note(Moment(1), 9, document("busy"));
+        validation_queue.built(&document("a"));
+        assert_eq!(validation_queue.checked(9), 2);
         let took = Duration::from_secs(2);
-        unchecked.built_beside(Moment(0) + took);
-        assert_eq!(unchecked.checked(9), 4);
-        unchecked.takes_long(&document("busy"));
-        let rested = Moment(0) + took + CHECK_LONG_REST * took;
-        assert_eq!(unchecked.next_long(Moment(rested.0 - 1)), None);
-        assert_eq!(unchecked.next_long(rested), Some(document("b")), "what waited longest");
-        unchecked.built_beside(rested);
-        assert_eq!(unchecked.checked(9), 8);
-        assert_eq!(unchecked.next_long(rested), Some(document("busy")));
+        validation_queue.slow_build_finished(Moment(0) + took);
+        assert_eq!(validation_queue.checked(9), 4);
+        validation_queue.takes_long(&document("busy"));
+        let next_at = Moment(0) + took + SLOW_PAUSE_FACTOR * took;
+        assert_eq!(validation_queue.next_slow(Moment(next_at.0 - 1)), None);
+        assert_eq!(validation_queue.next_slow(next_at), Some(document("b")), "what waited longest");
+        validation_queue.slow_build_finished(next_at);
+        assert_eq!(validation_queue.checked(9), 8);
+        assert_eq!(validation_queue.next_slow(next_at), Some(document("busy")));
     }
 
     #[test]
-    fn a_node_that_never_rests_looks_all_the_same() {
-        let mut unchecked = Unchecked::default();
+    fn a_busy_node_validates_at_the_deadline() {
+        let mut validation_queue = ValidationQueue::default();
         let mut now = Moment(0);
         let end = now + CHECK_WAIT_MAX;
-        while !unchecked.is_due(now) {
-            unchecked.note(now, 1, document("busy"));
+        while !validation_queue.is_due(now) {
+            validation_queue.note(now, 1, document("busy"));
             now = now + Duration::from_secs(1);
-            assert!(now <= end + CHECK_QUIET, "nothing is due although it is overdue");
+            assert!(now <= end + IDLE_AFTER, "nothing is due although it is overdue");
         }
         assert!(now >= end);
     }

@@ -97,7 +97,7 @@ fn ended(mut batch: Vec<u8>) -> Vec<u8> {
 }
 
 /// Encodes the batch as checksummed blocks.
-pub(super) fn sealed(number: u64, batch: &WriteBatch) -> Vec<u8> {
+pub(super) fn encode_blocks(number: u64, batch: &WriteBatch) -> Vec<u8> {
     let batch = ended(encode(batch));
     let mut blocks = Vec::with_capacity(batch.len().div_ceil(PIECE_BYTES) * BLOCK_BYTES);
     for (index, piece) in batch.chunks(PIECE_BYTES).enumerate() {

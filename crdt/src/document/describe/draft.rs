@@ -19,7 +19,7 @@ pub(super) enum Value {
 #[derive(Clone, Copy)]
 pub(super) enum Spot {
     /// A new element directly after the given one.
-    Behind(Option<u64>),
+    After(Option<u64>),
     /// The given element itself.
     On(Option<u64>),
 }
@@ -63,7 +63,7 @@ impl Drafts {
     pub(super) fn element(&mut self, holder: usize, spot: Spot, own: u64, value: Option<Value>) {
         if let Some(Value::Text(characters)) = self.values.get_mut(holder) {
             match (spot, value) {
-                (Spot::Behind(key), Some(Value::Scalar(Json::String(text)))) => {
+                (Spot::After(key), Some(Value::Scalar(Json::String(text)))) => {
                     characters.insert(place(characters, key).map_or(0, |place| place + 1), (own, text));
                 }
                 (Spot::On(key), None) => drop(place(characters, key).map(|place| characters.remove(place))),
@@ -75,7 +75,7 @@ impl Drafts {
         let part = value.map(|value| self.make(own, value));
         let Some(Value::List(elements)) = self.values.get_mut(holder) else { return };
         match (spot, part) {
-            (Spot::Behind(key), Some(part)) => {
+            (Spot::After(key), Some(part)) => {
                 elements.insert(place(elements, key).map_or(0, |place| place + 1), (own, part));
             }
             (Spot::On(key), part) => {
@@ -85,7 +85,7 @@ impl Drafts {
                     None => drop(elements.remove(place)),
                 }
             }
-            (Spot::Behind(_), None) => {}
+            (Spot::After(_), None) => {}
         }
     }
 

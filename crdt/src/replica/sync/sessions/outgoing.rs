@@ -6,7 +6,7 @@ use minicbor::bytes::ByteVec;
 
 use super::fetch::OFFERED_ITEMS_MAX;
 use super::greetings::greetings_for;
-use super::{Asked, Sessions, Task};
+use super::{InFlight, Sessions, Task};
 use crate::charter::JoinRequest;
 use crate::codec;
 use crate::exchange::{Request, encode_message};
@@ -34,18 +34,18 @@ impl Sessions<'_> {
         &mut self,
         step: &mut Step<'_>,
         key: AuthorKey,
-        asked: Asked,
+        in_flight: InFlight,
         request: &impl minicbor::Encode<()>,
     ) {
         let Some(peer) = self.state.peers.get_mut(&key) else { return };
-        self.state.questions += 1;
-        let id = self.state.questions;
-        peer.asked.insert(id, asked);
+        self.state.last_request_id += 1;
+        let id = self.state.last_request_id;
+        peer.in_flight.insert(id, in_flight);
         step.effects.push(Effect::Ask { peer: key, id, body: encode_message(request) });
     }
 
     /// Builds the request for a task. Returns `None` if the task has nothing to request now.
-    pub(super) fn question(&mut self, peer: AuthorKey, task: Task) -> Option<(Asked, Request)> {
+    pub(super) fn task_request(&mut self, peer: AuthorKey, task: Task) -> Option<(InFlight, Request)> {
         match task {
             Task::Reconcile { space, .. }
             | Task::Offer { space, .. }
@@ -63,59 +63,63 @@ impl Sessions<'_> {
                 }
                 let greetings =
                     greetings_for(self.context.identity.key(), peer, self.context.spaces.values());
-                Some((Asked::Task(Task::Hello), Request::Hello(greetings)))
+                Some((InFlight::Task(Task::Hello), Request::Hello(greetings)))
             }
             Task::Join { space, request } => {
                 let body = Request::Join(ByteVec::from(request.clone()));
-                Some((Asked::Task(Task::Join { space, request }), body))
+                Some((InFlight::Task(Task::Join { space, request }), body))
             }
             Task::Statements { space, pull } => {
                 let request = Request::Statements { space, tips: pull.tips.clone(), after: pull.after };
-                Some((Asked::Task(Task::Statements { space, pull }), request))
+                Some((InFlight::Task(Task::Statements { space, pull }), request))
             }
             Task::Push { space, mut ids } => {
                 let statements = self.statements_page(space, &mut ids);
                 let is_empty = statements.is_empty();
                 let request = Request::TakeStatements { space, statements };
-                let pushed = Asked::Task(Task::Push { space, ids });
+                let pushed = InFlight::Task(Task::Push { space, ids });
                 (!is_empty).then_some((pushed, request))
             }
-            Task::Reconcile { space, holdings, mut run } => {
+            Task::Reconcile { space, fingerprints, mut run } => {
                 // Resend unchanged the ranges that a busy peer did not answer.
                 let ranges = run.repeat_ranges().or_else(|| run.next_ranges())?;
                 let request = Request::Reconcile { space, salt: run.salt(), ranges };
-                Some((Asked::Task(Task::Reconcile { space, holdings, run }), request))
+                Some((InFlight::Task(Task::Reconcile { space, fingerprints, run }), request))
             }
             Task::Offer { space, mut items } => {
                 let rest = items.split_off(items.len().min(OFFERED_ITEMS_MAX));
                 let request = Request::Offer { space, items };
-                Some((Asked::Task(Task::Offer { space, items: rest }), request))
+                Some((InFlight::Task(Task::Offer { space, items: rest }), request))
             }
-            Task::Fetch { space, goals } => self.fetch_question(peer, space, goals),
-            Task::Round { space, round } => self.round_question(peer, space, round),
+            Task::Fetch { space, goals } => self.fetch_request(peer, space, goals),
+            Task::Round { space, round } => self.round_request(peer, space, round),
             // These runs lacked dependencies. Retry after the queued fetches, and only if some fetch made progress.
             again @ Task::FetchAgain { .. } if self.state.peers.get(&peer)?.plans_fetch() => {
                 self.state.peers.get_mut(&peer)?.tasks.push_back(again);
                 None
             }
-            Task::FetchAgain { space, goals, brought } => {
-                let came = self.state.peers.get(&peer).is_some_and(|peer| peer.brought > brought);
-                came.then(|| self.fetch_question(peer, space, goals)).flatten()
+            Task::FetchAgain { space, goals, productive_fetches } => {
+                let has_progressed = self
+                    .state
+                    .peers
+                    .get(&peer)
+                    .is_some_and(|peer| peer.productive_fetches > productive_fetches);
+                has_progressed.then(|| self.fetch_request(peer, space, goals)).flatten()
             }
         }
     }
 
     /// Removes as many statements from the front of `ids` as fit in one message, and returns them encoded.
     fn statements_page(&self, space: SpaceId, ids: &mut VecDeque<StatementId>) -> Vec<ByteVec> {
-        let (mut page, mut room) = (Vec::new(), EXCHANGE_CHUNK_BYTES);
+        let (mut page, mut bytes_left) = (Vec::new(), EXCHANGE_CHUNK_BYTES);
         let Some(space) = self.context.spaces.get(&space) else { return page };
         while let Some(id) = ids.front() {
             let bytes = space.charter.statement(*id).map(|statement| statement.to_bytes());
             let length = bytes.as_ref().map_or(0, Vec::len);
-            if length > room {
+            if length > bytes_left {
                 break;
             }
-            room -= length;
+            bytes_left -= length;
             page.extend(bytes.map(ByteVec::from));
             ids.pop_front();
         }

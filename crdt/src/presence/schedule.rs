@@ -34,7 +34,7 @@ pub const CALM_DOUBLINGS_MAX: u32 = 4;
 pub const BEACON_SPACING_MIN: Duration = Duration::from_secs(1);
 /// Rate limit on accepting and forwarding one member's heartbeats. The rate matches [`BEACON_SPACING_MIN`], and the
 /// burst allows for a stalled network. Excess heartbeats reach only the member's neighbours.
-pub(super) const BEACONS: Rate = Rate { per_second: 1, burst: 20 };
+pub(super) const HEARTBEAT_RATE: Rate = Rate { per_second: 1, burst: 20 };
 /// Maximum random delay before reporting a lost neighbour, so that most nodes see another's report first and skip their
 /// own.
 pub(super) const REPORT_JITTER: Duration = Duration::from_millis(400);
@@ -56,7 +56,7 @@ pub type Holdings = ([u8; 8], [u8; 8]);
 
 /// This node's heartbeat schedule and pending loss reports.
 #[derive(Debug)]
-pub(super) struct OwnVoice {
+pub(super) struct HeartbeatSchedule {
     pub(super) counter: u64,
     /// Due time of the next periodic heartbeat.
     regular: Moment,
@@ -70,35 +70,35 @@ pub(super) struct OwnVoice {
     /// Time at which a neighbour's missed heartbeat last triggered an extra one.
     repeated: Option<Moment>,
     /// The charter and document fingerprints in the last heartbeat.
-    said: Option<Holdings>,
+    fingerprints: Option<Holdings>,
     /// Set when a member returns that may have missed this node's heartbeats.
     pub(super) news: bool,
     /// Number of consecutive heartbeats with no change, which is the backoff exponent.
-    calm: u32,
+    idle_backoff: u32,
     /// Neighbours lost since the last heartbeat, each with its last known counter.
     pub(super) lost: BTreeMap<AuthorKey, u64>,
     /// Duplicate identity detection.
-    twin: Twin,
+    duplicate: DuplicateIdentity,
 }
 
 /// Evidence that another process runs with this node's identity.
 #[derive(Debug, Default)]
-struct Twin {
+struct DuplicateIdentity {
     /// Number of consecutive times that a heartbeat of this node was overtaken by a higher counter.
     rounds: u32,
-    /// Time at which this node was last overtaken. `spoke` is set if it has sent a heartbeat since.
+    /// Time at which this node was last overtaken. `sent_since` is set if it has sent a heartbeat since.
     overtaken: Option<Moment>,
-    spoke: bool,
+    sent_since: bool,
 }
 
 /// Number of rounds that indicate a duplicate identity. In each round, this node's counter is overtaken again after it
 /// continued above the previous one. Heartbeats of an earlier process cannot cause that, whatever its clock was.
-const TWIN_ROUNDS: u32 = 3;
+const DUPLICATE_ROUNDS: u32 = 3;
 /// Time for which evidence of a duplicate identity stays valid. An idle node in a small space sends a heartbeat every
 /// 80 s.
-const TWIN_TOLD: Duration = Duration::from_secs(600);
+const DUPLICATE_EVIDENCE_TTL: Duration = Duration::from_secs(600);
 
-impl OwnVoice {
+impl HeartbeatSchedule {
     /// Creates a schedule whose first heartbeat is due immediately.
     pub(super) fn new(counter: u64, now: Moment) -> Self {
         Self {
@@ -109,11 +109,11 @@ impl OwnVoice {
             last: None,
             refuting: false,
             repeated: None,
-            said: None,
+            fingerprints: None,
             news: false,
-            calm: 0,
+            idle_backoff: 0,
             lost: BTreeMap::new(),
-            twin: Twin::default(),
+            duplicate: DuplicateIdentity::default(),
         }
     }
 
@@ -121,42 +121,48 @@ impl OwnVoice {
     /// early, unless a duplicate process is detected: the two would then keep overtaking each other.
     pub(super) fn overtaken(&mut self, now: Moment, counter: u64) {
         self.counter = counter;
-        if self.twin.overtaken.is_some_and(|before| now.since(before) >= TWIN_TOLD) {
-            self.twin.rounds = 0;
+        if self.duplicate.overtaken.is_some_and(|before| now.since(before) >= DUPLICATE_EVIDENCE_TTL) {
+            self.duplicate.rounds = 0;
         }
-        if self.twin.overtaken.is_none() || self.twin.spoke {
-            self.twin.rounds = self.twin.rounds.saturating_add(1);
+        if self.duplicate.overtaken.is_none() || self.duplicate.sent_since {
+            self.duplicate.rounds = self.duplicate.rounds.saturating_add(1);
         }
-        (self.twin.overtaken, self.twin.spoke) = (Some(now), false);
-        if self.twin.rounds < TWIN_ROUNDS {
-            self.speak_early(now);
+        (self.duplicate.overtaken, self.duplicate.sent_since) = (Some(now), false);
+        if self.duplicate.rounds < DUPLICATE_ROUNDS {
+            self.schedule_early(now);
         }
     }
 
     /// The current heartbeat interval, given the number of other members.
     pub(super) fn period(&self, members: usize) -> Duration {
-        own_beacon_period(members + 1).saturating_mul(1 << self.calm).min(BEACON_PERIOD_MAX)
+        own_beacon_period(members + 1).saturating_mul(1 << self.idle_backoff).min(BEACON_PERIOD_MAX)
     }
 
     /// Ends the idle backoff if `holdings` differ from the last heartbeat or a member has returned.
     pub(super) fn notice(&mut self, now: Moment, rng: &mut ChaCha8Rng, holdings: Holdings, members: usize) {
-        if self.calm == 0 || !(self.news || self.said != Some(holdings)) {
+        if self.idle_backoff == 0 || !(self.news || self.fingerprints != Some(holdings)) {
             return;
         }
-        self.calm = 0;
+        self.idle_backoff = 0;
         let period = own_beacon_period(members + 1);
         self.regular = self.regular.min(now + between(rng, period / 2, period));
     }
 
     /// Records a sent heartbeat and schedules the next one.
-    pub(super) fn say(&mut self, now: Moment, rng: &mut ChaCha8Rng, said: Holdings, members: usize) {
-        let is_calm = self.said == Some(said) && !self.news;
-        self.calm = if is_calm { CALM_DOUBLINGS_MAX.min(self.calm + 1) } else { 0 };
-        (self.said, self.news) = (Some(said), false);
+    pub(super) fn on_sent(
+        &mut self,
+        now: Moment,
+        rng: &mut ChaCha8Rng,
+        fingerprints: Holdings,
+        members: usize,
+    ) {
+        let is_idle = self.fingerprints == Some(fingerprints) && !self.news;
+        self.idle_backoff = if is_idle { CALM_DOUBLINGS_MAX.min(self.idle_backoff + 1) } else { 0 };
+        (self.fingerprints, self.news) = (Some(fingerprints), false);
         let period = self.period(members);
         let pause = between(rng, period.mul_f64(0.85), period.mul_f64(1.15));
-        let talks_on = is_planted("talk-without-end");
-        self.regular = now + if talks_on { pause / 500 } else { pause };
+        let floods = is_planted("talk-without-end");
+        self.regular = now + if floods { pause / 500 } else { pause };
         (self.early, self.report) = (None, None);
         self.refuting = false;
         self.last = Some(now);
@@ -167,27 +173,27 @@ impl OwnVoice {
     /// Returns true only for the first report against the latest heartbeat. Every neighbour reports the same loss, and
     /// refuted reports may still be in transit.
     pub(super) fn refute(&mut self, now: Moment, rng: &mut ChaCha8Rng, counter: u64) -> bool {
-        let heard_all = counter >= self.counter;
-        if !heard_all && self.last.is_some_and(|last| now.since(last) < BEACON_SPACING_MIN) {
+        let has_latest = counter >= self.counter;
+        if !has_latest && self.last.is_some_and(|last| now.since(last) < BEACON_SPACING_MIN) {
             return false;
         }
-        let is_first = heard_all && !self.refuting;
+        let is_first = has_latest && !self.refuting;
         self.refuting = true;
-        self.speak_early(now + between(rng, Duration::ZERO, REPORT_JITTER / 8));
+        self.schedule_early(now + between(rng, Duration::ZERO, REPORT_JITTER / 8));
         is_first
     }
 
     /// Increments and returns the heartbeat counter.
     pub(super) fn count(&mut self) -> u64 {
-        self.twin.spoke = true;
+        self.duplicate.sent_since = true;
         self.counter = self.counter.saturating_add(1);
         self.counter
     }
 
     /// Returns true if another process is using this node's identity.
     pub(super) fn has_twin(&self, now: Moment) -> bool {
-        let lately = |overtaken: Moment| now.since(overtaken) < TWIN_TOLD;
-        self.twin.rounds >= TWIN_ROUNDS && self.twin.overtaken.is_some_and(lately)
+        let is_recent = |overtaken: Moment| now.since(overtaken) < DUPLICATE_EVIDENCE_TTL;
+        self.duplicate.rounds >= DUPLICATE_ROUNDS && self.duplicate.overtaken.is_some_and(is_recent)
     }
 
     pub(super) fn next(&self) -> Moment {
@@ -195,7 +201,7 @@ impl OwnVoice {
     }
 
     /// Schedules a heartbeat at `at`, or as soon afterwards as the minimum spacing allows.
-    pub(super) fn speak_early(&mut self, at: Moment) {
+    pub(super) fn schedule_early(&mut self, at: Moment) {
         let at = self.spaced(at);
         self.early = Some(self.early.map_or(at, |early| early.min(at)));
     }
@@ -224,17 +230,17 @@ impl OwnVoice {
     pub(super) fn repeat(&mut self, now: Moment) {
         if self.repeated.is_none_or(|at| now.since(at) >= REPEAT_SPACING) {
             self.repeated = Some(now);
-            self.speak_early(now);
+            self.schedule_early(now);
         }
     }
 
     /// Cancels the loss report for `author`. An early heartbeat that peers are waiting for stays scheduled.
-    pub(super) fn unsay(&mut self, author: AuthorKey) {
-        self.report_only(|lost| *lost != author);
+    pub(super) fn cancel_report(&mut self, author: AuthorKey) {
+        self.retain_reports(|lost| *lost != author);
     }
 
     /// Keeps only the loss reports whose member matches `about`.
-    pub(super) fn report_only(&mut self, about: impl Fn(&AuthorKey) -> bool) {
+    pub(super) fn retain_reports(&mut self, about: impl Fn(&AuthorKey) -> bool) {
         self.lost.retain(|author, _| about(author));
         if self.lost.is_empty() {
             self.report = None;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::faults;
-use super::missed::Told;
+use super::missed::MissedSummary;
 use super::naming;
 use super::planted;
 use super::run::Run;
@@ -41,7 +41,7 @@ pub(crate) fn not_as_expected(judged: &Judged, at_us: Time) -> Violation {
 
 impl Run<'_> {
     /// Builds the record of the finished run.
-    pub(super) fn tell(mut self, scenario_toml: String) -> RunRecord {
+    pub(super) fn summarise(mut self, scenario_toml: String) -> RunRecord {
         self.oracle.delays.sort_unstable();
         self.put_twins_on_sides();
         let now = self.world.now();
@@ -49,7 +49,7 @@ impl Run<'_> {
         let goal = self.oracle.goal;
         let caught_up =
             self.converged.and(goal).and_then(|goal| Some(goal.reached?.saturating_sub(goal.since)));
-        let Told { missed, total: missed_total, waits } = self.missed();
+        let MissedSummary { missed, total: missed_total, waits } = self.missed();
         let propagation = self.propagation();
         let expectations = self.expectations(caught_up, &propagation);
         let not_met = expectations.iter().filter(|judged| !judged.held);
@@ -152,7 +152,7 @@ impl Run<'_> {
     }
 
     /// Formats a fault's targets as ` at node-1, node-2`. Empty for a partition or a fleet-wide fault.
-    fn whom(&self, number: usize) -> String {
+    fn target_words(&self, number: usize) -> String {
         let fault = &self.faults[number];
         let struck = fault.occurrences.iter().flat_map(|occurrence| occurrence.nodes.iter().copied());
         let struck: BTreeSet<usize> = struck.collect();
@@ -167,20 +167,22 @@ impl Run<'_> {
     fn fault_words(&self, number: usize) -> String {
         let fault = &self.faults[number];
         let sides = fault.occurrences.first().map(|first| first.sides.clone()).unwrap_or_default();
-        let (words, whom) = (span_words(self, number, &sides), self.whom(number));
+        let (words, target_words) = (span_words(self, number, &sides), self.target_words(number));
         let waited = figures::time(self.world.kill_wait());
         let unmet = fault.unmet;
         match fault.kind {
             FaultKind::KillInIo { step } if unmet > 0 && unmet == fault.fired => {
-                format!("power cut{whom}: disk operation {step} did not come in time ({waited} at most)")
+                format!(
+                    "power cut{target_words}: disk operation {step} did not come in time ({waited} at most)"
+                )
             }
             FaultKind::KillInIo { .. } | FaultKind::TornWrite if unmet > 0 => {
                 let times = figures::several(unmet, "time");
                 format!(
-                    "{words}{whom}; {times} no such operation came in time ({waited} at most) and the power was cut"
+                    "{words}{target_words}; {times} no such operation came in time ({waited} at most) and the power was cut"
                 )
             }
-            _ => words + &whom,
+            _ => words + &target_words,
         }
     }
 

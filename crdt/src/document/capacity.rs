@@ -14,7 +14,7 @@ use crate::limits::{
 
 /// Extra capacity that only deletions may use, so that a document that has filled up in normal use can still be
 /// deleted. A malicious writer can exhaust the reserve too.
-const RESERVE: Room = Room {
+const RESERVE: Capacity = Capacity {
     ops: 100_000,
     zero_hashes: 64,
     bytes: 16 * 1024 * 1024,
@@ -24,7 +24,7 @@ const RESERVE: Room = Room {
 
 /// Size limits of one document.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Room {
+pub(super) struct Capacity {
     /// Maximum number of operations, counted by [`ChangeChunk::charged_ops`].
     pub(super) ops: u64,
     /// Maximum number of changes whose hash begins with a zero byte.
@@ -37,7 +37,7 @@ pub(super) struct Room {
     pub(super) is_live: bool,
 }
 
-impl Room {
+impl Capacity {
     /// Returns the standard limits.
     pub(super) fn new() -> Self {
         Self {
@@ -89,11 +89,11 @@ impl Room {
             bytes: held.bytes + CHANGE_BYTES_MAX as u64,
             ..*held
         };
-        let room = self.with_reserve(held, deletes);
-        if room.fits(&next) { room.ops - held.ops } else { 0 }
+        let capacity = self.with_reserve(held, deletes);
+        if capacity.fits(&next) { capacity.ops - held.ops } else { 0 }
     }
 
-    /// Returns the larger of [`Room::left`] for the whole history and, if enabled, for the live size.
+    /// Returns the larger of [`Capacity::left`] for the whole history and, if enabled, for the live size.
     pub(super) fn left_in(self, index: &Index, deletes: bool) -> u64 {
         let live = if self.is_live { self.for_live_size().left(index.working(), deletes) } else { 0 };
         self.left(index.held(), deletes).max(live)
@@ -119,31 +119,31 @@ impl Room {
 }
 
 /// Returns true if a document of this size can accept another change that is not a deletion.
-pub(crate) fn has_room(held: &Held) -> bool {
-    Room::new().left(held, false) > 0
+pub(crate) fn has_capacity(held: &Held) -> bool {
+    Capacity::new().left(held, false) > 0
 }
 
 /// Percentage used of the limit that the document is closest to.
 pub(crate) fn percent_used(held: &Held) -> u64 {
-    percent_of(Room::new(), held)
+    percent_of(Capacity::new(), held)
 }
 
 /// Like `percent_used`, for the live size: the snapshot plus later changes.
 pub(crate) fn live_percent_used(working: &Held) -> u64 {
-    percent_of(Room::new().for_live_size(), working)
+    percent_of(Capacity::new().for_live_size(), working)
 }
 
 /// Returns true if a document of this size is within the limits for building it in memory.
 pub(crate) fn fits(held: &Held) -> bool {
-    Room::new().with_reserve(held, false).fits(held)
+    Capacity::new().with_reserve(held, false).fits(held)
 }
 
-fn percent_of(room: Room, held: &Held) -> u64 {
+fn percent_of(capacity: Capacity, held: &Held) -> u64 {
     let shares = [
-        (held.ops, room.ops),
-        (held.zero_hashes, room.zero_hashes),
-        (held.bytes, room.bytes),
-        (held.graph_bytes(), room.graph_bytes),
+        (held.ops, capacity.ops),
+        (held.zero_hashes, capacity.zero_hashes),
+        (held.bytes, capacity.bytes),
+        (held.graph_bytes(), capacity.graph_bytes),
     ];
     shares.into_iter().map(|(used, most)| used.saturating_mul(100) / most).max().unwrap_or(0)
 }
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn the_limit_follows_the_live_size_only_when_asked() {
+    fn the_limit_follows_the_live_size_only_when_enabled() {
         let (mut whole, mut compactor) = (Document::new(), crate::document::Compactor::new());
         for number in 0..10 {
             let change = whole
@@ -192,7 +192,8 @@ mod tests {
         }
         let restored =
             compactor.snapshot(0, std::iter::empty()).and_then(|snapshot| Document::restore(&snapshot));
-        let mut writer = Document { room: Room { ops: 10, ..Room::new() }, ..restored.expect("a snapshot") };
+        let mut writer =
+            Document { capacity: Capacity { ops: 10, ..Capacity::new() }, ..restored.expect("a snapshot") };
         let mut receiver = writer.clone();
         assert_eq!(writer.edit(commit(1, 0), &put("{}")), Err(EditError::Exhausted));
         writer.limit_live_size(true);
@@ -202,15 +203,15 @@ mod tests {
     }
 
     #[test]
-    fn hashes_that_begin_with_a_zero_byte_are_taken_up_to_their_number() {
+    fn the_zero_hash_limit_is_enforced() {
         // One hash in 256 begins with a zero byte.
         let ground = |actor| {
             let mut made = (0..).map(|time| first(actor, time, r#"{"a": 1}"#));
             made.find(|change| change.chunk.hash.begins_with_zero()).expect("there is no end of them")
         };
         let changes = [1, 2, 3].map(ground);
-        let room = Room { zero_hashes: 2, ..Room::new() };
-        let mut document = Document { room, ..Document::new() };
+        let capacity = Capacity { zero_hashes: 2, ..Capacity::new() };
+        let mut document = Document { capacity, ..Document::new() };
         assert_eq!(refused(&mut document, &changes), ["poison-no-room"]);
         assert_eq!(document.edit(commit(4, 0), &put("{}")), Err(EditError::Exhausted));
         assert!(document.edit(commit(4, 0), &Edit::Remove).is_ok());
@@ -220,44 +221,45 @@ mod tests {
     fn a_change_without_operations_is_charged_for_one() {
         let changes = [1, 2, 3].map(|actor| first(actor, 0, "{}"));
         assert_eq!(changes[0].chunk.ops, 0);
-        let mut document = Document { room: Room { ops: 2, ..Room::new() }, ..Document::new() };
+        let mut document = Document { capacity: Capacity { ops: 2, ..Capacity::new() }, ..Document::new() };
         assert_eq!(refused(&mut document, &changes), ["poison-no-room"]);
-        let mut full = Document { room: Room { ops: 0, ..Room::new() }, ..Document::new() };
+        let mut full = Document { capacity: Capacity { ops: 0, ..Capacity::new() }, ..Document::new() };
         assert_eq!(full.edit(commit(1, 0), &put("{}")), Err(EditError::Exhausted));
     }
 
     #[test]
-    fn bytes_are_taken_up_to_their_number_and_a_local_change_leaves_room_for_its_own() {
+    fn the_byte_limit_is_enforced_and_local_changes_assume_the_worst_case() {
         let long = |actor| first(actor, 0, &format!(r#"{{"a": "{}"}}"#, "x".repeat(1_000)));
         let changes = [1, 2, 3].map(long);
         let bytes = u64::from(changes[0].chunk.bytes);
-        let mut document = Document { room: Room { bytes: 2 * bytes, ..Room::new() }, ..Document::new() };
+        let mut document =
+            Document { capacity: Capacity { bytes: 2 * bytes, ..Capacity::new() }, ..Document::new() };
         assert_eq!(refused(&mut document, &changes), ["poison-no-room"]);
         assert_eq!(document.edit(commit(4, 0), &put("{}")), Err(EditError::Exhausted));
         assert!(document.edit(commit(4, 0), &Edit::Remove).is_ok());
         let full = |bytes| Held { bytes, ..Held::default() };
         let most = DOCUMENT_BYTES_MAX - CHANGE_BYTES_MAX as u64;
-        assert_eq!([most, most + 1].map(|bytes| has_room(&full(bytes))), [true, false]);
+        assert_eq!([most, most + 1].map(|bytes| has_capacity(&full(bytes))), [true, false]);
     }
 
     #[test]
-    fn actors_are_taken_as_long_as_their_clocks_have_room() {
+    fn the_graph_limit_bounds_the_number_of_actors() {
         let changes: Vec<LocalChange> = (1..=20).map(|actor| first(actor, 0, "{}")).collect();
         // Sixteen changes by as many actors are charged for four clocks of sixteen numbers.
-        let room = Room { graph_bytes: 4 * 4 * 16 - 1, ..Room::new() };
-        let mut document = Document { room, ..Document::new() };
+        let capacity = Capacity { graph_bytes: 4 * 4 * 16 - 1, ..Capacity::new() };
+        let mut document = Document { capacity, ..Document::new() };
         assert_eq!(refused(&mut document, &changes), ["poison-no-room"; 5]);
         let next = |seq| ChangeChunk { seq, hash: ChangeHash([1; 32]), ..changes[0].chunk.clone() };
-        let takes = [1, 2].map(|seq| room.takes(document.index.held(), &next(seq)));
+        let takes = [1, 2].map(|seq| capacity.takes(document.index.held(), &next(seq)));
         assert_eq!(takes, [false, true], "only a new actor makes it longer");
         assert_eq!(document.edit(commit(1, 0), &put(r#"{"a": 1}"#)), Err(EditError::Exhausted));
         assert!(document.edit(commit(1, 0), &Edit::Remove).is_ok());
     }
 
     #[test]
-    fn a_deletion_takes_no_room_from_what_comes_after_it() {
+    fn a_deletion_uses_no_capacity_of_later_changes() {
         let [one, other, last] = [1, 2, 3].map(|actor| first(actor, 0, "{}"));
-        let mut document = Document { room: Room { ops: 2, ..Room::new() }, ..Document::new() };
+        let mut document = Document { capacity: Capacity { ops: 2, ..Capacity::new() }, ..Document::new() };
         assert!(refused(&mut document, &[one]).is_empty());
         assert!(document.edit(commit(4, 0), &Edit::Remove).is_ok());
         assert_eq!(refused(&mut document, &[other, last]), ["poison-no-room"]);
@@ -266,8 +268,8 @@ mod tests {
     #[test]
     fn a_full_document_of_more_heads_than_one_change_merges_can_be_deleted() {
         let changes: Vec<LocalChange> = (0..=255).map(|actor| first(actor, 0, "{}")).collect();
-        let room = Room { ops: changes.len() as u64, ..Room::new() };
-        let mut document = Document { room, ..Document::new() };
+        let capacity = Capacity { ops: changes.len() as u64, ..Capacity::new() };
+        let mut document = Document { capacity, ..Document::new() };
         assert!(refused(&mut document, &changes).is_empty());
         let mut other = document.clone();
         assert_eq!(document.edit(commit(0, 1), &put(r#"{"a": 1}"#)), Err(EditError::Exhausted));

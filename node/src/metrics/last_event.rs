@@ -9,15 +9,15 @@ use super::Metrics;
 
 /// The time and details of an event's last occurrence. Clones share it.
 #[derive(Clone, Debug)]
-pub(super) struct Lately<T>(Arc<Mutex<Option<(Instant, T)>>>);
+pub(super) struct LastEvent<T>(Arc<Mutex<Option<(Instant, T)>>>);
 
-impl<T> Default for Lately<T> {
+impl<T> Default for LastEvent<T> {
     fn default() -> Self {
         Self(Arc::default())
     }
 }
 
-impl<T: Clone> Lately<T> {
+impl<T: Clone> LastEvent<T> {
     /// Records an occurrence at the current time.
     pub(super) fn note(&self, what: T) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((Instant::now(), what));

@@ -16,7 +16,7 @@ use starling_testkit::mesh::{Exchanged, Mesh};
 /// The space quota of the small node.
 const QUOTA: u64 = 8_000;
 /// Limit on requests to two peers in ten idle minutes: one sync session of a few requests with each every 30 s.
-const QUESTIONS_MAX: usize = 160;
+const REQUESTS_MAX: usize = 160;
 /// Two documents of this size fill the quota.
 const LONG: usize = 5_000;
 
@@ -60,7 +60,7 @@ fn a_full_space_takes_nothing_more_and_catches_up_when_it_may_keep_more() {
     mesh.nodes[2].effects.clear();
     mesh.run(Duration::from_secs(600));
     let asked = asked(&mesh, 2);
-    assert!(asked < QUESTIONS_MAX, "what cannot be kept was asked for {asked} times");
+    assert!(asked < REQUESTS_MAX, "what cannot be kept was asked for {asked} times");
 
     mesh.restart_with_quota(2, None);
     mesh.connect_all();
@@ -82,7 +82,7 @@ fn first(rogue: &Rogue, text: &str) -> Made {
 }
 
 #[test]
-fn a_full_node_keeps_and_tells_the_proof_of_a_fork_that_gossip_brings() {
+fn a_full_node_stores_and_reports_a_gossiped_fork() {
     let mut mesh = Mesh::new(3, 8);
     let space = mesh.shared_space();
     let rogue = Rogue::of(&mesh.nodes[2], space, 77);
@@ -92,10 +92,10 @@ fn a_full_node_keeps_and_tells_the_proof_of_a_fork_that_gossip_brings() {
     let (kept, relay) = (bytes(&mut mesh, 1, space), mesh.nodes[0].key);
     let other = rogue.payload("forked", &[&first(&rogue, "two")]);
     let effects = mesh.gossip(1, relay, rogue.topic(), &other);
-    let says = |what: &str| effects.iter().any(|effect| effect.contains(what));
-    assert!(says("Fork {") && says("Forks"), "{effects:?}");
-    assert!(says(&format!("Offence {{ peer: {:?}, offence: Equivocation", rogue.key())), "{effects:?}");
-    assert!(!says(&format!("Offence {{ peer: {relay:?}")), "{effects:?}");
+    let has_effect = |what: &str| effects.iter().any(|effect| effect.contains(what));
+    assert!(has_effect("Fork {") && has_effect("Forks"), "{effects:?}");
+    assert!(has_effect(&format!("Offence {{ peer: {:?}, offence: Equivocation", rogue.key())), "{effects:?}");
+    assert!(!has_effect(&format!("Offence {{ peer: {relay:?}")), "{effects:?}");
     assert_eq!((proofs(&mesh, 1).0, bytes(&mut mesh, 1, space)), (1, kept));
     // A repeated fork is not reported again, and a change that is no fork is refused for the quota.
     let new = rogue.payload("new", &[&first(&rogue, "one")]);
@@ -166,7 +166,7 @@ fn a_node_whose_store_takes_nothing_asks_rarely_and_catches_up() {
         mesh.run(Duration::from_secs(1));
     }
     let asked = asked(&mesh, 2);
-    assert!(asked < QUESTIONS_MAX, "a store that takes nothing was asked for {asked} times");
+    assert!(asked < REQUESTS_MAX, "a store that takes nothing was asked for {asked} times");
     mesh.nodes[2].store_now(How::Works);
     mesh.run(Duration::from_secs(30));
     mesh.assert_converged(space);
@@ -192,7 +192,7 @@ fn while_the_store_takes_nothing_gossip_does_not_have_it_read_again_each_time() 
 
 /// Runs two nodes for an hour. The first writes every `pause`, and the second has a full quota. Returns their sync
 /// traffic, and the time to converge after the quota is lifted.
-fn an_hour_without_room(pause: Option<Duration>) -> (Exchanged, Duration) {
+fn an_hour_with_full_quota(pause: Option<Duration>) -> (Exchanged, Duration) {
     let hour = Duration::from_secs(3_600);
     let mut mesh = Mesh::new(2, 7);
     let space = mesh.shared_space();
@@ -213,8 +213,8 @@ fn an_hour_without_room(pause: Option<Duration>) -> (Exchanged, Duration) {
         }),
     }
     let [one, other] = [mesh.nodes[0].exchanged, mesh.nodes[1].exchanged];
-    let said = Exchanged {
-        questions: one.questions + other.questions,
+    let traffic = Exchanged {
+        requests_sent: one.requests_sent + other.requests_sent,
         answers: one.answers + other.answers,
         bytes: one.bytes + other.bytes,
         answered_in_one_step: one.answered_in_one_step.max(other.answered_in_one_step),
@@ -226,18 +226,21 @@ fn an_hour_without_room(pause: Option<Duration>) -> (Exchanged, Duration) {
         mesh.run(Duration::from_secs(1));
     }
     mesh.assert_converged(space);
-    (said, Duration::from_micros(mesh.now - from))
+    (traffic, Duration::from_micros(mesh.now - from))
 }
 
 #[test]
-fn two_nodes_leave_alone_what_one_of_them_has_no_room_for() {
-    for (pause, questions_max, bytes_max) in
+fn sync_with_a_full_node_backs_off() {
+    for (pause, requests_max, bytes_max) in
         [(None, 80, 200_000), (Some(Duration::from_secs(20)), 240, 300_000)]
     {
-        let (said, healed) = an_hour_without_room(pause);
-        println!("written every {pause:?}: {said:?}, then whole after {healed:?}");
-        assert!(said.questions < questions_max && said.answers == said.questions, "{said:?}");
-        assert!(said.bytes < bytes_max, "{said:?}");
+        let (traffic, healed) = an_hour_with_full_quota(pause);
+        println!("written every {pause:?}: {traffic:?}, then whole after {healed:?}");
+        assert!(
+            traffic.requests_sent < requests_max && traffic.answers == traffic.requests_sent,
+            "{traffic:?}"
+        );
+        assert!(traffic.bytes < bytes_max, "{traffic:?}");
         assert!(healed < Duration::from_secs(10), "{healed:?}");
     }
 }
@@ -279,7 +282,7 @@ fn a_node_that_writes_nothing_finds_out_by_itself_that_its_store_takes_again() {
     mesh.nodes[2].effects.clear();
     mesh.run(Duration::from_secs(600));
     let asked = asked(&mesh, 2);
-    assert!(asked < QUESTIONS_MAX, "a store that takes nothing was asked for {asked} times");
+    assert!(asked < REQUESTS_MAX, "a store that takes nothing was asked for {asked} times");
     mesh.nodes[2].store_now(How::Works);
     mesh.run(Duration::from_secs(26));
     assert_eq!(documents(&mesh, 2, space), 1);
@@ -287,7 +290,7 @@ fn a_node_that_writes_nothing_finds_out_by_itself_that_its_store_takes_again() {
 }
 
 #[test]
-fn a_node_that_vouches_for_nothing_is_not_asked_for_it_at_each_beacon() {
+fn a_node_with_a_failing_store_is_not_synced_at_each_heartbeat() {
     let mut mesh = Mesh::new(2, 15);
     let space = mesh.shared_space();
     mesh.put(0, space, "d", "{}");
@@ -333,7 +336,7 @@ fn a_disk_that_fills_up_while_a_space_is_left_is_tried_rarely() {
 }
 
 #[test]
-fn who_asks_for_compaction_on_a_disk_that_takes_nothing_is_told_so() {
+fn compaction_on_a_failing_disk_returns_an_error() {
     let (mut mesh, _) = alone();
     mesh.nodes[0].store_now(How::Loses);
     let refused = mesh.request_later(0, LocalRequest::Compact, Duration::from_millis(10));
@@ -344,20 +347,23 @@ fn who_asks_for_compaction_on_a_disk_that_takes_nothing_is_told_so() {
 }
 
 #[test]
-fn what_makes_room_is_done_on_a_full_disk() {
+fn space_freeing_commits_succeed_on_a_full_disk() {
     let (mut mesh, space) = alone();
     mesh.nodes[0].store_now(How::Full);
     let own = Edit::Put { value: Json::parse("{}").unwrap(), base: None };
     assert!(matches!(mesh.write(0, space, "own", own), Err(Refusal::Store(_))));
-    let told = mesh.request_later(0, LocalRequest::Compact, Duration::from_secs(60));
-    assert!(matches!(told, Ok(Reply::Compacted(told)) if told.deltas_after < told.deltas_before), "{told:?}");
+    let reported = mesh.request_later(0, LocalRequest::Compact, Duration::from_secs(60));
+    assert!(
+        matches!(reported, Ok(Reply::Compacted(reported)) if reported.deltas_after < reported.deltas_before),
+        "{reported:?}"
+    );
     mesh.request(0, LocalRequest::LeaveSpace { space, confirm: None }).unwrap();
     mesh.run(Duration::from_secs(60));
     assert_eq!((rows(&mesh, Table::Deltas), rows(&mesh, Table::Documents)), (0, 0));
 }
 
 #[test]
-fn the_proof_of_a_fork_for_which_there_is_no_room_is_not_fetched_with_every_repair() {
+fn a_fork_proof_over_the_limit_is_not_fetched_in_every_sync() {
     const FORKS: usize = 10;
     let mut mesh = Mesh::new(3, 13);
     let space = mesh.shared_space();
@@ -380,22 +386,22 @@ fn the_proof_of_a_fork_for_which_there_is_no_room_is_not_fetched_with_every_repa
     mesh.nodes[1].effects.clear();
     mesh.connect(0, 1);
     mesh.run(Duration::from_secs(300));
-    let told =
+    let reported =
         |mesh: &Mesh, code: &str| mesh.nodes[1].effects.iter().filter(|effect| effect.contains(code)).count();
     // The other node proves the fork too, and sends its proof.
-    let refused = told(&mesh, "proofs_full");
+    let refused = reported(&mesh, "proofs_full");
     assert!((1..=4).contains(&refused), "{refused}");
     mesh.run(Duration::from_secs(300));
-    assert_eq!(told(&mesh, "proofs_full"), refused, "it was fetched so often");
+    assert_eq!(reported(&mesh, "proofs_full"), refused, "it was fetched so often");
     // The proof is not fetched again when that branch grows, either.
     let more = rogue.change(2, 2, &[other.hash], vec![put("y", 1)]);
     gossip(&mut mesh, 0, FORKS - 1, &more);
     mesh.run(Duration::from_secs(60));
-    assert_eq!((told(&mesh, "other_run"), told(&mesh, "proofs_full")), (1, refused));
+    assert_eq!((reported(&mesh, "other_run"), reported(&mesh, "proofs_full")), (1, refused));
 }
 
 #[test]
-fn a_node_that_refuses_every_write_for_want_of_room_answers_others() {
+fn a_node_with_a_full_disk_still_answers_peers() {
     let mut mesh = Mesh::new(2, 14);
     let space = mesh.shared_space();
     let asker = mesh.nodes[0].key;

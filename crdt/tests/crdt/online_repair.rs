@@ -38,7 +38,7 @@ fn repair(mesh: &mut Mesh, space: SpaceId, meanwhile: &dyn Fn(&mut Mesh, usize))
                 *asked.borrow_mut() += 1;
                 meanwhile(&mut mesh, *asked.borrow());
                 match mesh.request(1, LocalRequest::Mend { damage, kept }) {
-                    Ok(Reply::Mended(mended)) => Ok(*mended),
+                    Ok(Reply::Mended(repaired)) => Ok(*repaired),
                     Err(Refusal::Store(error)) => Err(error),
                     other => panic!("{other:?}"),
                 }
@@ -122,7 +122,7 @@ fn every_harmed_row_of_a_running_node_is_put_right_while_everybody_writes() {
 }
 
 #[test]
-fn what_only_memory_still_knows_is_written_anew_and_nothing_is_lost() {
+fn rows_still_in_memory_are_rewritten_without_loss() {
     for table in [Table::Spaces, Table::Statements, Table::Incarnations] {
         let (mut mesh, space) = busy(21);
         // The incarnation for this write will exist only in the node's memory.
@@ -166,7 +166,7 @@ fn a_lost_delta_comes_back_from_another_node_at_once() {
 }
 
 #[test]
-fn whoever_lost_its_own_changes_goes_on_as_another_actor() {
+fn a_node_that_lost_its_own_changes_continues_as_a_new_actor() {
     let (mut mesh, space) = busy(23);
     for n in 0..4 {
         mesh.put(1, space, "own", &format!("{{\"n\": {n}}}"));
@@ -202,18 +202,18 @@ fn a_document_of_which_nothing_is_left_is_gone_until_others_give_it_back() {
             plant(&mut mesh, 1, Table::Deltas, key, Some(vec![9]));
         }
     }
-    let told = mesh.nodes[1].effects.len();
+    let reported = mesh.nodes[1].effects.len();
     repair(&mut mesh, space, &nothing);
     assert_eq!(mesh.document(1, space, "d/2"), None);
-    let told = &mesh.nodes[1].effects[told..];
-    assert!(told.iter().any(|effect| effect.starts_with("Changed") && effect.contains("deleted: true")));
+    let reported = &mesh.nodes[1].effects[reported..];
+    assert!(reported.iter().any(|effect| effect.starts_with("Changed") && effect.contains("deleted: true")));
     mesh.run(seconds(2));
     assert_eq!(mesh.document(1, space, "d/2"), before);
     assert_healed(&mut mesh, space, "a whole document");
 }
 
 #[test]
-fn a_frontier_that_says_too_little_or_too_much_is_set_to_what_is_there() {
+fn a_frontier_too_low_or_too_high_is_reset_from_history() {
     for by in [-1_i64, 1] {
         let (mut mesh, space) = busy(25);
         let (key, value) = rows(mesh.nodes[1].store(), Table::Frontiers).swap_remove(1);
@@ -241,7 +241,7 @@ fn a_sound_store_is_left_alone() {
         let document = DocumentName::new(format!("d/{number}")).unwrap();
         let damage = Damage::Document(space, document);
         let reply = mesh.request(1, LocalRequest::Mend { damage, kept: Default::default() });
-        assert!(matches!(reply, Ok(Reply::Mended(mended)) if *mended == Default::default()));
+        assert!(matches!(reply, Ok(Reply::Mended(repaired)) if *repaired == Default::default()));
     }
     assert_eq!(rows(mesh.nodes[1].store(), Table::Meta), before, "a commit of nothing");
 }
@@ -254,10 +254,10 @@ fn rows_that_are_kept_nowhere_stay_and_a_disk_that_takes_nothing_loses_nothing()
     let (name, _) = starling_crdt::store::tables::named_key(&key).unwrap();
     let damage = Damage::Document(space, DocumentName::new(name).unwrap());
     let ask = |mesh: &mut Mesh, kept| mesh.request(1, LocalRequest::Mend { damage: damage.clone(), kept });
-    let Ok(Reply::Mended(mended)) = ask(&mut mesh, Default::default()) else { panic!("no reply") };
-    let [row] = mended.keep.as_slice() else { panic!("{mended:?}") };
+    let Ok(Reply::Mended(repaired)) = ask(&mut mesh, Default::default()) else { panic!("no reply") };
+    let [row] = repaired.keep.as_slice() else { panic!("{repaired:?}") };
     assert_eq!((row.key.as_slice(), row.value.as_slice()), (key.as_slice(), [7].as_slice()));
-    assert!(mended.findings.is_empty());
+    assert!(repaired.findings.is_empty());
     let kept = std::collections::BTreeSet::from([row.digest()]);
     let held = |mesh: &Mesh| mesh.nodes[1].store().value(Table::Deltas, &key).unwrap();
     assert_eq!(held(&mesh), Some(vec![7]));
@@ -267,8 +267,8 @@ fn rows_that_are_kept_nowhere_stay_and_a_disk_that_takes_nothing_loses_nothing()
     mesh.nodes[1].store_now(How::Works);
     // The row has changed since it was set aside, so it must be set aside again.
     plant(&mut mesh, 1, Table::Deltas, key.clone(), Some(vec![8]));
-    assert!(matches!(ask(&mut mesh, kept.clone()), Ok(Reply::Mended(mended)) if mended.keep.len() == 1));
+    assert!(matches!(ask(&mut mesh, kept.clone()), Ok(Reply::Mended(repaired)) if repaired.keep.len() == 1));
     plant(&mut mesh, 1, Table::Deltas, key.clone(), Some(value));
-    assert!(matches!(ask(&mut mesh, kept), Ok(Reply::Mended(mended)) if *mended == Default::default()));
+    assert!(matches!(ask(&mut mesh, kept), Ok(Reply::Mended(repaired)) if *repaired == Default::default()));
     assert_healed(&mut mesh, space, "a full disk");
 }

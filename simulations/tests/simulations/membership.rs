@@ -99,13 +99,13 @@ fn measured(record: &RunRecord, name: &str) -> String {
 #[track_caller]
 fn holds(text: &str, seed: u64) -> RunRecord {
     let record = run(text, seed);
-    let told = (&record.undecided, &record.violations, &record.expectations);
-    assert_eq!(record.verdict, Verdict::Held, "seed {seed}: {told:#?}");
+    let details = (&record.undecided, &record.violations, &record.expectations);
+    assert_eq!(record.verdict, Verdict::Held, "seed {seed}: {details:#?}");
     record
 }
 
 #[test]
-fn a_flapping_link_is_told_twice_an_outage_at_most_and_nobody_well_is_called_away() {
+fn a_flapping_link_causes_at_most_two_reports_per_outage_and_no_false_aways() {
     let noticed = SEEDS.filter(|seed| measured(&holds(FLAPPING, *seed), "reports_per_outage_max") != "0");
     assert!(noticed.count() > 0, "no outage was noticed: the scenario shows nothing");
 }
@@ -119,7 +119,7 @@ fn a_dead_node_is_away_everywhere_within_ten_seconds_at_fifty_nodes() {
 }
 
 #[test]
-fn expectations_of_presence_can_be_missed() {
+fn membership_expectations_can_fail() {
     let quick =
         DYING.replace("away_within = \"10s\"", "away_within = \"1s\"").replace("count = 48", "count = 4");
     let record = run(&quick, 1);

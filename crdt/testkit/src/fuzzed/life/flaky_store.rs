@@ -17,12 +17,12 @@ pub enum Fate {
 
 /// Clones share rows and fate.
 #[derive(Clone)]
-pub struct Doubtful {
+pub struct FlakyStore {
     rows: MemoryStore,
     fate: Arc<Mutex<Fate>>,
 }
 
-impl Doubtful {
+impl FlakyStore {
     pub fn over(rows: MemoryStore) -> Self {
         Self { rows, fate: Arc::new(Mutex::new(Fate::Holds)) }
     }
@@ -33,7 +33,7 @@ impl Doubtful {
     }
 }
 
-impl StoreRead for Doubtful {
+impl StoreRead for FlakyStore {
     fn store_id(&self) -> StoreId {
         self.rows.store_id()
     }
@@ -55,7 +55,7 @@ impl StoreRead for Doubtful {
     }
 }
 
-impl Store for Doubtful {
+impl Store for FlakyStore {
     fn reader(&self) -> Arc<dyn StoreRead> {
         self.rows.reader()
     }

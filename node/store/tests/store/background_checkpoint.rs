@@ -82,7 +82,7 @@ fn run(disk: &LossyBackend, schedule: Schedule) -> usize {
 }
 
 /// Counts the disk operations of one checkpoint.
-fn operations_of_a_takeover() -> u64 {
+fn checkpoint_operations() -> u64 {
     let disk = LossyBackend::new();
     let gated = Gated::on(&disk);
     let mut store = RedbStore::with_backend(gated.clone(), options(Takeover::Beside)).unwrap();
@@ -96,14 +96,14 @@ fn operations_of_a_takeover() -> u64 {
 }
 
 fn schedules() -> Vec<Schedule> {
-    let all = operations_of_a_takeover();
+    let all = checkpoint_operations();
     let stands = [0, 1, all / 2, all - 1, all];
     let schedule = |after| stands.into_iter().map(move |operations| Schedule { after, operations });
     [FILL, FILL + 2, 2 * FILL - 1].into_iter().flat_map(schedule).collect()
 }
 
 #[test]
-fn commits_go_on_beside_a_takeover_and_reads_see_them_all() {
+fn commits_continue_during_a_checkpoint_and_reads_see_them_all() {
     let disk = LossyBackend::new();
     let gated = Gated::on(&disk);
     let mut store = RedbStore::with_backend(gated.clone(), options(Takeover::Beside)).unwrap();
@@ -126,7 +126,7 @@ fn commits_go_on_beside_a_takeover_and_reads_see_them_all() {
 }
 
 #[test]
-fn a_commit_that_finds_both_parts_full_waits_until_redb_holds_the_first() {
+fn a_commit_waits_for_the_checkpoint_when_both_segments_are_full() {
     let disk = LossyBackend::new();
     let gated = Gated::on(&disk);
     let mut store = RedbStore::with_backend(gated.clone(), options(Takeover::Beside)).unwrap();
@@ -139,13 +139,13 @@ fn a_commit_that_finds_both_parts_full_waits_until_redb_holds_the_first() {
     store.commit(&batch(2 * FILL)).unwrap();
     opener.join().unwrap();
     let events = gated.events().split_off(opening);
-    let taken = events.iter().position(|event| *event == Event::TakenOver).unwrap();
+    let taken = events.iter().position(|event| *event == Event::Checkpointed).unwrap();
     let appended = events.iter().take(taken).filter(|event| **event == Event::Appended).count();
     assert_eq!(appended, 2 * FILL, "{events:?}");
 }
 
 #[test]
-fn every_acknowledged_commit_survives_a_crash_beside_a_takeover() {
+fn every_acknowledged_commit_survives_a_crash_during_a_checkpoint() {
     let (mut in_flight_kept, mut both_parts_held) = (0, 0);
     for schedule in schedules() {
         let whole = LossyBackend::new();
@@ -175,8 +175,8 @@ fn every_acknowledged_commit_survives_a_crash_beside_a_takeover() {
 }
 
 #[test]
-fn an_error_at_any_operation_beside_a_takeover_costs_a_repetition_and_nothing_else() {
-    let all = operations_of_a_takeover();
+fn an_error_at_any_operation_during_a_checkpoint_costs_only_a_retry() {
+    let all = checkpoint_operations();
     for schedule in
         [Schedule { after: FILL + 1, operations: all / 2 }, Schedule { after: FILL, operations: all }]
     {
@@ -199,8 +199,8 @@ fn an_error_at_any_operation_beside_a_takeover_costs_a_repetition_and_nothing_el
 }
 
 #[test]
-fn after_a_takeover_that_failed_the_store_goes_on_and_takes_over_again() {
-    for at in 0..operations_of_a_takeover() {
+fn the_store_recovers_from_a_failed_checkpoint() {
+    for at in 0..checkpoint_operations() {
         let story = format!("error at operation {at} of the takeover");
         let disk = LossyBackend::new();
         let gated = Gated::on(&disk);
@@ -224,7 +224,7 @@ fn after_a_takeover_that_failed_the_store_goes_on_and_takes_over_again() {
 
 /// After an error redb no longer reads from the disk, and there is no commit to trigger recovery.
 #[test]
-fn reads_go_on_after_a_takeover_that_failed_although_no_commit_follows() {
+fn reads_recover_from_a_failed_checkpoint_without_a_commit() {
     let disk = LossyBackend::new();
     let gated = Gated::on(&disk);
     let small_cache = StoreOptions { cache_bytes: 64 * 1024, ..options(Takeover::Beside) };
@@ -243,7 +243,7 @@ fn reads_go_on_after_a_takeover_that_failed_although_no_commit_follows() {
 }
 
 #[test]
-fn a_store_that_is_dropped_or_shrunk_beside_a_takeover_waits_for_it() {
+fn drop_and_shrink_wait_for_a_running_checkpoint() {
     for shrink in [false, true] {
         let disk = LossyBackend::new();
         let gated = Gated::on(&disk);

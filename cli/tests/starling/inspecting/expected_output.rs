@@ -28,7 +28,7 @@ pub struct Hashes(BTreeMap<String, String>);
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Piece {
     /// Literal text.
-    Said(String),
+    Literal(String),
     /// A key or hash, or a prefix of one.
     Hash(String),
     /// A value that varies between runs.
@@ -143,7 +143,7 @@ fn pieces(line: &str) -> Vec<Piece> {
     let mut all = Vec::new();
     let words: Vec<&str> = line.split(' ').filter(|word| !word.is_empty()).collect();
     // Spacing between columns varies with their content, but indentation does not.
-    all.push(Piece::Said(" ".repeat(line.len() - line.trim_start().len())));
+    all.push(Piece::Literal(" ".repeat(line.len() - line.trim_start().len())));
     for (place, word) in words.iter().enumerate() {
         let nearby = |steps: usize| place.checked_sub(steps).map_or("", |place| words[place]);
         let around = Around {
@@ -193,10 +193,10 @@ fn word_pieces(word: &str, around: &Around<'_>) -> Vec<Piece> {
     } else if core.contains("/tcp/") {
         Piece::Varies("address")
     } else {
-        return vec![Piece::Said(word.to_owned())];
+        return vec![Piece::Literal(word.to_owned())];
     };
-    let said = |text: &str| (!text.is_empty()).then(|| Piece::Said(text.to_owned()));
-    said(open).into_iter().chain([masked]).chain(said(close)).collect()
+    let literal = |text: &str| (!text.is_empty()).then(|| Piece::Literal(text.to_owned()));
+    literal(open).into_iter().chain([masked]).chain(literal(close)).collect()
 }
 
 #[test]

@@ -16,7 +16,7 @@ fn json(text: &str) -> Json {
     Json::parse(text).expect("JSON")
 }
 
-fn words(telling: &Telling) -> Vec<String> {
+fn words(description: &Telling) -> Vec<String> {
     let word = |told: &Told| {
         let deed = match &told.deed {
             Deed::Set(value) => format!("set {}", value.to_text()),
@@ -28,11 +28,11 @@ fn words(telling: &Telling) -> Vec<String> {
         };
         format!("{} {deed}{}", told.pointer, if told.gone { " gone" } else { "" })
     };
-    telling.told.iter().map(word).collect()
+    description.told.iter().map(word).collect()
 }
 
 #[test]
-fn each_kind_of_operation_is_told_at_its_place() {
+fn each_kind_of_operation_is_described_with_its_pointer() {
     let mut document = Document::new();
     let first = edit(
         &mut document,
@@ -71,7 +71,7 @@ fn each_kind_of_operation_is_told_at_its_place() {
 }
 
 #[test]
-fn a_settled_conflict_is_told_as_the_value_that_stands() {
+fn a_resolution_is_described_as_setting_the_kept_value() {
     let (mut here, mut there) = (Document::new(), Document::new());
     let bytes = edit(&mut here, 1, &put(r#"{"a": 1, "l": [null]}"#));
     assert!(there.apply(&[&bytes]).is_empty());
@@ -82,22 +82,22 @@ fn a_settled_conflict_is_told_as_the_value_that_stands() {
         assert!(here.apply(&[&bytes]).is_empty());
         let shown = here.read(Some(&pointer), None).expect("there").to_text();
         let bytes = edit(&mut here, 1, &Edit::Resolve { pointer, value: None });
-        let telling = here.tell(&[&bytes]).expect("sound").remove(0);
-        assert_eq!(words(&telling), [format!("{place} set {shown}")]);
+        let description = here.tell(&[&bytes]).expect("sound").remove(0);
+        assert_eq!(words(&description), [format!("{place} set {shown}")]);
         assert_eq!(here.conflicts(), Ok(vec![]));
     }
 }
 
 #[test]
-fn of_a_large_change_the_beginning_is_told() {
+fn the_description_of_a_large_change_is_truncated() {
     let mut document = Document::new();
     let members: Vec<_> = (0..TOLD_OPS_MAX + 200).map(|n| format!("\"k{n:05}\": {n}")).collect();
     let bytes = edit(&mut document, 1, &put(&format!("{{{}}}", members.join(","))));
-    let telling = document.tell(&[&bytes]).expect("sound").remove(0);
-    assert_eq!((telling.told.len(), telling.omitted), (TOLD_OPS_MAX, 200));
+    let description = document.tell(&[&bytes]).expect("sound").remove(0);
+    assert_eq!((description.told.len(), description.omitted), (TOLD_OPS_MAX, 200));
 }
 
 #[test]
-fn what_is_no_change_is_refused() {
+fn invalid_change_bytes_are_rejected() {
     assert_eq!(Document::new().tell(&[b"no change"]), Err(ReadError::Crash));
 }

@@ -1,6 +1,6 @@
 //! Runs checkpoints of full WAL segments into redb, on a background thread or on the writer's thread.
 //!
-//! Only one checkpoint runs at a time. The thread starts with the first checkpoint and is joined when the [`Hand`] is
+//! Only one checkpoint runs at a time. The thread starts with the first checkpoint and is joined when the [`Checkpointer`] is
 //! dropped. A panic in a checkpoint is returned as its error.
 
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -25,7 +25,7 @@ type Done = Result<(), StoreError>;
 type Work = Box<dyn FnOnce() -> Done + Send>;
 
 /// Runs the checkpoints of one handle.
-pub(crate) struct Hand {
+pub(crate) struct Checkpointer {
     how: Takeover,
     worker: Option<Worker>,
     state: State,
@@ -38,7 +38,7 @@ enum State {
     Ended(Done),
 }
 
-impl Hand {
+impl Checkpointer {
     pub(crate) fn new(how: Takeover) -> Self {
         Self { how, worker: None, state: State::Idle }
     }
@@ -122,42 +122,42 @@ mod tests {
     use super::*;
 
     #[test]
-    fn work_beside_runs_while_the_caller_goes_on_and_is_waited_for() {
-        let mut hand = Hand::new(Takeover::Beside);
-        assert_eq!(hand.wait(), None);
+    fn background_work_runs_concurrently_and_is_waited_for() {
+        let mut checkpointer = Checkpointer::new(Takeover::Beside);
+        assert_eq!(checkpointer.wait(), None);
         for round in 0..3 {
             let (go_on, wait) = channel();
-            hand.begin(move || {
+            checkpointer.begin(move || {
                 wait.recv().unwrap();
                 if round == 1 { Err(StoreError::Full) } else { Ok(()) }
             });
             // This would deadlock if the work ran on the caller's thread.
             go_on.send(()).unwrap();
             let expected = if round == 1 { Err(StoreError::Full) } else { Ok(()) };
-            assert_eq!((hand.wait(), hand.wait()), (Some(expected), None));
+            assert_eq!((checkpointer.wait(), checkpointer.wait()), (Some(expected), None));
         }
     }
 
     #[test]
     fn a_panic_ends_the_work_and_not_the_thread() {
         for how in [Takeover::Beside, Takeover::InTurn] {
-            let mut hand = Hand::new(how);
-            hand.begin(|| panic!("planted"));
-            assert!(matches!(hand.wait(), Some(Err(StoreError::Corrupt(_)))), "{how:?}");
-            hand.begin(|| Ok(()));
-            assert_eq!(hand.wait(), Some(Ok(())), "{how:?}");
+            let mut checkpointer = Checkpointer::new(how);
+            checkpointer.begin(|| panic!("planted"));
+            assert!(matches!(checkpointer.wait(), Some(Err(StoreError::Corrupt(_)))), "{how:?}");
+            checkpointer.begin(|| Ok(()));
+            assert_eq!(checkpointer.wait(), Some(Ok(())), "{how:?}");
         }
     }
 
     #[test]
     fn dropping_waits_for_what_was_begun() {
-        let (said, heard) = channel();
-        let mut hand = Hand::new(Takeover::Beside);
-        hand.begin(move || {
-            said.send(()).unwrap();
+        let (sender, receiver) = channel();
+        let mut checkpointer = Checkpointer::new(Takeover::Beside);
+        checkpointer.begin(move || {
+            sender.send(()).unwrap();
             Ok(())
         });
-        drop(hand);
-        assert_eq!(heard.try_recv(), Ok(()));
+        drop(checkpointer);
+        assert_eq!(receiver.try_recv(), Ok(()));
     }
 }
