@@ -464,7 +464,7 @@ fn start_network(
         listen: config.listen.clone(),
         advertise: config.advertise.clone(),
         mdns: config.mdns,
-        patience: config.profile.patience(),
+        patience: config.profile.timeouts(),
         connections: extras
             .max_connections
             .map(|total| network::ConnectionLimits::with_total(total.get()))

@@ -79,7 +79,7 @@ pub(crate) struct NodeSnapshot {
     pub(crate) status: Status,
     pub(crate) spaces: Vec<SpaceSnapshot>,
     /// Free bytes on the store's file system, if known.
-    pub(crate) room: Option<u64>,
+    pub(crate) free_bytes: Option<u64>,
     /// Time since the last store failure in this run.
     pub(crate) store_fault: Option<Duration>,
     /// Time since a request was last rejected at a limit, and a description of the limit.
@@ -106,7 +106,7 @@ impl NodeSnapshot {
     /// Returns the active warnings, most urgent first.
     pub(crate) fn warnings(&self) -> Vec<Warning> {
         let mut warnings = Vec::new();
-        warnings.extend(self.room.and_then(low_disk_space));
+        warnings.extend(self.free_bytes.and_then(low_disk_space));
         warnings.extend(self.store_fault.filter(|ago| *ago <= EVENT_WARNING_TIME).map(store_fault));
         warnings.extend(self.busy.as_ref().filter(|(ago, _)| *ago <= EVENT_WARNING_TIME).map(busy));
         warnings
@@ -138,7 +138,7 @@ impl NodeSnapshot {
             warnings.extend(filling_documents(space));
         }
         // The sort is stable, so spaces keep their order within a kind.
-        warnings.sort_by_key(|told| warning::place(&told.code));
+        warnings.sort_by_key(|warning| warning::place(&warning.code));
         warnings
     }
 
@@ -217,10 +217,10 @@ impl NodeSnapshot {
             member.last_word.as_ref().is_some_and(|word| word.version != self.version)
         };
         let others: Vec<&MemberReport> = others.filter(other).collect();
-        let told = |member: &&MemberReport| {
+        let describe = |member: &&MemberReport| {
             format!("{} {}", name(member), member.last_word.as_ref().map_or("", |word| word.version.as_str()))
         };
-        let text = listed(others.iter().map(told))?;
+        let text = listed(others.iter().map(describe))?;
         Some(
             VERSIONS.warn(format!(
                 "this node runs {}, in {:?} others run: {text}",
@@ -243,13 +243,13 @@ fn old_versions(space: &SpaceSnapshot) -> Option<Warning> {
     Some(OLD_VERSION.warn(format!("members of {:?} need an upgrade to {needed}: {names}", space.report.name)))
 }
 
-fn low_disk_space(room: u64) -> Option<Warning> {
-    let kind = match room {
+fn low_disk_space(free_bytes: u64) -> Option<Warning> {
+    let kind = match free_bytes {
         FREE_LOW_BYTES.. => return None,
         FREE_CRITICAL_BYTES.. => LOW_ROOM,
         _ => NO_ROOM,
     };
-    Some(kind.warn(format!("{} MiB free on the store's file system", room / (1024 * 1024))))
+    Some(kind.warn(format!("{} MiB free on the store's file system", free_bytes / (1024 * 1024))))
 }
 
 fn store_fault(ago: Duration) -> Warning {
@@ -288,9 +288,9 @@ fn not_joined(space: &SpaceReport) -> Option<Warning> {
         }
         None => ("no member could be reached yet".to_owned(), NOT_JOINED.command),
     };
-    let mut told = NOT_JOINED.warn(format!("this node is not a member of {:?}: {why}", space.name));
-    told.command = command.to_owned();
-    Some(told)
+    let mut warning = NOT_JOINED.warn(format!("this node is not a member of {:?}: {why}", space.name));
+    warning.command = command.to_owned();
+    Some(warning)
 }
 
 fn revoked(space: &SpaceReport) -> Option<Warning> {
@@ -342,15 +342,15 @@ fn behind(space: &SpaceSnapshot) -> Option<Warning> {
         (lacking(word) > 0).then_some((member, word))
     });
     let (member, word) = words.max_by_key(|(_, word)| lacking(word))?;
-    let mut told = BEHIND.warn(format!(
+    let mut warning = BEHIND.warn(format!(
         "{} reported {} ago that it has {} more changes in {:?} than this node has now",
         name(member),
         duration::told(word.age),
         lacking(word),
         space.report.name
     ));
-    told.command = format!("starling compare {}", argument(&name(member)));
-    Some(told)
+    warning.command = format!("starling compare {}", argument(&name(member)));
+    Some(warning)
 }
 
 fn away(space: &SpaceSnapshot) -> Option<Warning> {
@@ -398,13 +398,13 @@ fn large(space: &SpaceSnapshot) -> Option<Warning> {
     found.sort_by_key(|(_, objects)| std::cmp::Reverse(*objects));
     let (largest, _) = *found.first()?;
     let names = listed(found.iter().map(|(name, objects)| format!("{:?} ({objects})", name.as_str())))?;
-    let mut told = LARGE_DOCUMENT.warn(format!(
+    let mut warning = LARGE_DOCUMENT.warn(format!(
         "{} in {:?} with more than {DOCUMENT_OBJECTS_ADVISED} maps, lists and texts: {names}",
         if found.len() == 1 { "a document" } else { "documents" },
         space.report.name
     ));
-    told.command = format!("starling history {}", argument(largest.as_str()));
-    Some(told)
+    warning.command = format!("starling history {}", argument(largest.as_str()));
+    Some(warning)
 }
 
 /// Quotes untrusted text as a single shell argument.

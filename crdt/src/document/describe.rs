@@ -85,8 +85,9 @@ impl Document {
                 if pointer_bytes > POINTER_BYTES_MAX {
                     break;
                 }
-                let description = tell(&mut places, bytes)?;
-                pointer_bytes += description.told.iter().map(|told| told.pointer.bytes()).sum::<usize>();
+                let description = describe(&mut places, bytes)?;
+                pointer_bytes +=
+                    description.told.iter().map(|operation| operation.pointer.bytes()).sum::<usize>();
                 descriptions.push(description);
             }
             Ok(descriptions)
@@ -170,13 +171,18 @@ impl Places<'_> {
     }
 }
 
-fn tell(places: &mut Places<'_>, bytes: &[u8]) -> Result<Telling, AutomergeError> {
+fn describe(places: &mut Places<'_>, bytes: &[u8]) -> Result<Telling, AutomergeError> {
     let unread = AutomergeError::NotAnObject;
     let Ok(chunk) = ChangeChunk::parse(bytes) else { return Err(unread) };
     let Ok(mut operations) = chunk.operations(bytes) else { return Err(unread) };
     let actors = operations.actors().to_vec();
-    let mut describer =
-        Describer { places, actors: &actors, drafts: Drafts::default(), told: Vec::new(), pointer_bytes: 0 };
+    let mut describer = Describer {
+        places,
+        actors: &actors,
+        drafts: Drafts::default(),
+        operations: Vec::new(),
+        pointer_bytes: 0,
+    };
     let mut described_ops = 0;
     while described_ops < chunk.ops.min(TOLD_OPS_MAX as u64) && describer.pointer_bytes <= POINTER_BYTES_MAX {
         let Ok(Some(op)) = operations.next() else { return Err(unread) };
@@ -192,7 +198,7 @@ struct Describer<'a, 'b> {
     /// The change's actors, its own first.
     actors: &'a [Actor],
     drafts: Drafts,
-    told: Vec<(Told, Option<usize>)>,
+    operations: Vec<(Told, Option<usize>)>,
     /// Total size in bytes of the pointers so far.
     pointer_bytes: usize,
 }
@@ -249,8 +255,8 @@ impl Describer<'_, '_> {
         if op.insert {
             let draft = value_of(op.action).map(|value| self.drafts.make(own.0, value));
             // An insertion is reported at the list, even if the element was later removed.
-            let told = Told { pointer, deed: Deed::Insert(Json::Null), gone: place.gone };
-            self.push(told, draft);
+            let operation = Told { pointer, deed: Deed::Insert(Json::Null), gone: place.gone };
+            self.push(operation, draft);
         } else {
             self.at(pointer, gone, own.0, op);
         }
@@ -266,7 +272,7 @@ impl Describer<'_, '_> {
                 None => return,
             },
         };
-        let last = self.told.last().map(|(told, _)| told);
+        let last = self.operations.last().map(|(operation, _)| operation);
         // One removal deletes every copy of a value.
         if !gone
             && deed == Deed::Remove
@@ -279,15 +285,19 @@ impl Describer<'_, '_> {
         });
         // If one change writes several values at one location, report only the last.
         if again {
-            self.told.pop();
+            self.operations.pop();
         }
         self.push(Told { pointer, deed, gone }, draft);
     }
 
     /// Coalesces single-character operations into spans.
     fn in_text(&mut self, place: &Place, op: &Operation<'_, '_>) {
-        let last = self.told.last_mut().map(|(told, _)| told).filter(|told| told.pointer == place.pointer);
-        match (op.action, last.map(|told| &mut told.deed)) {
+        let last = self
+            .operations
+            .last_mut()
+            .map(|(operation, _)| operation)
+            .filter(|operation| operation.pointer == place.pointer);
+        match (op.action, last.map(|operation| &mut operation.deed)) {
             (Action::Delete, Some(Deed::RemoveText(count))) => *count += 1,
             (Action::Delete, _) => self.push_text(place, Deed::RemoveText(1)),
             (Action::Put(Scalar::Text(more)), Some(Deed::InsertText(text))) => text.push_str(more),
@@ -296,29 +306,29 @@ impl Describer<'_, '_> {
         }
     }
 
-    fn push(&mut self, told: Told, draft: Option<usize>) {
-        self.pointer_bytes += told.pointer.bytes();
-        self.told.push((told, draft));
+    fn push(&mut self, operation: Told, draft: Option<usize>) {
+        self.pointer_bytes += operation.pointer.bytes();
+        self.operations.push((operation, draft));
     }
 
     fn push_text(&mut self, place: &Place, deed: Deed) {
-        let told = Told { pointer: place.pointer.clone(), deed, gone: place.gone };
-        self.push(told, None);
+        let operation = Told { pointer: place.pointer.clone(), deed, gone: place.gone };
+        self.push(operation, None);
     }
 
     fn end(self, omitted: usize) -> Telling {
-        let Self { drafts, told, .. } = self;
-        let told = told.into_iter().map(|(mut told, draft)| {
+        let Self { drafts, operations, .. } = self;
+        let operations = operations.into_iter().map(|(mut operation, draft)| {
             if let Some(draft) = draft {
                 let value = drafts.json(draft);
-                told.deed = match told.deed {
+                operation.deed = match operation.deed {
                     Deed::Insert(_) => Deed::Insert(value),
                     _ => Deed::Set(value),
                 };
             }
-            told
+            operation
         });
-        Telling { told: told.collect(), omitted }
+        Telling { told: operations.collect(), omitted }
     }
 }
 

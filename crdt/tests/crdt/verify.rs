@@ -10,7 +10,7 @@ use starling_testkit::harm::{busy, check, plant, rows, seconds};
 use starling_testkit::mesh::Mesh;
 
 /// Repairs a stopped node's store. Returns the report and the rows that were set aside.
-fn mend(mesh: &mut Mesh, index: usize) -> (Report, Vec<Aside>) {
+fn repair_store(mesh: &mut Mesh, index: usize) -> (Report, Vec<Aside>) {
     let (mut aside, mut batches) = (Vec::new(), Vec::new());
     let snapshot = mesh.nodes[index].store().snapshot().unwrap();
     let report = verify(
@@ -31,7 +31,7 @@ fn heals(mut mesh: Mesh, space: SpaceId, what: &str) {
         if check(&mesh, 1).is_sound() {
             break;
         }
-        mend(&mut mesh, 1);
+        repair_store(&mut mesh, 1);
     }
     let left = check(&mesh, 1);
     assert!(left.is_sound(), "{what}: {:?}", left.findings);
@@ -100,7 +100,7 @@ fn a_lost_statement_takes_nothing_along_that_does_not_rest_on_it() {
     let before = mesh.contents(0, space);
     let (key, _) = rows(mesh.nodes[0].store(), Table::Statements).remove(0);
     plant(&mut mesh, 0, Table::Statements, key, Some(vec![0xff; 9]));
-    let (report, aside) = mend(&mut mesh, 0);
+    let (report, aside) = repair_store(&mut mesh, 0);
     assert_eq!((report.wrong, report.lost, aside.len()), (1, 0, 1), "{report:?}");
     mesh.restart(0);
     assert_eq!(mesh.contents(0, space), before);
@@ -119,7 +119,7 @@ fn one_bit_of_a_signed_delta_is_found_moved_aside_and_fetched_again() {
     let report = check(&mesh, 1);
     assert!(report.findings.iter().any(|finding| finding.code == "delta"), "{:?}", report.findings);
     assert!(report.lost > 0 && report.losses[0].author.is_some(), "{report:?}");
-    let (_, aside) = mend(&mut mesh, 1);
+    let (_, aside) = repair_store(&mut mesh, 1);
     assert_eq!(aside, [Aside { table: Table::Deltas, key, value: damaged }]);
     heals(mesh, space, "one bit");
 }
@@ -136,7 +136,7 @@ fn own_changes_that_nobody_else_holds_are_named_as_lost_and_the_rest_lives_on() 
     let first =
         rows(mesh.nodes[1].store(), Table::Deltas).into_iter().find(|(key, _)| key.starts_with(&prefix));
     plant(&mut mesh, 1, Table::Deltas, first.unwrap().0, Some(vec![1, 2, 3]));
-    let (report, _) = mend(&mut mesh, 1);
+    let (report, _) = repair_store(&mut mesh, 1);
     let loss = &report.losses[0];
     assert_eq!((loss.document.as_str(), loss.author, loss.first, loss.last), ("alone", Some(own), 1, 2));
     mesh.heal();
@@ -165,7 +165,7 @@ fn what_does_not_agree_with_history_is_rebuilt_from_it() {
         index.changed(1, &DocumentName::new("never").unwrap()),
         Some(vec![0x80]),
     );
-    let (report, _) = mend(&mut mesh, 1);
+    let (report, _) = repair_store(&mut mesh, 1);
     assert!(report.wrong > 14 && report.lost == 0, "{report:?}");
     assert_eq!(rows(mesh.nodes[1].store(), Table::Frontiers), before[0]);
     assert_eq!(rows(mesh.nodes[1].store(), Table::Documents).len(), before[1].len());
@@ -178,7 +178,7 @@ fn what_only_the_damaged_row_held_is_found_and_not_touched() {
     let (key, _) = rows(mesh.nodes[1].store(), Table::Spaces).swap_remove(0);
     plant(&mut mesh, 1, Table::Spaces, key, Some(vec![0xff]));
     let deltas = rows(mesh.nodes[1].store(), Table::Deltas);
-    let (report, aside) = mend(&mut mesh, 1);
+    let (report, aside) = repair_store(&mut mesh, 1);
     let codes: Vec<_> = report.findings.iter().map(|finding| (finding.code, finding.mendable)).collect();
     assert!(codes.contains(&("space", false)) && codes.contains(&("stray", false)), "{codes:?}");
     assert_eq!((aside.len(), rows(mesh.nodes[1].store(), Table::Deltas)), (0, deltas));

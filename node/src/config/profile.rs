@@ -59,7 +59,7 @@ impl Profile {
     }
 
     /// The ping interval and connection timeout.
-    pub(crate) fn patience(self) -> Patience {
+    pub(crate) fn timeouts(self) -> Patience {
         match self {
             Self::Lan | Self::Local => Patience::SHORT,
             Self::Wan => Patience::LONG,
@@ -95,8 +95,8 @@ mod tests {
                 profile.listen().iter().map(|address| format!("`{address}`")).collect::<Vec<_>>().join(", ")
             }),
             row("Local discovery (`mdns`)", |profile| if profile.mdns() { "yes" } else { "no" }.to_owned()),
-            row("Ping interval", |profile| seconds(profile.patience().ping_period)),
-            row("Connection timeout", |profile| seconds(profile.patience().silence_max)),
+            row("Ping interval", |profile| seconds(profile.timeouts().ping_period)),
+            row("Connection timeout", |profile| seconds(profile.timeouts().silence_max)),
         ]
         .concat();
         assert!(include_str!("../../../docs/operating.md").contains(&table), "the guide lacks\n{table}");

@@ -235,8 +235,8 @@ fn chosen(
     Ok(kept.take(wanted.limit.saturating_add(1)).collect())
 }
 
-fn deed(told: &Told) -> Inspected<Deed> {
-    let what = match &told.deed {
+fn deed(operation: &Told) -> Inspected<Deed> {
+    let what = match &operation.deed {
         document::Deed::Set(value) => DeedKind::Set { value: plain(value)? },
         document::Deed::Remove => DeedKind::Remove,
         document::Deed::Increment(by) => DeedKind::Increment { by: *by },
@@ -244,7 +244,7 @@ fn deed(told: &Told) -> Inspected<Deed> {
         document::Deed::InsertText(text) => DeedKind::InsertText { text: text.clone() },
         document::Deed::RemoveText(count) => DeedKind::RemoveText { characters: *count as u64 },
     };
-    Ok(Deed { what, pointer: told.pointer.to_string(), gone: told.gone })
+    Ok(Deed { what, pointer: operation.pointer.to_string(), gone: operation.gone })
 }
 
 fn cursor(text: &str) -> Inspected<ChangeHash> {

@@ -39,7 +39,7 @@ pub(super) fn transport(
 
 fn links(
     keypair: &Keypair,
-    patience: Patience,
+    timeouts: Patience,
     circuits: relay::client::Transport,
 ) -> Result<Boxed<Connection>, NetworkError> {
     let noise = noise::Config::new(keypair)
@@ -52,19 +52,19 @@ fn links(
         .authenticate(noise)
         .multiplex(yamux)
         .map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer)));
-    let config = quic_config(keypair, patience);
+    let config = quic_config(keypair, timeouts);
     let quic = Quic::new(config).map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer)));
     Ok(OrTransport::new(streams, quic).map(|either, _| either.into_inner()).boxed())
 }
 
-fn quic_config(keypair: &Keypair, patience: Patience) -> quic::Config {
+fn quic_config(keypair: &Keypair, timeouts: Patience) -> quic::Config {
     let mut config = quic::Config::new(keypair);
     config.max_concurrent_stream_limit = STREAMS_MAX as u32;
     config.max_stream_data = QUIC_STREAM_BYTES_MAX;
     config.max_connection_data = QUIC_CONNECTION_BYTES_MAX;
     config.handshake_timeout = DIAL_TIMEOUT;
     // The profile sets the connection timeout, so QUIC must not time out first.
-    let idle = patience.silence_max.saturating_add(DIAL_TIMEOUT);
+    let idle = timeouts.silence_max.saturating_add(DIAL_TIMEOUT);
     config.max_idle_timeout = u32::try_from(idle.as_millis()).unwrap_or(u32::MAX);
     config
 }

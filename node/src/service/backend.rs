@@ -269,7 +269,7 @@ impl Backend {
     }
 
     /// Repairs one damaged part of the store. `kept` identifies the rows that have been saved elsewhere.
-    pub(super) async fn mend(
+    pub(super) async fn repair_store(
         &self,
         damage: Damage,
         kept: BTreeSet<AsideDigest>,

@@ -49,7 +49,7 @@ impl Service {
         let comparisons = keys.iter().map(|key| node.compare(space, document.clone(), *key, timeout));
         let compared = try_join_all(comparisons).await?;
         let items: Vec<Compared> =
-            keys.iter().zip(compared).map(|(key, compared)| told(*key, compared, &members)).collect();
+            keys.iter().zip(compared).map(|(key, compared)| to_api(*key, compared, &members)).collect();
         if let Some(name) = document {
             known_somewhere(node, space, name, &items).await?;
         }
@@ -76,14 +76,18 @@ async fn known_somewhere(
     }
 }
 
-fn told(key: AuthorKey, compared: replica::Compared, members: &[MemberReport]) -> Compared {
+fn to_api(key: AuthorKey, compared: replica::Compared, members: &[MemberReport]) -> Compared {
     let outcome = match compared {
         replica::Compared::Unasked(why) => {
             unasked(&why, members.iter().find(|found| found.member.key == key))
         }
         replica::Compared::With(found) => {
-            let told = found_between(&found, members);
-            if told.differing == 0 && told.complete { Outcome::Equal(told) } else { Outcome::Differs(told) }
+            let found = found_between(&found, members);
+            if found.differing == 0 && found.complete {
+                Outcome::Equal(found)
+            } else {
+                Outcome::Differs(found)
+            }
         }
     };
     let holder = report::holder(key, members);

@@ -56,7 +56,7 @@ impl Service {
                 .collect(),
             store: StoreStatus {
                 bytes,
-                room: picture.room,
+                room: picture.free_bytes,
                 grown: Some(bytes.saturating_sub(node.host.store_bytes_at_start)),
                 position: report::position(core.position),
             },

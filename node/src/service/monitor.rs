@@ -75,7 +75,7 @@ pub(super) async fn picture(node: &Backend) -> Result<NodeSnapshot, ServiceError
     Ok(NodeSnapshot {
         status,
         spaces,
-        room: node.host.free_bytes(),
+        free_bytes: node.host.free_bytes(),
         store_fault: node.host.metrics.store_fault_age(),
         busy: node.host.metrics.last_busy(),
         documents_short: node.host.metrics.documents_short(),

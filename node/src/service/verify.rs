@@ -86,7 +86,7 @@ fn ask(
     kept: BTreeSet<AsideDigest>,
     refusal: &mut Option<ServiceError>,
 ) -> Result<Mended, StoreError> {
-    Handle::current().block_on(node.mend(damage, kept)).map_err(|fault| match fault {
+    Handle::current().block_on(node.repair_store(damage, kept)).map_err(|fault| match fault {
         RepairError::Store(error) => error,
         RepairError::Refused(refused) => {
             let what = refused.0.detail.clone();

@@ -81,7 +81,7 @@ fn picture(spaces: Vec<SpaceSnapshot>) -> NodeSnapshot {
     NodeSnapshot {
         status,
         spaces,
-        room: Some(FREE_LOW_BYTES),
+        free_bytes: Some(FREE_LOW_BYTES),
         store_fault: None,
         busy: None,
         documents_short: None,
@@ -96,12 +96,12 @@ fn picture(spaces: Vec<SpaceSnapshot>) -> NodeSnapshot {
 }
 
 /// Returns the code and message of each warning.
-fn told(picture: &NodeSnapshot) -> Vec<(String, String)> {
-    picture.warnings().into_iter().map(|told| (told.code, told.message)).collect()
+fn messages(picture: &NodeSnapshot) -> Vec<(String, String)> {
+    picture.warnings().into_iter().map(|warning| (warning.code, warning.message)).collect()
 }
 
 fn codes(picture: &NodeSnapshot) -> Vec<String> {
-    told(picture).into_iter().map(|(code, _)| code).collect()
+    messages(picture).into_iter().map(|(code, _)| code).collect()
 }
 
 #[test]
@@ -112,13 +112,13 @@ fn a_node_that_is_well_warns_of_nothing() {
 
 #[test]
 fn low_disk_space_warns_and_escalates() {
-    let code = |room| codes(&NodeSnapshot { room, ..picture(Vec::new()) });
+    let code = |free_bytes| codes(&NodeSnapshot { free_bytes, ..picture(Vec::new()) });
     assert_eq!(code(Some(FREE_LOW_BYTES - 1)), ["low-room"]);
     assert_eq!(code(Some(FREE_CRITICAL_BYTES)), ["low-room"]);
     assert_eq!(code(Some(0)), ["no-room"]);
     assert_eq!(code(None), Vec::<String>::new());
-    let room = Some(100 * 1024 * 1024);
-    assert!(told(&NodeSnapshot { room, ..picture(Vec::new()) })[0].1.starts_with("100 MiB"));
+    let free_bytes = Some(100 * 1024 * 1024);
+    assert!(messages(&NodeSnapshot { free_bytes, ..picture(Vec::new()) })[0].1.starts_with("100 MiB"));
 }
 
 #[test]
@@ -126,7 +126,7 @@ fn a_quota_is_warned_of_at_nine_tenths_and_when_it_is_used_up() {
     let mut filling = picture(vec![space(vec![member(2, "ship")])]);
     let mut warnings_at = |bytes| {
         (filling.spaces[0].report.bytes, filling.spaces[0].report.bytes_max) = (bytes, Some(10 << 20));
-        told(&filling)
+        messages(&filling)
     };
     assert_eq!(warnings_at(9 * (1 << 20) - 1), []);
     assert_eq!(warnings_at(9 << 20)[0].0, "space-filling");
@@ -138,7 +138,7 @@ fn a_quota_is_warned_of_at_nine_tenths_and_when_it_is_used_up() {
 fn a_reached_limit_warns_for_a_while() {
     let refused = |ago| {
         let busy = Some((ago, "256 watches are open already".to_owned()));
-        told(&NodeSnapshot { busy, ..picture(Vec::new()) })
+        messages(&NodeSnapshot { busy, ..picture(Vec::new()) })
     };
     let message = "a request was refused 12 s ago: 256 watches are open already".to_owned();
     assert_eq!(refused(Duration::from_secs(12)), [("busy".to_owned(), message)]);
@@ -150,7 +150,7 @@ fn slow_peers_and_watches_warn_for_a_while() {
     let slow = |ago| {
         let slow_peer = Some((ago, AuthorKey([2; 32])));
         let spaces = vec![space(vec![member(2, "ship")])];
-        told(&NodeSnapshot { slow_peer, slow_watch: Some(ago), ..picture(spaces) })
+        messages(&NodeSnapshot { slow_peer, slow_watch: Some(ago), ..picture(spaces) })
     };
     let message = [
         ("slow-peer", "gossip to ship was dropped 3 s ago because the peer is too slow"),
@@ -165,7 +165,7 @@ fn slow_peers_and_watches_warn_for_a_while() {
 
 #[test]
 fn a_too_small_document_cache_warns_for_a_while() {
-    let short = |ago| told(&NodeSnapshot { documents_short: Some(ago), ..picture(Vec::new()) });
+    let short = |ago| messages(&NodeSnapshot { documents_short: Some(ago), ..picture(Vec::new()) });
     let (code, message) = short(Duration::from_secs(1)).remove(0);
     assert!(code == "documents-memory" && message.ends_with("the cache uses 3.0 MiB"), "{message}");
     assert_eq!(short(EVENT_WARNING_TIME + Duration::from_millis(1)), []);
@@ -179,7 +179,7 @@ fn large_documents_are_named_the_largest_first() {
         .map(|(text, objects)| (name(text), objects))
         .into();
     let message = "documents in \"shop\" with more than 5000 maps, lists and texts: \"a b'c\" (7000), \"c\" (6000), \"d\" (5500) and 1 more";
-    assert_eq!(told(&crowded), [("large-document".to_owned(), message.to_owned())]);
+    assert_eq!(messages(&crowded), [("large-document".to_owned(), message.to_owned())]);
     assert_eq!(
         crowded.warnings()[0].command,
         "starling history 'a b'\\''c'",
@@ -192,14 +192,14 @@ fn a_twin_is_warned_of_before_what_follows_from_it() {
     let mut twin = picture(vec![space(vec![member(1, "own"), member(2, "ship")])]);
     (twin.status.has_twin, twin.status.peers) = (true, 0);
     assert_eq!(codes(&twin), ["same-identity", "no-peers"]);
-    assert!(told(&twin)[0].1.contains("keep one"), "{:?}", told(&twin));
+    assert!(messages(&twin)[0].1.contains("keep one"), "{:?}", messages(&twin));
 }
 
 #[test]
 fn a_duplicate_identity_is_reported_by_its_peers_and_by_the_rejected_process() {
     let meets = |key, ago| {
         let doubled = Some((ago, (AuthorKey([key; 32]), "/ip4/10.0.0.4/tcp/9".to_owned())));
-        told(&NodeSnapshot { doubled, ..picture(vec![space(vec![member(2, "ship")])]) })
+        messages(&NodeSnapshot { doubled, ..picture(vec![space(vec![member(2, "ship")])]) })
     };
     let (code, message) = meets(2, EVENT_WARNING_TIME).remove(0);
     assert!(code == "same-identity" && message.starts_with("ship is running twice: "), "{message}");
@@ -211,7 +211,7 @@ fn a_duplicate_identity_is_reported_by_its_peers_and_by_the_rejected_process() {
     assert_eq!(meets(2, EVENT_WARNING_TIME + Duration::from_millis(1)), []);
     let turned_away = Some((Duration::from_secs(2), AuthorKey([2; 32])));
     let (code, message) =
-        told(&NodeSnapshot { turned_away, ..picture(vec![space(vec![member(2, "ship")])]) }).remove(0);
+        messages(&NodeSnapshot { turned_away, ..picture(vec![space(vec![member(2, "ship")])]) }).remove(0);
     assert!(code == "turned-away" && message.starts_with("ship closes every connection"), "{message}");
 }
 
@@ -235,7 +235,7 @@ fn a_node_without_peers_is_warned_of_where_others_belong() {
 fn a_pending_join_reports_the_reason() {
     let mut waits = picture(vec![space(Vec::new())]);
     waits.spaces[0].report.membership = None;
-    assert!(told(&waits)[0].1.ends_with("no member could be reached yet"));
+    assert!(messages(&waits)[0].1.ends_with("no member could be reached yet"));
     assert_eq!(waits.warnings()[0].command, "starling peers add HOST");
     waits.spaces[0].report.join_refused = Some("the invite is used up".to_owned());
     let refused = waits.warnings().remove(0);
@@ -247,22 +247,22 @@ fn a_pending_join_reports_the_reason() {
 fn a_store_under_a_new_key_needs_a_ticket_even_with_peers() {
     let mut strange = picture(vec![space(vec![member(2, "ship")])]);
     (strange.spaces[0].report.membership, strange.spaces[0].report.has_ticket) = (None, false);
-    let told = strange.warnings().remove(0);
-    assert_eq!((told.code.as_str(), told.command.as_str()), ("not-joined", "starling join TICKET"));
-    assert!(told.message.contains("ask an admin for a ticket"), "{}", told.message);
+    let warning = strange.warnings().remove(0);
+    assert_eq!((warning.code.as_str(), warning.command.as_str()), ("not-joined", "starling join TICKET"));
+    assert!(warning.message.contains("ask an admin for a ticket"), "{}", warning.message);
 }
 
 #[test]
 fn quarantine_and_fork_warnings_are_sorted_by_severity() {
     let mut found = picture(vec![space(vec![member(2, "ship")])]);
     found.spaces[0].kept_out = KeptOutCounts { quarantined: 1_000, diverged: 1, forks: 1 };
-    let told = told(&found);
+    let shown = messages(&found);
     assert_eq!(
-        told.iter().map(|(code, _)| code.as_str()).collect::<Vec<_>>(),
+        shown.iter().map(|(code, _)| code.as_str()).collect::<Vec<_>>(),
         ["diverged", "fork", "quarantine"]
     );
-    assert_eq!(told[1].1, "1 fork detected in \"shop\"");
-    assert_eq!(told[2].1, "999 or more changes quarantined in \"shop\"", "no more were counted");
+    assert_eq!(shown[1].1, "1 fork detected in \"shop\"");
+    assert_eq!(shown[2].1, "999 or more changes quarantined in \"shop\"", "no more were counted");
     found.spaces[0].kept_out = KeptOutCounts { quarantined: 2, diverged: 2, forks: 0 };
     assert_eq!(codes(&found), ["diverged"]);
 }
@@ -292,7 +292,7 @@ fn members_that_are_away_for_long_are_named_a_few_of_them() {
         ..member(number, &format!("m{number}"))
     };
     let long = picture(vec![space((1..=5).map(|number| away(number, 6)).collect())]);
-    assert_eq!(told(&long)[0].1, "5 of 5 members of \"shop\" are away: m1, m2, m3 and 2 more");
+    assert_eq!(messages(&long)[0].1, "5 of 5 members of \"shop\" are away: m1, m2, m3 and 2 more");
     let short = picture(vec![space(vec![away(1, 4)])]);
     assert_eq!(codes(&short), Vec::<String>::new());
 }
@@ -302,7 +302,7 @@ fn clocks_and_versions_that_differ_are_named() {
     let mut ship = member(2, "ship");
     ship.clock_offset_ms = Some(-90_000);
     ship.last_word.as_mut().expect("a word").version = "0.9.0".to_owned();
-    let found = told(&picture(vec![space(vec![ship, member(3, "dock")])]));
+    let found = messages(&picture(vec![space(vec![ship, member(3, "dock")])]));
     assert_eq!(
         found[0],
         (

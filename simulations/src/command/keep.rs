@@ -34,7 +34,7 @@ pub(super) fn store(directory: &Path, record: &RunRecord) -> Result<PathBuf, Sto
 /// Writes the requested files. Returns the files written for each run.
 pub(super) fn keep(args: &Files<'_>, records: &[RunRecord], program: &str) -> Result<Vec<Kept>, StoredError> {
     let directory = directory(args.out);
-    let pages = if args.report { telling(records) } else { Vec::new() };
+    let pages = if args.report { most_informative(records) } else { Vec::new() };
     let mut kept = vec![Kept::default(); records.len()];
     for (place, record) in records.iter().enumerate() {
         if args.out.is_some() || record.verdict != Verdict::Held || pages.contains(&place) {
@@ -55,7 +55,7 @@ pub(super) fn keep(args: &Files<'_>, records: &[RunRecord], program: &str) -> Re
 }
 
 /// The index of each scenario's worst run.
-fn telling(records: &[RunRecord]) -> Vec<usize> {
+fn most_informative(records: &[RunRecord]) -> Vec<usize> {
     let mut most: Vec<usize> = Vec::new();
     for (place, record) in records.iter().enumerate() {
         match most.iter_mut().find(|best| same(&records[**best], record)) {
@@ -85,6 +85,6 @@ mod tests {
     fn the_worst_run_of_each_scenario_gets_the_report() {
         let mut other = held();
         other.scenario_digest = "another".into();
-        assert_eq!(telling(&[held(), violated(), other, held()]), [1, 2]);
+        assert_eq!(most_informative(&[held(), violated(), other, held()]), [1, 2]);
     }
 }

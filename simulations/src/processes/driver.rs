@@ -171,7 +171,7 @@ impl<'a, 'sandbox> Driver<'a, 'sandbox> {
             Action::Restore { id } => {
                 if let Some(handle) = self.handles.remove(&id) {
                     network.change(|reach| {
-                        reach.mend(handle);
+                        reach.heal(handle);
                         reach.take(handle);
                     });
                 }

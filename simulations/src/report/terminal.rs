@@ -133,14 +133,14 @@ fn run(record: &RunRecord, colour: Colour, out: &mut String) {
     if !unchecked.is_empty() {
         line(out, "skipped", &format!("not checked: {}", unchecked.join(", ")));
     }
-    figures(record, out);
+    measurements(record, out);
     if !record.is_real() {
         line(out, "trace", &record.trace_hash);
     }
     line(out, "again", &record.replay);
 }
 
-fn figures(record: &RunRecord, out: &mut String) {
+fn measurements(record: &RunRecord, out: &mut String) {
     let writes = record.writes;
     let mut text =
         format!("{} of {} acknowledged", figures::count(writes.acknowledged), figures::count(writes.asked));

@@ -66,7 +66,7 @@ impl World {
     /// Heals a partition.
     #[doc(alias = "heal")]
     pub fn mend(&mut self, handle: u64) {
-        self.reach.mend(handle);
+        self.reach.heal(handle);
         self.trace_note(0, b"mend");
         self.reachability_changed();
     }

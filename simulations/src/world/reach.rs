@@ -111,7 +111,7 @@ impl Reach {
     }
 
     /// Heals a partition.
-    pub(crate) fn mend(&mut self, handle: u64) {
+    pub(crate) fn heal(&mut self, handle: u64) {
         self.cuts.retain(|(held, _)| *held != handle);
     }
 
@@ -140,7 +140,7 @@ mod tests {
         reach.add_twin_of(2);
         let cut = reach.cut(Cut::new(5, Hearing::Apart, &[vec![0], vec![1, 2]]));
         assert_eq!((reach.parting(3, 0), reach.is_cut(3, 1), reach.is_cut(3, 2)), (vec![5, 5], false, false));
-        reach.mend(cut);
+        reach.heal(cut);
         assert!(!reach.are_parted(3, 0));
     }
 }

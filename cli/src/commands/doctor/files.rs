@@ -13,7 +13,7 @@ use starling_node::config::{ConfigOverrides, Explained, Origin};
 use starling_node::identity::{self, IDENTITY_FILE, IdentityError};
 
 use super::check::{CLOCK, CONFIGURATION, Check, DIRECTORY, IDENTITY, STORE};
-use super::online::{charter, room};
+use super::online::{charter, free_space};
 use super::reach::Target;
 use super::targets::join_targets;
 use crate::commands::counted;
@@ -157,7 +157,7 @@ impl<'a> Directory<'a> {
             Err(failure) => checks.push(STORE.failed(failure.summary()).with_fix("starling verify --repair")),
         }
         let left = rustix::fs::statvfs(&path).ok().map(|found| found.f_bavail.saturating_mul(found.f_frsize));
-        checks.extend(left.map(room));
+        checks.extend(left.map(free_space));
         checks
     }
 

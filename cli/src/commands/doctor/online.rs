@@ -32,7 +32,7 @@ const BROKEN: [&str; 5] = ["no-room", "store-fault", "same-identity", "diverged"
 pub(super) fn local_checks(status: &Status) -> Vec<Check> {
     let mut checks =
         vec![STORE.ok(format!("{} bytes, at position {}", status.store.bytes, status.store.position))];
-    checks.extend(status.store.room.map(room));
+    checks.extend(status.store.room.map(free_space));
     // Prefer the node's own explanation of a pending join: a new key needs a ticket, not a peer.
     let waits = status.warnings.iter().filter(|warning| warning.code == NOT_JOINED.code);
     let waits: Vec<Check> = waits
@@ -52,9 +52,9 @@ pub(super) fn local_checks(status: &Status) -> Vec<Check> {
 }
 
 /// Checks the free space on the store's file system.
-pub(crate) fn room(room: u64) -> Check {
-    let left = format!("{} MiB free on the store's file system", room / (1024 * 1024));
-    if room < FREE_BYTES_MIN {
+pub(crate) fn free_space(free_bytes: u64) -> Check {
+    let left = format!("{} MiB free on the store's file system", free_bytes / (1024 * 1024));
+    if free_bytes < FREE_BYTES_MIN {
         FREE_SPACE.failed(format!("{left}; writes fail when the disk is full"))
     } else {
         FREE_SPACE.ok(left)
@@ -441,7 +441,7 @@ mod tests {
 
     #[test]
     fn low_free_space_fails_the_check() {
-        assert_eq!(room(FREE_BYTES_MIN).state, State::Ok);
-        assert_eq!(room(FREE_BYTES_MIN - 1).state, State::Failed);
+        assert_eq!(free_space(FREE_BYTES_MIN).state, State::Ok);
+        assert_eq!(free_space(FREE_BYTES_MIN - 1).state, State::Failed);
     }
 }

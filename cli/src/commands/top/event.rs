@@ -24,7 +24,7 @@ pub(super) enum Event {
     /// The peers of the node.
     Peers { list: PeerList },
     /// The node's counters.
-    Figures { figures: Figures },
+    Metrics { figures: Metrics },
     /// A document changed.
     Change { change: WatchEvent },
     /// The requested history.
@@ -58,7 +58,7 @@ pub(super) enum Key {
 
 /// A node's cumulative counters. Only differences between samples are meaningful.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Figures {
+pub(super) struct Metrics {
     /// Writes acknowledged by this node.
     pub(super) writes: u64,
     /// Deltas admitted from other nodes.
@@ -71,7 +71,7 @@ pub(super) struct Figures {
     pub(super) offences: BTreeMap<String, u64>,
 }
 
-impl Figures {
+impl Metrics {
     /// Parses the text of `/metrics`. Missing counters are zero.
     pub(super) fn read(text: &str) -> Self {
         let mut figures = Self::default();
@@ -118,13 +118,13 @@ mod tests {
             libp2p_bandwidth_bytes_total{protocols=\"/ip4/tcp\",direction=\"Outbound\"} 7\n\
             starling_peers_connected 3\n# EOF\n";
         let offences = [("offence: garbage".to_owned(), 2), ("refused: bad-signature".to_owned(), 1)];
-        let expected = Figures {
+        let expected = Metrics {
             writes: 12,
             admitted: 30,
             received_bytes: 101,
             sent_bytes: 7,
             offences: offences.into(),
         };
-        assert_eq!(Figures::read(text), expected);
+        assert_eq!(Metrics::read(text), expected);
     }
 }

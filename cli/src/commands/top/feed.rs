@@ -11,7 +11,7 @@ use starling_api::member::{Member, MemberState, Nodes, Wait};
 use starling_api::past::HistoryQuery;
 use tokio::sync::{mpsc, watch};
 
-use super::event::{Event, Figures};
+use super::event::{Event, Metrics};
 use crate::backoff::{Backoff, random};
 
 /// Polling interval.
@@ -74,8 +74,8 @@ async fn once(client: &Client, space: &str, to: &mpsc::Sender<Event>) -> Result<
     emit(to, Event::Status { status: Box::new(client.status().await?) }).await;
     emit(to, Event::Members { list: client.members(space).await? }).await;
     emit(to, Event::Peers { list: client.peers().await? }).await;
-    let figures = Figures::read(&client.metrics().await?);
-    emit(to, Event::Figures { figures }).await;
+    let figures = Metrics::read(&client.metrics().await?);
+    emit(to, Event::Metrics { figures }).await;
     Ok(())
 }
 

@@ -10,7 +10,7 @@ use starling_api::past::ChangeItem;
 use starling_api::peer::Peer;
 use starling_api::status::Status;
 
-use super::event::{Event, Figures, Key};
+use super::event::{Event, Key, Metrics};
 use crate::commands::history;
 
 /// Maximum documents tracked. The least active is evicted first.
@@ -123,7 +123,7 @@ pub(super) struct State {
     pub(super) row: usize,
     pub(super) open: Option<Open>,
     pub(super) ended: bool,
-    figures: Option<(u64, Figures)>,
+    figures: Option<(u64, Metrics)>,
 }
 
 impl State {
@@ -139,7 +139,7 @@ impl State {
             Event::Status { status } => self.status = Some(status),
             Event::Members { list } => self.members = super::roster::sorted(list.items),
             Event::Peers { list } => self.peers = list.items,
-            Event::Figures { figures } => self.count(figures),
+            Event::Metrics { figures } => self.count(figures),
             Event::Change { change } => self.heat(change.name, change.author, change.deleted),
             Event::History { doc, page } => self.show(&doc, page.items, page.next.is_some()),
             Event::NoHistory { doc, why } => self.cannot_show(&doc, why),
@@ -202,7 +202,7 @@ impl State {
     }
 
     /// Derives rates and new violations from a counter sample. A counter reset by a restart gives a rate of zero.
-    fn count(&mut self, figures: Figures) {
+    fn count(&mut self, figures: Metrics) {
         let now_ms = self.now_ms;
         let Some((then_ms, before)) = self.figures.replace((now_ms, figures.clone())) else { return };
         let seconds = now_ms.saturating_sub(then_ms) as f64 / 1_000.0;

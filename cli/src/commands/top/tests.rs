@@ -6,7 +6,7 @@ use ratatui::buffer::Buffer;
 use ratatui::style::Color;
 
 use super::draw::{Palette, draw};
-use super::event::{Event, Figures, Key};
+use super::event::{Event, Key, Metrics};
 use super::state::{Pane, State};
 
 /// A minute at the node `harbour`: changes, a hostile name, a member away, offences, and the node lost.
@@ -188,8 +188,8 @@ fn what_is_kept_is_bounded_and_cools() {
     assert!(state.hot.contains_key("config/web"), "the hottest stays");
     for second in 0..1_000_u64 {
         let offences = [("offence: garbage".to_owned(), second + 10)].into();
-        let figures = Figures { offences, ..Figures::default() };
-        state = state.after(Event::Tick { now_ms: 5_000 + second * 1_000 }).after(Event::Figures { figures });
+        let figures = Metrics { offences, ..Metrics::default() };
+        state = state.after(Event::Tick { now_ms: 5_000 + second * 1_000 }).after(Event::Metrics { figures });
     }
     assert_eq!((state.past.len(), state.offences.len()), (240, 64));
     assert!(state.hot.is_empty(), "nothing changed for long");
