@@ -1,9 +1,8 @@
 //! Documents: the wrapper around automerge.
 //!
-//! This is the only module in the crate that creates automerge values, and it always uses an actor that the caller
-//! supplies. A [`Document`] is a function of its set of changes, regardless of their order and batching. No change,
-//! even a malicious one, can panic, overflow the stack or leave a document half updated. An edit produces either one
-//! automerge change within all protocol limits, or none.
+//! Every edit uses an actor that the caller supplies. A [`Document`] is a function of its set of changes, regardless of
+//! their order and batching. No change, even a malicious one, can panic, overflow the stack or leave a document half
+//! updated. An edit produces either one automerge change within all protocol limits, or none.
 //!
 //! Signatures, write permissions, the choice of changes to build from (`view`), and when to build or evict a document
 //! are handled elsewhere. Isolated transactions are never used, because they write under a different actor.

@@ -1,9 +1,17 @@
-//! Starling's pure core: signed CRDT history, authority, repair. No async, no sockets, no files, no
-//! clock and no randomness of the operating system: inputs go in, effects come out.
+//! Starling's deterministic core: signed CRDT history, access control and anti-entropy.
 //!
-//! Modules import downward only, in this order: [`replica`], [`backup`]; [`verify`], [`admin`]; [`gossip`],
-//! [`entry`], [`exchange`]; [`presence`], [`connect`], [`budget`]; [`admission`]; [`view`]; [`charter`]; [`document`]; [`history`];
-//! [`proof`]; [`delta`], [`incarnation`], [`chunk`]; [`store`]; and the basic types.
+//! It has no async code, sockets, files, clock or randomness of its own. Inputs go in and effects come out, so the same
+//! code runs in a node and in the simulator. Start reading at [`replica::Replica::advance`].
+//!
+//! The crate has five parts. Modules import only from lower layers, and a test enforces the order.
+//!
+//! | Part | Job | Modules |
+//! | --- | --- | --- |
+//! | Replica | The state machine and its messages | [`replica`], [`gossip`], [`exchange`], [`entry`], [`verify`] |
+//! | Membership | Failure detection, connection policy, rate limits | [`presence`], [`connect`], [`budget`] |
+//! | Authority | Rights, as a function of signed statements | [`charter`], [`admin`] |
+//! | Documents | Signed changes, their history and merged values | [`document`], [`view`], [`history`], [`admission`], [`delta`], [`chunk`], [`incarnation`], [`proof`] |
+//! | Base | Storage, encodings and basic types | [`store`], [`backup`], [`id`], [`identity`], [`codec`], [`seal`], [`address`], [`feature`], [`limits`], [`time`] |
 
 pub mod address;
 pub mod admin;
@@ -11,6 +19,7 @@ pub mod admission;
 pub mod backup;
 mod bounded;
 mod bucket;
+#[doc(alias("rate limits"))]
 pub mod budget;
 pub mod charter;
 pub mod chunk;
@@ -19,6 +28,7 @@ pub mod connect;
 pub mod delta;
 pub mod document;
 pub mod entry;
+#[doc(alias("anti-entropy", "sync"))]
 pub mod exchange;
 pub mod feature;
 pub mod gossip;
@@ -30,9 +40,11 @@ mod jitter;
 pub mod limits;
 #[doc(hidden)]
 pub mod planted;
+#[doc(alias("membership", "heartbeat"))]
 pub mod presence;
 pub mod proof;
 pub mod replica;
+#[doc(alias("encrypt"))]
 pub mod seal;
 pub mod store;
 pub mod time;

@@ -102,7 +102,7 @@ fn every_planted_defect_is_noticed_by_its_property() {
     assert_eq!(seen, BTreeSet::from(DEFECTS), "a defect without an expectation");
 }
 
-/// Decision 0019: if an author left a suspect's surviving change out of a delete's dependencies, the deleted document
+/// Decision 0010: if an author left a suspect's surviving change out of a delete's dependencies, the deleted document
 /// would stay visible.
 #[test]
 fn a_delete_removes_what_its_author_shows_beside_a_proven_fork() {
