@@ -13,8 +13,15 @@ pub struct Feature {
 }
 
 impl Feature {
-    /// Every feature of this release. A member without it is reported as too old.
-    pub const ALL: Self = Self { since: [0, 2, 0] };
+    /// The features of 0.2.0: revocations, key rotation, deletion marks and long histories.
+    pub const RELEASE_0_2: Self = Self { since: [0, 2, 0] };
+
+    /// The features of 0.3.0.
+    pub const RELEASE_0_3: Self = Self { since: [0, 3, 0] };
+
+    /// The same as [`Self::RELEASE_0_2`]. It does not follow later releases, because that would switch off the
+    /// features of 0.2.0 during an upgrade.
+    pub const ALL: Self = Self::RELEASE_0_2;
 
     /// Whether a node with this version label has the feature. A pre-release counts as older than its release.
     pub fn is_supported_by(self, label: &str) -> bool {
@@ -56,6 +63,13 @@ mod tests {
 
     #[test]
     fn this_release_supports_its_own_features() {
-        assert!(Feature::ALL.is_supported_by(VERSION));
+        assert!(Feature::RELEASE_0_3.is_supported_by(VERSION));
+    }
+
+    #[test]
+    fn a_member_of_0_2_keeps_the_features_of_0_2() {
+        let supported = [Feature::ALL, Feature::RELEASE_0_2, Feature::RELEASE_0_3]
+            .map(|feature| feature.is_supported_by("0.2.0"));
+        assert_eq!(supported, [true, true, false]);
     }
 }

@@ -237,9 +237,9 @@ fn old_versions(space: &SpaceSnapshot) -> Option<Warning> {
             // A new member's first heartbeat may still be on its way.
             return (member.since? >= AWAY_AFTER).then(|| format!("{} (never heard from)", name(member)));
         };
-        (!Feature::ALL.is_supported_by(version)).then(|| format!("{} ({version})", name(member)))
+        (!Feature::RELEASE_0_2.is_supported_by(version)).then(|| format!("{} ({version})", name(member)))
     });
-    let (names, needed) = (listed(old)?, Feature::ALL.since());
+    let (names, needed) = (listed(old)?, Feature::RELEASE_0_2.since());
     Some(OLD_VERSION.warn(format!("members of {:?} need an upgrade to {needed}: {names}", space.report.name)))
 }
 

@@ -194,7 +194,7 @@ fn name_bootstrap_keys(charter: &Charter, change: &mut CharterChange) {
 pub fn would_stall(members: impl IntoIterator<Item = String>) -> ServiceError {
     let detail = format!(
         "these members run a release before {} and would stall until upgraded, still trusting the removed keys: {}",
-        Feature::ALL.since(),
+        Feature::RELEASE_0_2.since(),
         Vec::from_iter(members).join(", ")
     );
     Problem::new(Code::PreconditionFailed, detail)

@@ -47,7 +47,7 @@ pub(super) async fn picture(node: &Backend) -> Result<NodeSnapshot, ServiceError
                             && !member
                                 .last_word
                                 .as_ref()
-                                .is_some_and(|word| Feature::ALL.is_supported_by(&word.version))
+                                .is_some_and(|word| Feature::RELEASE_0_2.is_supported_by(&word.version))
                     }),
                 );
                 let long = node

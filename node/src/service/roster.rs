@@ -87,7 +87,7 @@ impl Roster {
     /// The live members whose release does not know removals.
     pub(super) fn outdated(&self) -> impl Iterator<Item = AuthorKey> {
         let is_old = |report: &&MemberReport| {
-            report.last_word.as_ref().is_some_and(|word| !Feature::ALL.is_supported_by(&word.version))
+            report.last_word.as_ref().is_some_and(|word| !Feature::RELEASE_0_2.is_supported_by(&word.version))
         };
         self.0.values().filter(|report| is_live(report)).filter(is_old).map(|report| report.member.key)
     }

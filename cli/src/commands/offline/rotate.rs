@@ -111,7 +111,7 @@ fn outdated(store: &dyn StoreRead, index: SpaceIndex, charter: &Charter) -> Vec<
         let seen: SightingRecord =
             record(&store.value(Table::Sightings, &index.sighting(key)).ok()??, "sighting").ok()?;
         let beacon = VerifiedBeacon::from_bytes(&seen.beacon?).ok()?;
-        let is_old = !Feature::ALL.is_supported_by(beacon.facts.version.as_str());
+        let is_old = !Feature::RELEASE_0_2.is_supported_by(beacon.facts.version.as_str());
         (is_old && matches!(seen.state, State::Alive | State::Suspect))
             .then(|| beacon.facts.name.as_str().to_owned())
     };

@@ -121,7 +121,8 @@ impl Core {
         // Once the history exceeds them, a member of unknown version must not block writes.
         Ok(Size { changes: held.changes, bytes: held.bytes }.is_long()
             && percent_used(&held) >= 50
-            && (!fits(&held) || self.space(write.space)?.presence.lacking(Feature::ALL).next().is_none()))
+            && (!fits(&held)
+                || self.space(write.space)?.presence.lacking(Feature::RELEASE_0_2).next().is_none()))
     }
 
     fn check_condition(&mut self, write: &Write) -> Result<(), Refusal> {
@@ -177,7 +178,7 @@ impl Core {
         write: &Write,
     ) -> Result<(Actor, Result<Edited, EditError>), WriteError> {
         let may_mark = matches!(write.edit, Edit::Remove)
-            && self.space(write.space)?.presence.lacking(Feature::ALL).next().is_none()
+            && self.space(write.space)?.presence.lacking(Feature::RELEASE_0_2).next().is_none()
             && !is_planted("delete-by-clearing");
         let deletion = if may_mark { Deletion::Mark } else { Deletion::Clear };
         let is_live = self.limits_live_size(write)?;
