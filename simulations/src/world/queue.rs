@@ -157,22 +157,20 @@ mod tests {
     #[test]
     fn events_of_any_distance_come_in_order() {
         let mut draws = Chance::new(1).stream(Purpose::Latency, 0, 0);
-        let (mut queue, mut model) = (Queue::default(), Vec::new());
+        let (mut queue, mut model) = (Queue::default(), std::collections::BTreeSet::new());
         let mut now = 0;
         for number in 0..20_000_u64 {
             let furthest = [1, BUCKET, 200 * MILLISECOND, 2 * SECOND, 90 * SECOND][draws.below(5) as usize];
             let at = now + draws.below(furthest);
             queue.schedule(at, number);
-            model.push((at, number));
+            model.insert((at, number));
             if draws.below(2) == 0 {
-                model.sort_unstable_by(|one, other| other.cmp(one));
                 let taken = queue.pop();
-                assert_eq!(taken, model.pop());
+                assert_eq!(taken, model.pop_first());
                 now = taken.map_or(now, |(at, _)| at);
             }
         }
-        model.sort_unstable();
-        assert_eq!(std::iter::from_fn(|| queue.pop()).collect::<Vec<_>>(), model);
+        assert_eq!(std::iter::from_fn(|| queue.pop()).collect::<Vec<_>>(), Vec::from_iter(model));
         assert_eq!(queue.pop(), None);
     }
 }

@@ -10,8 +10,10 @@ use starling_store::{OpenError, RedbStore, StoreOptions, Takeover};
 
 type Contents = BTreeMap<(Table, Vec<u8>), Vec<u8>>;
 
-/// Random outcomes per crash point.
-const SEEDS: u64 = 4;
+/// Random outcomes per crash point: one, or four with `STARLING_TEST_EXHAUSTIVE`.
+fn seeds() -> u64 {
+    if std::env::var_os("STARLING_TEST_EXHAUSTIVE").is_some() { 4 } else { 1 }
+}
 
 /// WAL sizes: none, two commits per segment, and enough for all but the large commits.
 const LOG_BYTES: [usize; 3] = [0, 16 * 1024, 128 * 1024];
@@ -115,7 +117,7 @@ fn crash_at_every_operation(log_bytes: usize) {
         let disk = LossyBackend::new();
         disk.cut_power_after(at);
         let acknowledged = run(&disk, log_bytes).unwrap_or(0);
-        let outcomes = (0..SEEDS).map(|seed| Loss::Some { seed: seed + SEEDS * at });
+        let outcomes = (0..seeds()).map(|seed| Loss::Some { seed: seed + seeds() * at });
         for loss in [Loss::All, Loss::Nothing].into_iter().chain(outcomes) {
             let story =
                 format!("log of {log_bytes}, power cut after {at} of {operations} operations, {loss:?}");
