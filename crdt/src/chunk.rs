@@ -1,8 +1,11 @@
 //! A bounded decoder that checks untrusted Automerge change chunks before Automerge sees them.
 //!
-//! It never panics, and its cost depends only on the input length: runs are counted, never iterated, so a run of a
-//! billion operations costs only its few bytes. An accepted chunk is an uncompressed change within all protocol limits.
-//! Automerge's own parser, which does iterate, therefore sees a bounded number of operations.
+//! A *chunk* is the binary encoding of one change: a header, then its operations as a table with one column per
+//! attribute. Columns are run-length encoded, and a *run* is a row count with the values of those rows.
+//!
+//! The decoder never panics, and its cost depends only on the input length: repeated rows are counted, never iterated,
+//! so a run of a billion operations costs only its few bytes. An accepted chunk is an uncompressed change within all
+//! protocol limits. Automerge's own parser, which does iterate, therefore sees a bounded number of operations.
 //!
 //! Checked elsewhere: the validity of the operations (the validator in `document`), canonical encoding
 //! ([`crate::document::canonical`]), signatures and missing dependencies. Format:
@@ -66,8 +69,8 @@ pub struct ChangeChunk {
     pub message: Option<String>,
     /// Actors, other than its own, whose operations it refers to: sorted and distinct.
     pub other_actors: Vec<Actor>,
-    /// Total bytes of the names that its operations use, counting every use. A run of a few bytes can repeat a long
-    /// name 100,000 times.
+    /// Total bytes of the field and mark names that its operations use, counting every use. A run of a few bytes can
+    /// repeat a long name 100,000 times.
     pub name_bytes: u64,
     /// Its length, in bytes.
     pub bytes: u32,
@@ -127,7 +130,7 @@ impl ChangeChunk {
         if start_op == 0 || start_op.checked_add(ops).is_none_or(|end| end >= OP_COUNTER_MAX) {
             return Err(ChunkError::OpCounter { start_op });
         }
-        // Bounded above.
+        // The length was checked against `CHANGE_BYTES_MAX`, so it fits.
         let bytes = bytes.len() as u32;
         Ok(Self {
             hash,

@@ -4,10 +4,16 @@
 //! their order and batching. No change, even a malicious one, can panic, overflow the stack or leave a document half
 //! updated. An edit produces either one automerge change within all protocol limits, or none.
 //!
+//! A change is a list of *operations*, each of which sets, inserts, deletes or increments one value. An operation's ID
+//! is a counter and an actor, and its *predecessors* are the operations whose values it replaces, deletes or
+//! increments. Maps, lists and texts are *objects*, identified by the operation that created them. A change's *causal
+//! past* is everything that it depends on, directly or indirectly. A *trimmed* document was restored from a snapshot
+//! and lacks some old changes; `snapshot` defines the related terms.
+//!
 //! Signatures, write permissions, the choice of changes to build from (`view`), and when to build or evict a document
-//! are handled elsewhere. Isolated transactions are never used, because they write under a different actor.
-//! `Automerge::new` and `fork` generate random actors: the actor from `new` is replaced before use, and `fork` is never
-//! called.
+//! are handled elsewhere. Automerge's isolated transactions are never used, because they write under a different actor.
+//! `Automerge::new` and `Automerge::fork` generate random actors: the actor from `new` is replaced before use, and
+//! `fork` is never called.
 //!
 //! ```
 //! use starling_crdt::document::{Commit, Document, Edit, Json};
@@ -177,7 +183,8 @@ impl Document {
         self.damaged
     }
 
-    /// Sets whether local edits may take the history past the size limits, provided that the live size is within them.
+    /// Sets whether local edits may take the history past the size limits, provided that the live size (the snapshot
+    /// plus later changes) has capacity left.
     pub(crate) fn limit_live_size(&mut self, is_live: bool) {
         self.capacity.is_live = is_live;
     }

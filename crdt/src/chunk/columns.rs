@@ -78,7 +78,8 @@ struct Tally {
     rows: u64,
     /// Sum of the numbers in the rows, or of the lengths of texts.
     sum: u64,
-    /// Sum of the value lengths in the rows, for the column of value types.
+    /// Sum of the value lengths. Meaningful only for `VALUE_META`, whose rows hold a type in the low four bits and a
+    /// length in the rest.
     value_bytes: u64,
 }
 
@@ -182,8 +183,8 @@ fn tally(layout: Layout, bytes: &[u8], actors: u64) -> Result<Tally, ChunkError>
     Ok(tally)
 }
 
-/// Run lengths: a positive count and one value, a negative count and that many values, or zero and
-/// a count of absent values.
+/// Tallies a run-length encoded column. A run is a positive count and one repeated value, a negative count and that
+/// many literal values, or zero and a count of absent values.
 fn runs(layout: Layout, bytes: &[u8], actors: u64, tally: &mut Tally) -> Result<(), ChunkError> {
     let mut reader = Reader::new(bytes);
     while reader.remaining() > 0 {

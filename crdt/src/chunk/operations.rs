@@ -26,11 +26,11 @@ pub(crate) struct OpId {
 /// An operation's target within its object.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Key<'a> {
-    /// A member of a map.
+    /// A field of a map.
     Member(&'a str),
     /// Before the first element of a list or text.
     Head,
-    /// An element, or the position after it.
+    /// A list or text element. An insertion goes directly after it.
     Element(OpId),
 }
 
@@ -160,7 +160,7 @@ impl<'a> Operations<'a> {
         Ok(Some(Operation { object, key, insert, action, predecessors: &self.predecessors }))
     }
 
-    /// Returns true if all input was consumed and has no other possible encoding.
+    /// Returns true if all input was consumed and is certainly canonical.
     fn is_certain(&self) -> bool {
         let Self { object, key, insert, action, value, predecessor, .. } = self;
         let is_read = object.0.is_read()
@@ -198,6 +198,7 @@ impl<'a> Operations<'a> {
 
     fn action(&mut self) -> Result<Action<'a>, NonCanonical> {
         let number = self.action.next()?.ok_or(NonCanonical)?;
+        // The numbers are Automerge's action codes; 6 creates a table and 7 is a mark.
         let action = match (number, self.scalar()?) {
             (0, Some(Scalar::Null)) => Action::MakeMap,
             (1, Some(value)) => Action::Put(value),

@@ -85,6 +85,8 @@ impl<'a, T: Cell<'a>> Runs<'a, T> {
         self.left == 0 && self.reader.remaining() == 0
     }
 
+    /// Starts the next run. Automerge never writes an empty run, a repeat of length one, two adjacent absent or literal
+    /// runs, or a column with only absent values.
     fn begin(&mut self) -> Result<(), NonCanonical> {
         let before = self.run;
         match self.reader.signed()? {

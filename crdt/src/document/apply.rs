@@ -43,8 +43,8 @@ pub enum PoisonReason {
     /// The dependencies omit the actor's previous change, or include another change by that actor.
     #[error("does not follow its actor's previous change")]
     Sequence,
-    /// The actor made another change with the same sequence number. The result depends on arrival order, so forks must
-    /// be cut before a document is built.
+    /// The actor made another change with the same sequence number. The result depends on arrival order, so the caller
+    /// must exclude forked changes before it builds a document.
     #[error("reuses the sequence number of another change by its actor")]
     Fork,
     /// The first operation counter is not one above the largest in the causal past.
@@ -202,7 +202,9 @@ impl Document {
         part
     }
 
-    /// Validates and indexes a change, and returns it with the cost of applying it. `None` if it is already known.
+    /// Validates and indexes a change, and returns it with the cost of applying it, in operations. `None` if the
+    /// document already contains it. For a trimmed document, the change is translated to refer to automerge's shortened
+    /// history.
     fn validate(&mut self, bytes: &[u8]) -> Result<Option<(Change, u64)>, Poison> {
         let Ok(chunk) = ChangeChunk::parse(bytes) else {
             let hash = Sha256::digest(bytes.get(UNHASHED_BYTES..).unwrap_or_default());

@@ -99,7 +99,7 @@ impl Walk<'_> {
         self.page.next.is_some()
     }
 
-    /// Recursion is bounded by the depth rule of the validator.
+    /// Visits the children of `node`. Recursion is bounded by the validator's depth limit.
     fn inside(&mut self, node: &Node) -> Walked {
         match node {
             Node::Scalar(_) | Node::Text(_) => {}
@@ -131,7 +131,8 @@ impl Walk<'_> {
     }
 
     fn visit(&mut self, entry: &Entry) -> Walked {
-        // Concurrent maps that merge into one are reported field by field.
+        // A map or list gets an entry of its own only if it is empty or has a conflict. Concurrent maps that merge into
+        // one are not a conflict, and are reported field by field.
         let hidden = hidden(self.view, entry)?;
         let contested = !hidden.is_empty();
         let whole = match &entry.node {

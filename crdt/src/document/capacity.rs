@@ -3,6 +3,9 @@
 //! The limits bound the memory needed to build a document, regardless of what peers write. All nodes agree on whether a
 //! whole history fits. If it does not, arrival order decides which changes are left out, so nodes may disagree. Limits
 //! on a single change are in `chunk`. Build time is not limited here.
+//!
+//! [`Held`] holds the totals that are limited. A document has two sets: one for its whole history, and the *live size*,
+//! which covers only its snapshot and the changes after it.
 
 use super::index::Index;
 use crate::chunk::ChangeChunk;
@@ -27,13 +30,14 @@ const RESERVE: Capacity = Capacity {
 pub(super) struct Capacity {
     /// Maximum number of operations, counted by [`ChangeChunk::charged_ops`].
     pub(super) ops: u64,
-    /// Maximum number of changes whose hash begins with a zero byte.
+    /// Maximum number of *zero hashes*: changes whose hash begins with a zero byte. Automerge's memory use is quadratic
+    /// in their number.
     pub(super) zero_hashes: u64,
     /// Maximum total size of the changes in bytes.
     pub(super) bytes: u64,
     /// Maximum size of automerge's change graph in bytes ([`Held::graph_bytes`]).
     pub(super) graph_bytes: u64,
-    /// True if local edits count only the live size, which is the part that snapshots keep.
+    /// True if a local edit is also allowed when only the live size has capacity left.
     pub(super) is_live: bool,
 }
 
@@ -99,7 +103,8 @@ impl Capacity {
         self.left(index.held(), deletes).max(live)
     }
 
-    /// Limits for the live size. Nodes take snapshots at different times, so a writer uses only half of each limit.
+    /// Limits for the live size. Nodes take snapshots at different times, so local edits may use only half of each
+    /// limit.
     fn for_live_size(self) -> Self {
         Self {
             ops: self.ops / 2,

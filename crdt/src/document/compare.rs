@@ -33,7 +33,7 @@ pub fn compare(before: &Json, after: &Json) -> Vec<Difference> {
     found
 }
 
-/// Recursion is bounded by the depth rule, which every value of a document obeys.
+/// Compares two values. Recursion is bounded by the document depth limit.
 fn values(pointer: &Pointer, before: &Json, after: &Json, found: &mut Vec<Difference>) {
     let is_short = pointer.bytes() <= POINTER_BYTES_MAX;
     match (before, after) {

@@ -1,9 +1,9 @@
 //! Human-readable change descriptions: a change's operations as sets, removals, increments and insertions.
 //!
 //! At most [`TOLD_OPS_MAX`] operations per change are processed. An object that a change creates and fills is described
-//! as one value. List positions refer to the current document, since a position alone identifies nothing. An operation
-//! on an element that no longer exists is reported at its list. Descriptions do not indicate whether an operation's
-//! result is still visible.
+//! as one value. Operations identify list elements by ID, so the positions reported are those in the current document.
+//! An operation on an element that no longer exists is reported at its list. Descriptions do not indicate whether an
+//! operation's result is still visible.
 
 mod draft;
 
@@ -134,7 +134,7 @@ impl Places<'_> {
             .map(|made| index.object(made))
             .ok_or(AutomergeError::NotAnObject)?;
         let (holder, key) = index.place(made.maker);
-        // Recursion is bounded by the depth rule of the validator.
+        // Recursion is bounded by the validator's depth limit.
         let holder = self.object((holder != ROOT).then(|| index.id(index.object(holder).maker)))?;
         let (step, entry) = if holder.kind == Kind::Map {
             (index.name(key).to_owned(), self.view.member(&holder.copies, index.name(key))?)
@@ -198,6 +198,7 @@ struct Describer<'a, 'b> {
     /// The change's actors, its own first.
     actors: &'a [Actor],
     drafts: Drafts,
+    /// The descriptions so far. One with an index into `drafts` holds a placeholder value, which `end` replaces.
     operations: Vec<(Told, Option<usize>)>,
     /// Total size in bytes of the pointers so far.
     pointer_bytes: usize,
@@ -273,7 +274,7 @@ impl Describer<'_, '_> {
             },
         };
         let last = self.operations.last().map(|(operation, _)| operation);
-        // One removal deletes every copy of a value.
+        // Removing a value takes one operation for each of its copies (see `merge`). Report it once.
         if !gone
             && deed == Deed::Remove
             && last.is_some_and(|last| last.pointer == pointer && last.deed == deed)

@@ -1,5 +1,9 @@
 //! Sequence diff: Myers' greedy algorithm ("An O(ND) Difference Algorithm and Its Variations", 1986), with a limit on
 //! the edit distance.
+//!
+//! A diff is a path through a grid, where `x` is a position in the old sequence and `y` one in the new. A deletion
+//! advances `x`, an insertion advances `y`, and equal elements advance both at no cost. A *diagonal* is a value of `x -
+//! y`. For example, `abc` to `axcd` gives two hunks: old `1..2` becomes new `1..2`, and old `3..3` becomes new `3..4`.
 
 use std::ops::Range;
 
@@ -27,8 +31,8 @@ pub(super) fn hunks<T: PartialEq>(old: &[T], new: &[T], edits_max: usize) -> Vec
     middle.into_iter().map(|hunk| Hunk { old: shift(hunk.old), new: shift(hunk.new) }).collect()
 }
 
-/// Furthest position in the old sequence reached with a given number of edits, on each of the diagonals `-edits`,
-/// `-edits + 2`, … `edits`.
+/// Furthest `x` reached with a given number of edits on each of the diagonals `-edits`, `-edits + 2`, … `edits`, or
+/// `usize::MAX` if the diagonal is unreachable. An index into this list is called a `lane`.
 type Reached = Vec<usize>;
 
 fn shortest<T: PartialEq>(old: &[T], new: &[T], edits_max: usize) -> Option<Vec<Hunk>> {

@@ -27,8 +27,8 @@ pub(super) use steps::patched;
 /// Maximum number of heads that one change merges. One dependency is reserved for the actor's own previous change.
 pub(super) const MERGED_HEADS_MAX: usize = CHANGE_DEPENDENCIES_MAX - 1;
 
-/// Maximum number of fields that a deletion leaves for the next write to remove. They count against that write's
-/// limits.
+/// Maximum number of root fields that [`Deletion::Mark`] leaves in place. The write that recreates the document must
+/// remove them within its own limits, so a deletion of a larger document removes them itself.
 const KEPT_MEMBERS_MAX: usize = 10_000;
 
 /// Method of deleting a document.
@@ -43,7 +43,8 @@ pub enum Deletion {
 }
 
 impl Deletion {
-    /// Returns true if the edit must first remove all root fields. `members` counts them.
+    /// Returns true if the edit must first remove all root fields: either it is a deletion that cannot leave them in
+    /// place, or it recreates a deleted document. `members` counts the fields.
     pub(super) fn clears(self, edit: &Edit, is_deleted: bool, members: impl FnOnce() -> usize) -> bool {
         match edit {
             Edit::Remove => !is_deleted && (self == Self::Clear || members() > KEPT_MEMBERS_MAX),
@@ -348,6 +349,7 @@ impl Document {
         };
         let mut changes = Vec::new();
         if self.index.heads_count() > MERGED_HEADS_MAX {
+            // Do a dry run first, so that an edit that fails or changes nothing writes no merge changes.
             if self.attempt(commit, edit, start, Finish::Rollback)?.is_none() {
                 return Ok(Edited::default());
             }

@@ -46,7 +46,8 @@ pub fn read_automerge_file(bytes: &[u8]) -> Result<Json, AutomergeFileError> {
     }
     let read = catch_unwind(|| {
         let mut document = Document { automerge: Automerge::load(bytes)?, ..Document::new() };
-        // The merge rules need an index, which only a history that Starling accepts has.
+        // A history with merge tags came from Starling, and the merge rules need its index. If the validator rejects
+        // the history, it is read without an index.
         let changes = document.automerge.get_changes_meta(&[]);
         if changes.iter().any(|change| Tag::parse(change.message.as_deref()) != Tag::default()) {
             document.rebuild_index();
@@ -67,7 +68,7 @@ fn value(view: &View<'_, Automerge>, entry: &Entry, depth: usize) -> Result<Json
         Node::Text(text) => Ok(Json::Text(view.text(text)?)),
         Node::List(list) => view.elements(list)?.iter().map(inner).collect::<Result<_, _>>().map(Json::List),
         Node::Map(maps) => {
-            // Without an index, concurrent maps are not united yet.
+            // The merge rules skip maps that are not in the index, so merge those concurrent maps here.
             let others = entry
                 .rivals
                 .iter()

@@ -31,7 +31,7 @@ const MEMBERS_MAX: usize = 1_000;
 /// Estimated bytes of an empty `PlainDocument`.
 const PLAIN_BYTES: usize = 1024;
 
-/// Writer state for the fast path, which edits map fields without building the automerge document.
+/// State of the fast path, which edits map fields without building the automerge document.
 ///
 /// It produces the same changes as a full document, and declines edits that it cannot handle.
 #[doc(alias = "fast path")]

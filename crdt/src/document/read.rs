@@ -1,7 +1,9 @@
 //! Document reads: whole values and paths, at the current or earlier heads.
 //!
-//! Automerge supplies the live values at each place, and the rules in `merge` decide which are visible. Recursion is
-//! bounded by the validator's depth limit.
+//! A *place* is a map field or list element. Its *live* values are those that no operation has overwritten or deleted;
+//! concurrent writes leave several. Automerge supplies the live values, and the rules in `merge` decide which are
+//! visible. Those rules can show several concurrently created objects as one, so most functions here take a slice of
+//! object IDs, winner first. Recursion is bounded by the validator's depth limit.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -43,7 +45,7 @@ pub(super) enum Node {
 }
 
 impl Node {
-    /// The object that these operations made, which must read as one.
+    /// The node for the objects that the operations `makers` created. The objects must merge into one.
     pub(super) fn made_by(scope: &Scope<'_>, makers: &[OpRef]) -> Option<Self> {
         let ids = makers.iter().map(|op| bridge::object_id(scope.index.id(*op))).collect();
         Some(match scope.index.object(scope.index.made(*makers.first()?)?).kind {
@@ -70,7 +72,7 @@ pub(super) struct Entry {
     pub(super) node: Node,
     /// The operation that wrote it.
     pub(super) id: ObjId,
-    /// Concurrent values, equal ones included.
+    /// The concurrent values that lost, including any that equal the visible one.
     pub(super) rivals: Values,
     /// True if automerge holds no other value at the place.
     pub(super) is_plain: bool,
@@ -83,7 +85,8 @@ impl Entry {
     }
 }
 
-/// Reads a document or a transaction, at the current or earlier heads.
+/// Reader for a document or an open transaction, at the current or earlier heads. Unrelated to the `view` module, which
+/// selects the changes that make up a document.
 pub(super) struct View<'a, R> {
     pub(super) doc: &'a R,
     pub(super) scope: &'a Scope<'a>,
@@ -365,7 +368,8 @@ impl Document {
         found.ok_or_else(|| ReadError::NotFound(pointer.cloned().unwrap_or_default()))
     }
 
-    /// Checks that each head is a change of this document.
+    /// Checks that each head is a change of this document. In a trimmed document, the heads must also include the whole
+    /// snapshot, because earlier versions cannot be read.
     pub(super) fn known_heads(&self, heads: &[ChangeHash]) -> Result<(), ReadError> {
         let changes = heads.iter().filter_map(|hash| self.index.node_of(hash));
         let is_trimmed = self.index.base().is_some_and(|base| !self.index.clock(changes).includes(&base.end));
@@ -375,7 +379,8 @@ impl Document {
         }
     }
 
-    /// Runs `read` on a view of the document. Automerge errors and panics become a `ReadError`.
+    /// Runs `read` with a [`View`] at the heads `at`, or else the current ones. Automerge errors and panics become a
+    /// `ReadError`.
     pub(super) fn viewed<T>(
         &self,
         at: Option<&[ChangeHash]>,

@@ -1,7 +1,8 @@
 //! Record identity: decides whether a list element is the same record before and after a write.
 //!
-//! Only such an element is edited in place. Any other is replaced, so that a concurrent edit cannot end up in the wrong
-//! record.
+//! A *record* is a map or list inside a list. Only an element that remains the same record is edited in place. Any
+//! other is replaced, so that a concurrent edit cannot end up in the wrong record. For example, `{"id": 1, "n": 5}` is
+//! the same record as `{"id": 1, "n": 6}`, but not as `{"id": 2, "n": 5}`.
 
 use std::collections::BTreeMap;
 
@@ -11,16 +12,19 @@ use crate::planted::is_planted;
 
 /// Fields that identify a record on their own. The first one present decides.
 const ID_FIELDS: [&str; 4] = ["id", "_id", "uuid", "uid"];
-/// Without an id, these identify a record together with its qualifiers.
+/// Fields that identify a record that has no ID field, together with any [`QUALIFIERS`].
 const KEY_FIELDS: [&str; 4] = ["key", "name", "sku", "ean"];
 /// Fields that distinguish records with the same name. Fields ending in one of [`NAMING_SUFFIXES`] do too.
 const QUALIFIERS: [&str; 7] = ["namespace", "kind", "group", "zone", "code", "user", "login"];
-/// Fallback fields for a record with no key field.
+/// Fields that take the place of [`KEY_FIELDS`] in a record that has none of those.
 const NAMING_FIELDS: [&str; 9] =
     ["user", "login", "email", "host", "address", "code", "title", "path", "url"];
 const NAMING_SUFFIXES: [&str; 5] = ["name", "Name", "_id", "Id", "ID"];
 
-/// One key for each element of two versions of a list. Elements with equal keys are equal, or the same record.
+/// Returns one key for each element of two versions of a list. Elements with equal keys are equal, or the same record.
+///
+/// The key is the element's first candidate identity that occurs at most once in each version, or else a digest of its
+/// whole value.
 pub(super) fn keys(versions: [&[Json]; 2]) -> [Vec<u64>; 2] {
     let labels = versions.map(|list| list.iter().map(labels).collect::<Vec<_>>());
     let mut counts: BTreeMap<u64, [usize; 2]> = BTreeMap::new();
@@ -48,7 +52,8 @@ pub(super) fn name(value: &Json) -> Option<u64> {
     labels(value)[0]
 }
 
-/// Returns true if `new` is a revision of the text or counter `old` at the same list position.
+/// Returns true if `new` is a revision of `old`, at the same list position: both are counters, or both are texts whose
+/// common prefix and suffix add up to more than half of `old`.
 pub(super) fn is_revision(old: &Json, new: &Json) -> bool {
     match (old, new) {
         (Json::Counter(_), Json::Counter(_)) => true,
@@ -61,8 +66,9 @@ pub(super) fn is_revision(old: &Json, new: &Json) -> bool {
     }
 }
 
-/// Candidate identities of a record, best first: a digest of its naming fields, then a digest of all its strings and
-/// integers and of the name in its `metadata`.
+/// Candidate identities of a record, best first. The first is a digest of its ID field, or else of its key or naming
+/// fields with their qualifiers. The second is a digest of all its strings and integers and of the name in its
+/// `metadata`. Only fields that hold a string or an integer count.
 fn labels(value: &Json) -> [Option<u64>; 2] {
     let (kind, mut fields): (u64, Vec<(&str, &Json)>) = match value {
         Json::Map(members) => (1, members.iter().map(|(name, value)| (name.as_str(), value)).collect()),

@@ -21,10 +21,11 @@ pub(super) fn admit(index: &mut Index, chunk: &ChangeChunk, bytes: &[u8]) -> Res
     if let Some(missing) = dependencies.iter().find(|hash| !index.can_follow(hash)) {
         return Err(PoisonReason::Dependency(*missing));
     }
-    // A retired actor's change adds nothing to a past that includes the horizon.
+    // The clock omits dependencies on retired actors (see `snapshot`). That is safe because the horizon covers them,
+    // and a trimmed document only accepts changes whose past includes the horizon.
     let clock = index.past(dependencies);
     if index.base().is_some_and(|base| !clock.includes(&base.horizon)) {
-        // This rejection is not final: an older snapshot, or the whole history, decides.
+        // This rejection is not final: the caller retries from an older snapshot or the whole history.
         return Err(PoisonReason::Dependency(index.node(0).hash));
     }
     let start_op = check_sequence(index, chunk)?;
@@ -143,7 +144,8 @@ impl Checker<'_> {
         self.index.made(op).filter(|_| !self.index.is_stub(op)).ok_or(PoisonReason::UnknownObject)
     }
 
-    /// Validates an operation's key and converts it to the index's form.
+    /// Validates an operation's key and converts it to the index's form: an interned field name, or the operation that
+    /// inserted the element.
     fn key(
         &mut self,
         op: &Operation<'_, '_>,
@@ -189,6 +191,7 @@ impl Checker<'_> {
             last = Some(id);
             let value = self.resolve(*id).ok_or(PoisonReason::Predecessor)?;
             let found = self.index.op(value);
+            // A predecessor must be a value at the same object and key, whose contents no snapshot has dropped.
             if found.object != object
                 || found.key != key
                 || !found.effect.is_value()
@@ -197,6 +200,7 @@ impl Checker<'_> {
                 return Err(PoisonReason::Predecessor);
             }
             counters += usize::from(found.effect == Effect::Counter);
+            // If this change wrote the predecessor too, follow its link to the value from before the change.
             let is_own = self.first.is_some_and(|first| value >= first);
             replaced = if is_own && !found.insert { found.link } else { value };
             self.index.push_target(value);

@@ -1,7 +1,15 @@
 //! Writes to an open transaction: whole values, or the difference between the version a client read and its new one.
 //!
+//! This is a three-way merge. The code calls the version that the client read `base`, `read` or `old`; the one that it
+//! sent `wanted` or `new`; and the one in the document `now` or `present`. If the client read `{"a": 1, "b": 1}` and
+//! sends `{"a": 2, "b": 1}`, a document that has since become `{"a": 1, "b": 3}` ends as `{"a": 2, "b": 3}`.
+//!
 //! Values that the client did not change are not touched, so concurrent edits are preserved. A field keeps its object
-//! identity as long as its type is unchanged, and a list element as long as it is the same record. The caller commits.
+//! identity as long as its type is unchanged, and a list element as long as it is the same record (see `record`). The
+//! caller commits.
+//!
+//! A *declarative* write, such as a put, states the wanted value instead of an action. Equal values from concurrent
+//! declarative writes are *copies*, which are shown once (see `merge`).
 
 mod list;
 mod sequence;
@@ -56,6 +64,7 @@ enum Target<'a> {
     Insert(&'a ObjId, usize),
 }
 
+/// The open transaction of one edit, with the merge tag that its change will carry.
 pub(super) struct Writer<'a, 'd> {
     pub(super) tx: &'a mut Transaction<'d>,
     pub(super) scope: &'a Scope<'a>,
@@ -66,7 +75,7 @@ pub(super) struct Writer<'a, 'd> {
     /// The recorded operations on map fields.
     pub(super) made: Made,
     pub(super) tag: Tag,
-    /// Set when a conflict was settled, which needs a change even if there are no operations.
+    /// Set when the edit resolves a conflict, which needs a change even if there are no operations.
     pub(super) settles: bool,
 }
 
@@ -178,8 +187,9 @@ impl<'d> Writer<'_, 'd> {
                 Some(Node::Scalar(Json::Counter(present))),
             ) if *wanted != read => {
                 check_step(wanted.checked_sub(read))?;
-                // Preserve increments made since the client's read or, if the counter has been set since, those after
-                // that write.
+                // Preserve increments made since the client's read: if it read 5 and wants 0, a counter now at 7
+                // becomes 2. If a declarative write has set the counter since, preserve only the increments after that
+                // write.
                 let set = self.base.zip(now).and_then(|(base, now)| {
                     base.op(&now.id).filter(|op| base.is_declared(*op) && !base.includes(base.change(*op)))
                 });
@@ -192,6 +202,7 @@ impl<'d> Writer<'_, 'd> {
         }
     }
 
+    /// Writes `wanted` whole, unless the client left the value unchanged or the slot already holds only that value.
     fn replace_if_changed(
         &mut self,
         slot: &Slot,
@@ -214,7 +225,7 @@ impl<'d> Writer<'_, 'd> {
         self.replace(slot, wanted)
     }
 
-    /// Adds `by` to the counter at a place.
+    /// Adds `by` to the visible counter at a slot.
     pub(super) fn increment(&mut self, slot: &Slot, now: &Entry, by: i64) -> Written {
         if by == 0 {
             return Ok(());

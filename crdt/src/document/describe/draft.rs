@@ -89,7 +89,7 @@ impl Drafts {
         }
     }
 
-    /// A value with everything in it. Recursion is bounded by the depth rule of the validator.
+    /// Converts a draft and its children to JSON. Recursion is bounded by the validator's depth limit.
     pub(super) fn json(&self, place: usize) -> Json {
         match self.values.get(place) {
             None => Json::Null,

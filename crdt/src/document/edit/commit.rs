@@ -56,6 +56,7 @@ impl Document {
         self.automerge.set_actor(bridge::actor_id(commit.actor));
         let mut tx = self.automerge.transaction();
         let mut scope = Scope::new(&self.index, None);
+        // The edit needs the root map even if the document is deleted.
         scope.is_deleted = false;
         let base = start.base.map(|heads| Scope::new(&self.index, Some(heads)));
         let mut writer = Writer {
@@ -137,6 +138,7 @@ impl Document {
             self.damaged = true;
             return Err(EditError::Crash);
         };
+        // In a trimmed document, automerge's change follows the shortened history. Rebuild it on the real heads.
         let change = match self.index.base() {
             Some(_) => made::change_of(change.decode().operations, commit, self.heads(), &self.index),
             None => change,
@@ -211,7 +213,7 @@ impl Document {
     /// Rolls back the latest changes by rebuilding the document without them. Needed only for the rare edit that turns
     /// out to be too large after automerge has encoded it.
     pub(super) fn roll_back(&mut self, changes: &[ChangeHash]) {
-        // Automerge does not hold the real changes of a trimmed document.
+        // A trimmed document cannot be rebuilt here, because automerge does not hold its original changes.
         self.damaged |= !changes.is_empty() && self.index.base().is_some();
         if changes.is_empty() || self.damaged {
             return;

@@ -59,7 +59,7 @@ fn write_step(writer: &mut Writer<'_, '_>, step: &PatchStep, reads: &mut Reads) 
             }
             check_moved(path, &value)?;
             unset(writer, from)?;
-            // Keep the intent, so that the same move on two nodes counts once.
+            // Adding to a list sets `Intent::Add`. Restore the intent, so that the same move on two nodes counts once.
             let intent = writer.tag.intent;
             add(writer, path, &value)?;
             writer.tag.intent = intent;

@@ -1,4 +1,8 @@
-//! Conflict resolution: writes the chosen value, and a settlement for everything that `conflicts` lists at the pointer.
+//! Conflict resolution: writes the chosen value, and marks everything that `conflicts` lists at the pointer as
+//! resolved.
+//!
+//! Overwriting resolves a conflict between concurrent values. Other conflicts, such as an edit inside a removed record,
+//! have no value to overwrite. They are resolved by a *settlement*, a note in the change's message (see `tag`).
 
 use super::EditError;
 use super::steps::set;
@@ -40,6 +44,8 @@ pub(super) fn write(
     }
     if let Some(entry) = &entry {
         let view = writer.view();
+        // Rewrite the value if it hides concurrent ones, or is a conflicted list or text whose search for copies hit
+        // the work limit. Any other conflicted list or text only needs a settlement.
         let is_disputed = !view.examine_sequence(&entry.node)?.alternatives.is_empty();
         let is_partial =
             is_disputed && view.layout(entry.node.objects())?.is_some_and(|layout| layout.is_partial);

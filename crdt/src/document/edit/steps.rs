@@ -1,4 +1,4 @@
-//! Edit dispatch: locates the target of each kind of edit and calls the writer.
+//! Edit dispatch: locates the target of each kind of edit and writes it through [`Writer`].
 
 use std::collections::BTreeMap;
 use std::ops::Range;

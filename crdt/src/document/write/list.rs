@@ -1,4 +1,8 @@
 //! List updates: diffs the version a client read against its new one, and applies the result to the current list.
+//!
+//! If the client read `[a, b]` and sends `[a, b, c]`, a list that has since become `[x, a, b]` ends as `[x, a, b, c]`.
+//! If it has become `[a, b, c]` through another put, nothing is written. Elements are matched by the keys from
+//! `record`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -84,6 +88,8 @@ impl Writer<'_, '_> {
 }
 
 /// Compares the `old` version that the client read with its `new` one, and plans that difference on the `present` one.
+///
+/// Throughout, `from` is a position in `old`, `to` a position in `new`, and `at` a position in `present`.
 struct Planner<'a> {
     old: &'a [Json],
     new: &'a [Json],
@@ -109,6 +115,7 @@ impl<'a> Planner<'a> {
     ) -> Self {
         let mut relocated = BTreeMap::new();
         let mut declared: BTreeSet<usize> = drift.declared.iter().copied().collect();
+        // Another write moved an old element if it deleted the element and added one with the same key.
         if !declared.is_empty() {
             let [old_keys, keys] = record::keys([old, present]);
             let mut added: BTreeMap<u64, usize> = declared.iter().map(|at| (keys[*at], *at)).collect();
@@ -119,6 +126,8 @@ impl<'a> Planner<'a> {
         Self { old, new, present, drift, declared, relocated, replaced, plan: Plan::default() }
     }
 
+    /// Walks the diff of the keys. Elements between hunks are the same records, and are edited in place. A key that the
+    /// diff both removes and adds is a move. The rest of each hunk becomes overwrites, insertions and removals.
     fn plan(mut self) -> Plan {
         let [old_keys, new_keys] = record::keys([self.old, self.new]);
         let hunks = hunks(&old_keys, &new_keys);
@@ -136,7 +145,8 @@ impl<'a> Planner<'a> {
         for Hunk { old, new } in hunks.into_iter().chain([last]) {
             (done.0..old.start).zip(done.1..).for_each(|(from, to)| self.edit(from, to));
             let (mut replaceable, mut behind) = (old.clone().filter(|from| !moved.contains(from)), old.start);
-            // If the lengths differ, there is no way to know which scalar replaced which.
+            // Pair old and new elements in order, unless the old ones are all plain scalars and the lengths differ:
+            // then there is no way to know which replaced which.
             let is_plain = self.old[old.clone()]
                 .iter()
                 .all(|value| value.depth() == 0 && !matches!(value, Json::Counter(_)));
@@ -172,6 +182,7 @@ impl<'a> Planner<'a> {
         })
     }
 
+    /// Edits a changed element in place, or inserts it again if others have removed it or put another record there.
     fn edit(&mut self, from: usize, to: usize) {
         if self.old[from] == self.new[to] {
             return;
@@ -183,6 +194,8 @@ impl<'a> Planner<'a> {
         }
     }
 
+    /// Replaces an element with a different one. If others have since removed it, or it is an object that they have
+    /// changed, the new value is inserted instead, so that their edit survives.
     fn overwrite(&mut self, from: usize, to: usize) {
         let (old, new) = (&self.old[from], &self.new[to]);
         match self.position(from) {
@@ -206,6 +219,7 @@ impl<'a> Planner<'a> {
         match self.declared.range(gap.clone()).copied().find(|at| self.present[*at] == self.new[to]) {
             Some(position) => drop(self.declared.remove(&position)),
             None => {
+                // Keep the client's order: insert after the last addition by others that is already matched.
                 let matched = gap
                     .clone()
                     .rfind(|at| self.drift.declared.binary_search(at).is_ok() && !self.declared.contains(at));

@@ -1,4 +1,8 @@
-//! Insertions and deletions at the shown positions of a list or text, applied to every copy.
+//! Insertions and deletions at the visible positions of a list or text.
+//!
+//! One visible element can have several copies, each at a *spot*: a position in one of the merged automerge objects.
+//! The *layout* maps visible positions to spots (see `merge::layout`). A deletion removes every copy. An insertion is
+//! written once, after the first copy of the preceding element.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -56,6 +60,9 @@ impl Writer<'_, '_> {
 
     /// Returns true if the client's version of a list or text can be applied as a diff. Otherwise it replaces the
     /// object.
+    ///
+    /// A diff needs the object that the client read to be still in place, and a layout in which the search for copies
+    /// finished. Each extra copy may cost a deletion, so copies must not exceed half a change's operation limit.
     pub(super) fn can_apply_diff(&self, read: &[ObjId], now: &[ObjId]) -> Result<bool, WriteError> {
         let is_sound = |layout: &Layout| {
             let copies: usize = layout.elements.iter().map(|element| element.spots.len() - 1).sum();

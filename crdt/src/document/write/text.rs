@@ -1,4 +1,7 @@
 //! Text updates. Versions are diffed word by word, so that a merge never produces a word that neither side wrote.
+//!
+//! For example, changing `cat` to `car` replaces the whole word. Replacing only the `t` would merge with a concurrent
+//! change from `cat` to `bat` as `bar`.
 
 use std::ops::Range;
 
@@ -28,6 +31,7 @@ impl Writer<'_, '_> {
             let declared: Vec<usize> = drift.declared.iter().copied().filter(|at| gap.contains(at)).collect();
             let mut inserted: String = new[hunk.new].iter().collect();
             if declared.iter().map(|at| present[*at]).eq(inserted.chars()) {
+                // Another declarative write has already inserted the same text here.
                 inserted.clear();
             } else if gone.len() < hunk.old.len() && !inserted.is_empty() {
                 // Another write has since rewritten the same words. As for any other value, the later write wins.
@@ -105,7 +109,8 @@ fn refine(old: &[char], new: &[char], hunk: &Hunk, is_boundary: fn(&[char], usiz
         .collect()
 }
 
-/// Versions, addresses and times such as `1.2.3` and `10:30` are one word.
+/// Returns true if the character is part of a word. Versions, addresses and times such as `1.2.3` and `10:30` are one
+/// word.
 fn is_in_word(text: &[char], at: usize) -> bool {
     let is_letter = |at: usize| text.get(at).is_some_and(|c| c.is_alphanumeric() && *c < CJK_START);
     is_letter(at)
