@@ -76,7 +76,8 @@ impl Bootstrap {
         &self.ticket
     }
 
-    /// The statements that make `host` a member. For a host that they already admit or revoke, no join is added.
+    /// Returns the secret's statements plus a join for `host`, approved with the ticket's own invite key. No join is
+    /// added if the statements already admit or revoke `host`.
     pub(crate) fn admit(&self, host: &Identity, name: Label, now: WallTime) -> Vec<VerifiedStatement> {
         let witness = self.ticket.invite_identity();
         let body = self.charter.witness(&JoinRequest::new(&self.ticket, host, name), witness.key(), now);

@@ -3,6 +3,9 @@
 //! The replica runs on its own thread. Each step takes all queued inputs, up to a limit, which gives batching and group
 //! commit under load. Signatures are checked beforehand on the `screening` threads. Effects are released only after the
 //! step's commit.
+//!
+//! A message from a peer travels: network, `Intake`, `Screening`, `Inbox`, replica. The resulting effects leave through
+//! `Outlet`. Local requests enter the `Inbox` directly.
 
 mod effects;
 mod inbox;
@@ -31,7 +34,7 @@ use crate::runtime::BUILDING_STACK_BYTES;
 
 /// Retry delay after the store could not be read.
 const STORE_RETRY: std::time::Duration = std::time::Duration::from_millis(500);
-/// Interval between passes that evict built documents not read since the previous pass.
+/// Interval between passes that evict cached documents not read since the previous pass.
 const DROP_IDLE_EVERY: std::time::Duration = std::time::Duration::from_secs(15);
 
 /// Starts the replica thread. When the inbox is closed, the thread sends a leave announcement and exits.
@@ -123,7 +126,7 @@ impl<S: Store> Driver<S> {
     }
 }
 
-/// Returns false if a commit failed and the store has been unreadable since, so that the replica could not reload.
+/// Reloads the replica if a failed commit made that necessary. Returns false if the store is still unreadable.
 fn is_ready<S: Store>(replica: &mut Replica<S>, clock: &Clock, metrics: &Metrics) -> bool {
     let ready = replica.ready(clock.now());
     if let Err(error) = &ready {

@@ -1,4 +1,4 @@
-//! The replica's live entries, copied for readers and watchers so that they never wait for it.
+//! A copy of the replica's expiring entries, so that readers and watchers never wait for the replica.
 
 use std::{
     collections::BTreeMap,
@@ -27,7 +27,7 @@ const FIRST_SYNC_MAX: Duration = Duration::from_secs(30);
 
 type Entries = BTreeMap<(SpaceId, String), Arc<Entry>>;
 
-/// Reads check the deadline themselves, in case the replica is stalled on its disk.
+/// The current expiring entries. Reads check each deadline themselves, in case the replica is stalled on its disk.
 pub(crate) struct LiveEntries {
     entries: Mutex<Entries>,
     changes: broadcast::Sender<(SpaceId, String)>,
@@ -113,7 +113,8 @@ pub(crate) fn is_refresh(old: &Entry, new: &Entry) -> bool {
     (old.author, &old.value) == (new.author, &new.value)
 }
 
-/// Estimates the uptime at which the node has its peers' entries. It cannot know which peers will still connect.
+/// Estimates the end of the first sync: the uptime at which the node has fetched its peers' entries after starting. It
+/// is only an estimate, because the node cannot know which peers will still connect.
 struct FirstSync {
     end: Duration,
     end_max: Duration,

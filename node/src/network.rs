@@ -5,12 +5,21 @@
 //!
 //! - A peer is identified by its [`AuthorKey`]. The key in an [`Event::PeerUp`] is authenticated.
 //! - Every queue is bounded (`network/limits.rs`). When the driver falls behind, gossip and requests are dropped, and
-//!   anti-entropy recovers them. Events that must be delivered are queued in order. If too many are queued, the swarm
-//!   pauses.
+//!   anti-entropy recovers them. *Essential* events, such as connection changes and the results of commands, are queued
+//!   in order instead. If too many are queued, the swarm pauses.
 //! - Gossip is forwarded only after the driver's [`Verdict`].
 //! - A publish goes to every subscribed neighbour as soon as the task reads it, with no timer or batching.
 //!
 //! The core decides which peers to dial, keep or drop, and interprets messages.
+//!
+//! Terms used in this layer:
+//!
+//! - The *swarm* is libp2p's connection manager. A *behaviour* is a protocol or connection gate that plugs into it.
+//! - A *multiaddr* is a libp2p address, such as `/ip4/192.0.2.7/tcp/4710`.
+//! - *Identify* is the libp2p protocol in which peers exchange their version and addresses after connecting.
+//! - A *neighbour* is a connected peer.
+//! - A *hub* is a reachable member through which others, its *leaves*, connect, for example from behind NAT.
+//! - *Exchange* is the protocol that carries anti-entropy requests and responses.
 
 pub mod address;
 mod behaviour;

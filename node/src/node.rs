@@ -239,7 +239,7 @@ impl NodeBuilder {
         });
         let mut replica = Replica::open(store, author, options, random()?, nonces, clock.now())?;
         replica.begin_run(u32::from_le_bytes(random()?));
-        // Half for the writer, half for readers.
+        // Half for the replica thread's document cache, half for the readers' cache.
         let documents_bytes = usize::try_from(config.documents_memory.bytes() / 2).unwrap_or(usize::MAX);
         replica.bound_documents(documents_bytes);
         let inbox = Arc::new(Inbox::default());

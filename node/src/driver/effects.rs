@@ -23,8 +23,10 @@ use crate::runtime::BUILDING_STACK_BYTES;
 /// Mappings between the core's and the network's identifiers, and other state used in both directions.
 #[derive(Default)]
 struct Names {
+    /// The network's token for each gossip message that awaits a verdict, by the core's token.
     messages: BTreeMap<u64, network::MessageToken>,
     next_message: u64,
+    /// The addresses of each dial in progress.
     dials: BTreeMap<DialTarget, Vec<String>>,
     listening: Vec<String>,
     relayed: Vec<String>,
@@ -33,7 +35,9 @@ struct Names {
 }
 
 impl Names {
-    /// Ends a dial. The addresses alone do not identify it: members behind NAT often have the same private address.
+    /// Removes the pending dial that a result belongs to, and returns its target. The addresses alone do not identify
+    /// the dial, because members behind NAT often have the same private address. A dial to a specific peer must also
+    /// match `peer`.
     fn take_dial(&mut self, peer: Option<AuthorKey>, addresses: &[String]) -> Option<DialTarget> {
         let fits = |target: &DialTarget| !matches!(target, DialTarget::Peer(aimed) if Some(*aimed) != peer);
         let target = self.dials.iter().find(|(target, given)| *given == addresses && fits(target))?.0.clone();
@@ -168,7 +172,7 @@ impl Outlet {
         self.send(Command::Verdict { message, verdict });
     }
 
-    /// Runs a load on a new thread, or inline if spawning fails.
+    /// Loads a document for the replica on a new thread, or inline if spawning fails.
     pub(super) fn load(&self, load: Load) {
         let (reader, inbox) = (self.handle.reader().clone(), self.inbox.clone());
         let run = move || inbox.put(load.run(reader.store()));
@@ -182,7 +186,8 @@ impl Outlet {
         }
     }
 
-    /// Builds a document on a new thread. The replica always receives `Input::Built`, even if the build fails.
+    /// Builds a document from its history on a new thread. The replica always receives `Input::Built`, even if the
+    /// build fails.
     fn build(&self, space: SpaceId, document: DocumentName) {
         let (reader, inbox, name) = (self.handle.reader().clone(), self.inbox.clone(), document.clone());
         let thread = thread::Builder::new().name("check".into()).stack_size(BUILDING_STACK_BYTES);

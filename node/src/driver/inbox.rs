@@ -1,8 +1,9 @@
 //! The replica's bounded input queue.
 //!
 //! Local requests and remote inputs have separate queues, served alternately so that neither starves the other. Within
-//! each queue, spaces are served round-robin. When the inbox is full, local requests fail with "try again" and
-//! producers of remote inputs block. The network then drops messages, which anti-entropy recovers.
+//! each queue, spaces are served round-robin (see `lanes`), and floods are throttled (see `precedence`). When the inbox
+//! is full, local requests fail with "try again" and producers of remote inputs block. The network then drops messages,
+//! which anti-entropy recovers.
 
 use std::collections::BTreeMap;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
@@ -33,7 +34,7 @@ struct State {
     remote: Lanes,
     precedence: Precedence,
     replies: BTreeMap<RequestTicket, ReplySender>,
-    /// Unanswered writes that were not part of a flood. Each gives its space precedence if it succeeds.
+    /// Unanswered writes that were not part of a flood. Each gives its space priority if it succeeds.
     single_writes: BTreeMap<RequestTicket, SpaceId>,
     tickets: u64,
     /// Number of producers blocked on a full queue.
@@ -78,7 +79,8 @@ impl State {
         ticket
     }
 
-    /// Records a request's outcome. A client whose writes are refused must not throttle other spaces.
+    /// Records a request's outcome. Only a successful write gives its space priority, so that a client whose writes are
+    /// refused cannot throttle other spaces.
     fn answered(&mut self, ticket: RequestTicket, reply: &Result<Reply, Refusal>, now: Instant) {
         let Some(space) = self.single_writes.remove(&ticket) else { return };
         if reply.is_err() {
@@ -88,7 +90,7 @@ impl State {
         }
     }
 
-    /// Takes up to `most` inputs that are due at `now`, alternating between local and remote.
+    /// Takes up to `most` inputs that throttling allows at `now`, alternating between local and remote.
     fn due(&mut self, most: usize, now: Instant) -> Vec<Event> {
         let Self { local, remote, precedence, .. } = self;
         precedence.advance(now);

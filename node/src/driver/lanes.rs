@@ -1,12 +1,12 @@
 //! A fair queue with one lane per space, served round-robin.
 //!
-//! - Each lane is FIFO.
+//! - Each lane is FIFO. It is *flooded* from when it holds more than [`SHARE`] inputs until it is empty again.
 //! - Inputs without a space (connection events, peers' responses, node-level requests) go first in each step, up to
 //!   [`COMMON_BYTES`].
 //! - While several spaces have queued or recent inputs, a step takes at most [`SHARE`] inputs from each, so that a
 //!   flood in one space does not lengthen the steps of another.
 //! - The last eighth of the capacity is reserved for spaces with short queues.
-//! - A flood that [`Precedence`] throttles gets the same share, and nothing during a pause.
+//! - A flood that [`Precedence`] throttles also gets at most [`SHARE`] inputs per step, and none during a pause.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
@@ -98,7 +98,7 @@ impl Lanes {
         self.lanes.get(&Some(space)).is_some_and(|lane| lane.floods)
     }
 
-    /// Stops keeping steps short for a space, unless it has inputs waiting.
+    /// Stops counting a space as active, unless it has queued inputs. It then no longer limits other spaces' steps.
     pub(super) fn deactivate(&mut self, space: SpaceId) {
         if !self.lanes.contains_key(&Some(space)) {
             self.active.remove(&space);
@@ -115,6 +115,8 @@ impl Lanes {
     }
 
     /// Pops the next input and its size. Returns `None` if every lane is empty or has used its share.
+    ///
+    /// The lane without a space is tried first, then the lanes after the one served last, wrapping around.
     pub(super) fn pop(&mut self, round: &mut Round, precedence: &mut Precedence) -> Option<(Event, usize)> {
         let is_held_back = |space| self.floods(space) && precedence.holds_back(space);
         let may_pause = round.throttle == Throttle::Pauses;

@@ -1,9 +1,12 @@
 //! Priority for occasional writers over floods in other spaces.
 //!
-//! Round-robin alone does not protect their latency. While a flood keeps the replica, disk and CPUs busy, each write
-//! waits for the current step, and sometimes for background work that the flood caused. So while an occasional writer
-//! is active, floods in other spaces get short steps, and floods from clients also pause after each step. Otherwise
-//! nothing is throttled.
+//! A *flood* is a backlog of inputs in one space (`lanes` has the threshold). An *occasional writer* is a local client
+//! that has written to a space within the last second without flooding it.
+//!
+//! Round-robin alone does not protect such a client's latency. While a flood keeps the replica, disk and CPUs busy,
+//! each write waits for the current step, and sometimes for background work that the flood caused. So while there is an
+//! occasional writer, floods in other spaces get short steps, and floods from clients also pause after each step. For
+//! example, a 2 ms step of a bulk import is followed by a 6 ms pause. Without an occasional writer, no flood pauses.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -49,7 +52,8 @@ impl Precedence {
         self.quiet.remove(&space);
     }
 
-    /// Updates the state between two steps.
+    /// Runs between two steps. Expires priorities, starts a pause if the last step served a flood that must pause, and
+    /// ends a pause that has elapsed.
     pub(super) fn advance(&mut self, now: Instant) {
         self.quiet.retain(|_, last| now.saturating_duration_since(*last) < ACTIVE);
         if let Some(began) = self.flood_step.take() {

@@ -1,4 +1,4 @@
-//! Gauges that are computed at each scrape from this node's view of its spaces.
+//! Gauges that are computed at each scrape from this node's membership view of each space.
 
 use starling_crdt::{
     presence::State,

@@ -1,8 +1,8 @@
-//! A TCP connection beside a lone QUIC connection, to notice that the peer has restarted.
+//! Canary connections: an extra TCP connection beside a lone QUIC connection, to detect that the peer has restarted.
 //!
 //! A restarted process ignores the packets of its predecessor's QUIC connections, so they end only by timeout, which
-//! takes half a minute on the `wan` profile. The kernel resets a TCP connection at once. That matters to a node
-//! behind NAT, which its hub cannot dial.
+//! takes half a minute on the `wan` profile. The peer's kernel resets a TCP connection at once. That matters to a node
+//! behind NAT: its restarted hub cannot dial it, so the node must notice and redial.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,9 +12,9 @@ use libp2p::multiaddr::Protocol;
 use starling_crdt::id::AuthorKey;
 use tokio::time::Instant;
 
-/// A node with more peers than this can wait for the timeout.
+/// A node with more peers than this dials no canaries. It can afford to wait for the timeout.
 pub(super) const PEERS_MAX: usize = 6;
-/// A timeout up to this length is short enough.
+/// No canaries are dialled if the connection timeout is at most this long.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// Lets a TCP dial that is already under way finish first.
 const DELAY: Duration = Duration::from_secs(1);

@@ -219,6 +219,7 @@ fn wrong_peer(attempt: &mut Attempt, obtained: &PeerId, address: &Multiaddr) -> 
     let answered = address::without_peer(address);
     let before = attempt.ahead.len();
     attempt.ahead.retain(|ahead| *ahead != answered);
+    // Give up if no address is left. Also give up if none was removed, because a retry would repeat this attempt.
     if attempt.ahead.is_empty() || attempt.ahead.len() == before {
         return Some(wrong);
     }

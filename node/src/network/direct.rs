@@ -18,7 +18,8 @@ use libp2p::{Multiaddr, PeerId};
 
 use super::address::is_relayed;
 
-/// A behaviour that never sees relayed connections.
+/// Wraps a behaviour so that it never sees relayed connections. The connection counts in the events that it receives
+/// are rewritten to match.
 pub(super) struct DirectOnly<B> {
     pub(super) inner: B,
     connections: BTreeMap<PeerId, Vec<ConnectionId>>,

@@ -60,7 +60,7 @@ pub(super) fn place(topic: &Topic) -> RecordKey {
     RecordKey::new(&hash.finalize().as_slice())
 }
 
-/// Truncates a peer's addresses to fit in a response. `more` is the extra bytes that each address takes on the wire.
+/// Truncates a peer's addresses to fit in a response. Each address takes an extra `more` bytes on the wire.
 fn truncate_to_fit(addresses: &mut Vec<Multiaddr>, more: usize) {
     addresses.truncate(ADDRESSES_MAX);
     let mut bytes = 0;

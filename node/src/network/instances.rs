@@ -1,8 +1,8 @@
 //! Detects two processes that are connected to this node with the same key.
 //!
-//! Each process appends a random instance ID to its identify agent string. Two IDs for one key are normal just
-//! after a restart, while the dead connection lingers. They prove a copy once the older instance answers a ping
-//! that was sent after the newer one appeared. Version 0.1.0 sends no ID.
+//! Each process appends a random instance ID to its identify agent string. Two IDs for one key are normal just after a
+//! restart, while the dead connection lingers. Both processes are provably running once the older instance answers a
+//! ping that was sent after the newer one connected. Version 0.1.0 sends no ID.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
@@ -59,7 +59,8 @@ impl Instances {
         agent
     }
 
-    /// Given a ping that was just answered, returns the address of a newer process with the same key.
+    /// Checks a ping that was just answered on connection `id`. Returns the address of a newer process with the same
+    /// key, if that process connected before the ping was sent.
     pub(super) fn duplicate(&self, id: ConnectionId, round_trip: Duration, now: Instant) -> Option<String> {
         let older = self.0.get(&id)?;
         let is_copy = |newer: &&Connection| newer.succeeds(older) && newer.since + MARGIN + round_trip < now;

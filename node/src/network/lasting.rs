@@ -1,4 +1,4 @@
-//! Detects a per-peer condition that persists although it should be transient.
+//! Detects a per-peer condition that persists although it should be transient, such as repeatedly refused connections.
 //!
 //! A restart, power cut or broken link never counts as persistent, because each clears once the dead connection times
 //! out. The caller decides what the condition means.

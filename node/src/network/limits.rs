@@ -19,12 +19,14 @@ pub(super) const BACKLOG_EVENTS_MAX: usize = 1_024;
 /// Retry interval for delivering events to a full driver.
 pub(super) const BACKLOG_RETRY: Duration = Duration::from_millis(5);
 
-/// Maximum gossip messages per peer awaiting validation. Further ones are ignored, and anti-entropy recovers them. This
-/// leaves half of the driver's inbox for other peers.
+/// Maximum gossip messages per peer awaiting a verdict. Further ones are ignored, and anti-entropy recovers them. This
+/// is half of the driver's inbox. With `GOSSIP_PENDING_RESERVED` a peer's gossip takes at most 9/16, which leaves 7/16
+/// for other peers.
 pub(super) const GOSSIP_PENDING_PER_PEER_MAX: usize = INBOX_INPUTS_MAX / 2;
 /// Additional per-peer quota, reserved for topics on which the peer has few pending messages.
 pub(super) const GOSSIP_PENDING_RESERVED: usize = INBOX_INPUTS_MAX / 16;
-/// Threshold for using the reserved quota. It exceeds what a person writes by hand while a flood drains.
+/// A topic may use the reserved quota while the peer has fewer pending messages on it than this. The value exceeds what
+/// a person writes by hand while a flood drains.
 pub(super) const GOSSIP_PENDING_QUIET_TOPIC_MAX: usize = 64;
 /// Maximum subscribed topics. gossipsub's default filter makes peers reject a longer list.
 pub(super) const TOPICS_MAX: usize = 100;
@@ -99,13 +101,13 @@ pub(super) const DIRECTORY_ADDRESSES_BYTES_MAX: usize = 1_200;
 const _: () = assert!(2 * 20 * (DIRECTORY_ADDRESSES_BYTES_MAX + 128) <= DIRECTORY_ANSWER_BYTES_MAX);
 /// Maximum peers on the block list. Further blocks are refused and logged.
 pub(super) const BLOCKED_PEERS_MAX: usize = 10_000;
-/// Maximum streams on one TCP connection: gossip, identify, ping, directory and sync, plus headroom.
+/// Maximum streams on one connection: gossip, identify, ping, directory and sync, plus headroom.
 ///
-/// This also bounds the connection's memory, because yamux buffers 256 KiB of unread data per stream, or 32 MiB in
-/// total. A window doubles only while its stream is read quickly, so one frame raises a sync stream's window to at most
-/// 4 MiB, which a 100 ms link needs. The gossip stream's window may grow larger, but that stream is drained before the
-/// socket is read again, and the socket is not read while the swarm is paused. yamux limits the sum of a connection's
-/// windows to 1 GiB, and libp2p 0.57 has no option to lower that.
+/// On TCP this also bounds the connection's memory, because yamux buffers 256 KiB of unread data per stream, or 32 MiB
+/// in total. A window doubles only while its stream is read quickly, so one frame raises a sync stream's window to at
+/// most 4 MiB, which a 100 ms link needs. The gossip stream's window may grow larger, but that stream is drained before
+/// the socket is read again, and the socket is not read while the swarm is paused. yamux limits the sum of a
+/// connection's windows to 1 GiB, and libp2p 0.57 has no option to lower that.
 pub(super) const STREAMS_MAX: usize = 128;
 /// Maximum streams in protocol negotiation on one connection.
 pub(super) const STREAMS_NEGOTIATING_MAX: usize = 64;

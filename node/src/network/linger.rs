@@ -1,8 +1,8 @@
 //! Keeps a one-way stream open until the peer has accepted it.
 //!
 //! A stream's first message is sent together with its protocol name. Kademlia registrations and identify pushes expect
-//! no response, so libp2p drops their streams immediately. The peer could then not confirm the protocol, and would
-//! discard the message.
+//! no response, so libp2p drops their streams immediately. Without this module, the peer could not confirm the protocol
+//! on the dropped stream, and would discard the message.
 
 use std::time::Duration;
 

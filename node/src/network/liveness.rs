@@ -86,7 +86,8 @@ impl Liveness {
         self.answered.remove(&connection).is_some_and(|answer| !answer.ever)
     }
 
-    /// Removes and returns the connections that have timed out.
+    /// Removes and returns the connections that have timed out. A gap of more than two check periods since the last
+    /// call means that this node was paused, and the excess does not count against any connection.
     pub(super) fn dead(&mut self, now: Instant) -> Vec<ConnectionId> {
         let paused_for = now.saturating_duration_since(self.last_check).saturating_sub(2 * CHECK_PERIOD);
         self.last_check = now;

@@ -148,6 +148,7 @@ async fn first_other<O>(
         attempts = others;
         match outcome {
             Ok(output) if !is_own(&output) => return Ok(output),
+            // Keep a connection to this node in preference to a later error.
             Err(_) if result.is_ok() => {}
             outcome => result = outcome,
         }

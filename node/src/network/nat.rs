@@ -1,7 +1,8 @@
-//! The libp2p protocols for NAT traversal: circuit relay v2, AutoNAT and DCUtR.
+//! The libp2p protocols for NAT traversal: circuit relay v2, AutoNAT (reachability probes) and DCUtR (hole punching).
+//! The `relays` module defines the terms and decides when they are used.
 //!
-//! Every listening node relays between members, within the limits below. Only members are used as relays or asked
-//! to dial back, so no outside server is contacted. Replication does not depend on any of this: it flows over the
+//! Every listening node relays between members, within the limits below. Only members are used as relays or asked to
+//! dial back, so no outside server is contacted. Replication does not depend on any of this: it flows over the
 //! connections that nodes behind NAT open themselves.
 
 use std::time::{Duration, Instant};

@@ -32,12 +32,14 @@ pub(super) struct NoPlace {
 pub(super) struct Places {
     /// Enforces the overall limits. It supports per-peer limits too, but never frees a peer's entry.
     all: connection_limits::Behaviour,
-    /// The placeholder peer under which `all` sees every connection.
+    /// The placeholder peer under which `all` sees every connection, so that it keeps only one entry.
     placeholder_peer: PeerId,
-    /// Open connections per peer. Relayed ones are counted separately, to leave slots for hole punching.
+    /// Open connections by peer and by whether they are relayed. Relayed ones are counted separately, to leave slots
+    /// for hole punching.
     taken: BTreeMap<(PeerId, bool), usize>,
     members: Members,
-    /// The dial that this node is starting. Dials that a protocol starts itself may go only to members.
+    /// The dial that `Dials` is starting, which may go to any peer. Dials that a libp2p protocol starts by itself may
+    /// go only to members.
     permitted: Option<ConnectionId>,
     per_peer: usize,
 }

@@ -1,7 +1,13 @@
 //! Relay reservations, and detection of whether this node needs them.
 //!
-//! A member that this node has dialled is reachable, so this node reserves a slot there. An unused slot costs one
-//! request an hour. The relayed addresses are announced only after AutoNAT has found this node unreachable.
+//! A *relay* is a member that forwards connections to this node. A *reservation* (a `Slot`) is its agreement to do so,
+//! and a *circuit* is a connection through it. In a *probe*, AutoNAT asks a relay to *dial back* to this node.
+//!
+//! 1. This node dials a member directly. That member is evidently reachable, so this node reserves a slot there. An
+//!    unused slot costs one request an hour.
+//! 2. Unless addresses are configured with `advertise`, this node probes through the relays in use.
+//! 3. If a dial-back fails, this node is behind NAT and announces its addresses at those relays, unless a successful
+//!    dial-back overrides the failure (see `is_reachable`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -32,6 +38,7 @@ pub(super) struct Relays {
     probed: BTreeSet<PeerId>,
     /// Peers asked to dial back. The flag is set once a connection attempt that may be theirs has arrived.
     awaited: BTreeMap<PeerId, bool>,
+    /// Peers that reported a failed dial-back of which no connection attempt arrived here.
     unreachable_from: BTreeSet<PeerId>,
 }
 
@@ -45,14 +52,20 @@ struct Relay {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Slot {
+    /// The peer has not announced the relay protocol, or the request could not be started.
     NotOffered,
+    /// A reservation is to be requested at this time.
     Due(Instant),
+    /// libp2p represents a reservation as a listener on the relayed address.
     Requested(ListenerId),
     Reserved(ListenerId),
 }
 
 impl Relay {
-    /// A relay known by name may be at any public IPv4 address. With IPv6, neighbours on the LAN have public ones too.
+    /// Returns true if a connection from `from` could be this relay's dial-back.
+    ///
+    /// If the relay was dialled by IP address, that address must match. If it was dialled by name, any public IPv4
+    /// address matches. IPv6 addresses do not, because hosts on this node's own LAN have public ones too.
     fn may_dial_from(&self, from: &Multiaddr) -> bool {
         match (self.address.iter().next(), from.iter().next()) {
             (known @ Some(Protocol::Ip4(_) | Protocol::Ip6(_)), host) => known == host,
@@ -121,8 +134,8 @@ impl Relays {
         self.awaited.remove(peer);
     }
 
-    /// Handles a refused connection. Returns true if it was an awaited dial-back. The peer reports that as a failure,
-    /// but it shows that this node is reachable.
+    /// Handles an inbound connection that this node refused. Returns true if it was an awaited dial-back. The peer
+    /// reports that as a failure, but it shows that this node is reachable.
     pub(super) fn on_refused(&mut self, peer: &PeerId) -> bool {
         self.unreachable_from.remove(peer);
         self.awaited.remove(peer).is_some()
@@ -193,8 +206,8 @@ impl Relays {
         self.circuits().filter(|_| is_behind_nat).collect()
     }
 
-    /// Returns true if a relay with the widest address scope has dialled back. That overrides failed probes, which also
-    /// occur when two nodes are at their per-peer connection limit.
+    /// Returns true if a relay has dialled back whose address scope is the widest among the relays in use. That
+    /// overrides failed probes, which also occur when two nodes are at their per-peer connection limit.
     fn is_reachable(&self) -> bool {
         let widest = self.used().next().map(|(_, relay)| address::scope(&relay.address));
         self.dialled
@@ -202,7 +215,8 @@ impl Relays {
             .any(|relay| relay.dialled_back && Some(address::scope(&relay.address)) == widest)
     }
 
-    /// Relays at public addresses come first: the others may be behind the same NAT.
+    /// The best `RELAYS_USED` members at which this node holds a reservation. Relays at public addresses come first,
+    /// because the others may be behind the same NAT as this node.
     fn used(&self) -> impl Iterator<Item = (PeerId, &Relay)> {
         let reserved = self
             .dialled

@@ -59,16 +59,16 @@ pub(super) struct SwarmTask {
     relays: Relays,
     /// The relayed addresses reported to the driver.
     announced: BTreeSet<String>,
-    /// Members queued for a dial through a relay.
+    /// Members that are waiting for a dial by every route, including relays, and their addresses.
     to_reach: BTreeMap<AuthorKey, Vec<String>>,
-    /// `None` if the profile's timeout is short enough.
+    /// Planned canary dials (see the `canary` module). `None` if the connection timeout is short enough without them.
     canaries: Option<Canaries>,
     liveness: Liveness,
     introductions: Introductions,
-    /// Connected peers whose further connections are refused, which suggests two processes with one key.
+    /// Tracks connected peers whose further connections are refused, which suggests two processes with one key.
     doubled: Lasting,
     instances: Instances,
-    /// Peers that close every connection before it answers a ping.
+    /// Tracks peers that close every connection before it answers a ping.
     closed_to_us: Lasting,
     pending_gossip: PendingGossip,
     /// Number of inbound connections refused at the connection limit.

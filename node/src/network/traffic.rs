@@ -141,7 +141,7 @@ where
 pub(super) struct CountedStream<S> {
     inner: Option<S>,
     counts: Arc<Counts>,
-    /// Set on an outbound stream until something is read from it.
+    /// Holds `linger` on an outbound stream until the first read, which shows that the peer has accepted the stream.
     on_drop: Option<fn(S)>,
 }
 

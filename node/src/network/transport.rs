@@ -1,4 +1,4 @@
-//! The transport stack: TCP with Noise and Yamux, or QUIC, both with host name resolution.
+//! The transport stack: QUIC, or Noise and Yamux over TCP or a relay circuit. Host names are resolved for all of them.
 //!
 //! Every peer is authenticated by its key, and all traffic is counted. Peer selection is handled elsewhere.
 
@@ -63,7 +63,7 @@ fn quic_config(keypair: &Keypair, timeouts: Patience) -> quic::Config {
     config.max_stream_data = QUIC_STREAM_BYTES_MAX;
     config.max_connection_data = QUIC_CONNECTION_BYTES_MAX;
     config.handshake_timeout = DIAL_TIMEOUT;
-    // The profile sets the connection timeout, so QUIC must not time out first.
+    // `silence_max` decides when a silent connection closes, so QUIC's idle timeout must be longer.
     let idle = timeouts.silence_max.saturating_add(DIAL_TIMEOUT);
     config.max_idle_timeout = u32::try_from(idle.as_millis()).unwrap_or(u32::MAX);
     config

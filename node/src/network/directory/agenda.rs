@@ -62,8 +62,9 @@ impl Agenda {
         self.topics.remove(topic);
     }
 
-    /// Brings registrations and lookups forward after a neighbour with a directory connects. A returning neighbour may
-    /// have lost its registrations. A flapping one resets the lookup backoff at most as often as a topic is registered.
+    /// Brings registrations and lookups forward after a neighbour with a directory connects, or this node's addresses
+    /// change. A returning neighbour may have lost its registrations. The lookup backoff is reset only if the topic's
+    /// last registration is at least `REGISTER_SPACING` old, so a flapping neighbour cannot keep lookups frequent.
     pub(in crate::network) fn neighbour(&mut self, now: Instant) {
         for times in self.topics.values_mut() {
             let earliest = times.registered.map_or(now, |last| last + REGISTER_SPACING);

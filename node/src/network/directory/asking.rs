@@ -57,8 +57,9 @@ impl Asking {
         neighbours.flat_map(|neighbour| neighbour.node.value.iter().cloned()).collect()
     }
 
-    /// Collects the addresses from a response. Kademlia's event omits them, but its query still holds them. A lookup
-    /// for each named peer would cost seconds of CPU time in a fleet of dozens.
+    /// Collects the addresses of the peers in a response. Kademlia's event omits them, but its running query still
+    /// holds them, and returns them if asked how to dial the peer. A separate lookup for each peer would cost seconds
+    /// of CPU time in a fleet of dozens.
     fn found(&mut self, named: HashSet<PeerId>) -> Found {
         let unused = ConnectionId::new_unchecked(0);
         let locate = |peer: PeerId| {

@@ -1,8 +1,9 @@
-//! The directory's record store: this node's registrations and those of its peers.
+//! The directory's record store: this node's registrations and those of its peers. Kademlia calls a registration a
+//! provider record.
 //!
 //! A peer can hold as many registrations as a node can have spaces, and the total is at most [`REGISTRATIONS_MAX`].
-//! Expired registrations are never served and are evicted first. Next to be evicted are those of the peer with the
-//! most, so that a few keys cannot crowd out the rest. A full store cheaply rejects that peer's new registrations.
+//! Expired registrations are never served and are evicted first. Next to be evicted are those of the peer that holds
+//! the most, so that a few peers cannot crowd out the rest. A full store cheaply rejects that peer's new registrations.
 //! Kademlia value records are always rejected.
 
 use std::borrow::Cow;

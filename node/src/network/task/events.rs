@@ -166,12 +166,13 @@ impl SwarmTask {
         }
     }
 
-    /// Handles a closed connection.
+    /// Handles a closed connection, and closes the peer's other connections in two cases:
     ///
-    /// gossipsub keeps its stream on a peer's first connection. When that closes, gossipsub does not switch to another
-    /// until there is activity on it, and messages sent meanwhile are lost. A peer that loses its first connection is
-    /// therefore disconnected completely. If the timeout is long, so is a peer that resets any other working
-    /// connection, because it has probably restarted.
+    /// - The closed connection was the peer's oldest direct one. gossipsub keeps its stream there and does not switch
+    ///   to another connection until there is activity on it, so messages sent meanwhile would be lost.
+    /// - Canaries are in use, and the peer closed a direct connection that had been working. It has probably restarted.
+    ///
+    /// Relayed connections stay open in both cases.
     fn disconnected(&mut self, peer_id: &PeerId, connection: ConnectionId, by: ClosedBy) {
         let was_useless = self.liveness.closed(connection);
         self.introductions.closed(connection);
@@ -197,7 +198,8 @@ impl SwarmTask {
                 self.outbox.send_best_effort(Event::TurnedAway { peer });
             }
         } else if ends_all && connections.iter().any(|link| link.relayed) {
-            // In hole punching each end may keep the connection that the other one drops. The circuit still works.
+            // In hole punching each end may keep the direct connection that the other end drops. The relayed connection
+            // still works, so keep it.
             for link in connections.iter().filter(|link| !link.relayed) {
                 self.swarm.close_connection(link.id);
             }

@@ -57,7 +57,8 @@ impl SwarmTask {
         }
     }
 
-    /// Queues a dial to a member by every route. The core repeats the request, so one over the limit is dropped.
+    /// Queues a dial to a member by every route, direct or relayed. If the queue is full the dial is dropped, because
+    /// the core repeats its request.
     pub(super) fn reach(&mut self, peer: AuthorKey, addresses: Vec<String>) {
         if self.to_reach.len() < COMPARISONS_MAX && !self.dials.unreported().any(|other| other == peer) {
             self.to_reach.insert(peer, addresses);
