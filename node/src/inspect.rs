@@ -1,7 +1,11 @@
 //! History, blame, diffs, conflicts and quarantine for the API, from a running node or a stopped node's store.
 //!
 //! Results are paged, with limits on items, bytes and work. Each reported change is checked against its author's
-//! signature. The caller handles the transport and supplies the members' names.
+//! signature by a `Witness`. The caller handles the transport and supplies the members' names.
+//!
+//! To *build* a document is to apply its stored changes in memory. A long history is built from a *snapshot* and lacks
+//! the versions before it. If a read needs one of those, it fails with `UnknownHeads` and `Reader::recent` retries from
+//! an older snapshot.
 
 mod blame;
 mod census;
@@ -120,7 +124,8 @@ impl<'a> Inspector<'a> {
         })?
     }
 
-    /// Calls `with_document` on the built document, and records changes that could not be built.
+    /// Calls `with_document` on the built document, and records changes that could not be built. The outer error is a
+    /// failure to load the document; the inner result is the callback's.
     fn with_document<T>(
         &mut self,
         name: &DocumentName,
@@ -140,7 +145,7 @@ impl<'a> Inspector<'a> {
     }
 }
 
-/// Returns true if the result is final even if the document was built from a snapshot, which lacks older versions.
+/// Returns false if the read failed with `UnknownHeads`, so that a retry from an older snapshot may succeed.
 fn suffices<T>(answer: &Inspected<T>) -> bool {
     !matches!(answer, Err(problem) if problem.code == Code::UnknownHeads)
 }

@@ -50,7 +50,7 @@ const PLAUSIBLE_TIME_MIN: WallTime = WallTime(1_577_836_800_000);
 /// Time a member must be away before a warning is raised. Most return sooner.
 const AWAY_AFTER: Duration = Duration::from_secs(5 * 60);
 
-/// Warn when at most one part in this many of a space's quota is left.
+/// Warn when at most `1 / SPACE_RESERVE` of a space's quota is left.
 const SPACE_RESERVE: u64 = 10;
 
 /// Percentage of a history limit at which a document raises a warning.
@@ -120,7 +120,7 @@ impl NodeSnapshot {
         warnings.extend(self.slow_watch.filter(|ago| *ago <= EVENT_WARNING_TIME).map(slow_watch));
         for space in &self.spaces {
             if let Some(warning) = revoked(&space.report) {
-                // A revoked node's view of the other members is frozen, so skip the other checks.
+                // A revoked node's membership view is no longer updated, so skip the other checks.
                 warnings.push(warning);
                 continue;
             }
@@ -230,7 +230,8 @@ impl NodeSnapshot {
     }
 }
 
-/// Members that are away or were never heard from count too: they hold features back just the same.
+/// Warns about members older than release 0.2. Members that are away or never sent a heartbeat count too, because they
+/// also keep newer features off.
 fn old_versions(space: &SpaceSnapshot) -> Option<Warning> {
     let old = space.members.iter().filter(|member| !member.this_node).filter_map(|member| {
         let Some(LastWord { version, .. }) = &member.last_word else {

@@ -71,7 +71,7 @@ codes! {
     BadPointer = "bad-pointer", 400, Usage, "invalid pointer";
     /// The root of a document must be an object.
     RootNotObject = "root-not-object", 400, Usage, "a document's root must be an object";
-    /// A value this store cannot hold: an integer out of range, a malformed special form, a duplicate member.
+    /// A value this store cannot hold: an integer out of range, a malformed special form, a duplicate key.
     BadValue = "bad-value", 400, Usage, "value cannot be stored";
     /// A document nests deeper than the protocol allows.
     DocumentTooDeep = "document-too-deep", 400, Usage, "document is nested too deeply";

@@ -117,7 +117,7 @@ fn acceptor(chain: &Path, key: &Path) -> Result<TlsAcceptor, Fault> {
     Ok(Arc::new(config).into())
 }
 
-/// Parse errors quote the file, which may hold a key, so they are not repeated.
+/// Describes a PEM error. A parse error's own text is omitted, because it quotes the file, which may hold a key.
 fn unreadable(path: &Path, what: &str, error: &pem::Error) -> String {
     match error {
         pem::Error::Io(error) => format!("cannot read {}: {error}", path.display()),

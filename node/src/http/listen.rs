@@ -190,7 +190,7 @@ pub(super) async fn tcp(address: SocketAddr) -> Result<TcpListener, ListenError>
     })
 }
 
-/// Accepted connections inherit the option.
+/// Sets `TCP_USER_TIMEOUT` on the listener. Accepted connections inherit it.
 pub(super) fn close_stalled_connections(listener: &TcpListener) {
     if let Err(error) =
         socket2::SockRef::from(listener).set_tcp_user_timeout(Some(super::limits::STALL_TIME_MAX))

@@ -68,7 +68,8 @@ fn with_comments(events: impl Stream<Item = Bytes> + Unpin) -> impl Stream<Item 
     })
 }
 
-/// It has data because some clients ignore the id of an event without any.
+/// Encodes a named event that carries a position. It has data because some clients ignore the ID of an event without
+/// any.
 fn marker(name: &str, position: Position) -> Bytes {
     format!("event: {name}\nid: {position}\ndata: {{\"position\":\"{position}\"}}\n\n").into()
 }

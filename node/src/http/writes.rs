@@ -138,8 +138,8 @@ fn is_plain(query: &WriteQuery, parts: &Parts) -> Result<bool, ServiceError> {
     Ok(*query == WriteQuery::default() && input::condition(parts, query)? == Condition::default())
 }
 
-/// Returns true if the result may include concurrent changes since the base, which the client has not seen. An entity
-/// tag would imply that it has, and its next write would undo those changes.
+/// Returns true if the result may include concurrent changes since the base, which the client has not seen. The
+/// response then omits the entity tag: a write conditional on that tag would succeed and undo those changes.
 fn may_hold_more(edit: &Edit, condition: &Condition) -> bool {
     matches!(edit, Edit::Put { base, .. } if base.is_some() && *base != condition.heads)
 }

@@ -42,7 +42,7 @@ impl Inspector<'_> {
                 Some(name) => match self.has_conflicts(&name) {
                     Ok(Some(true)) => drop(census.conflicted.insert(name)),
                     Ok(None) => drop(census.deferred.insert(name)),
-                    // Reads and `verify` report a document that cannot be read.
+                    // An unreadable document is not counted. Reads and `verify` report it.
                     Ok(Some(false)) | Err(_) => drop(census.conflicted.remove(&name)),
                 },
                 None if more => {
@@ -57,7 +57,7 @@ impl Inspector<'_> {
         Ok(())
     }
 
-    /// None for a large document that is neither built nor has a snapshot.
+    /// Returns true if the document has open conflicts, or `None` if it is large, is not cached and has no snapshot.
     fn has_conflicts(&mut self, name: &DocumentName) -> Result<Option<bool>, ReadFault> {
         let (reader, space) = (self.reader, self.space);
         let known = reader.document(space, name)?;
@@ -71,7 +71,7 @@ impl Inspector<'_> {
         } else if known.bytes.is_some_and(|bytes| bytes > UNASKED_BYTES_MAX) {
             return Ok(None);
         } else {
-            // Outside the cache, so that counting evicts nothing that readers use.
+            // Build outside the cache, so that counting evicts nothing that readers use.
             let mut view = BuiltView::empty();
             let poison = view.refresh(reader.store(), index, name)?;
             (any(&view), poison)

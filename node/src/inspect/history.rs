@@ -32,7 +32,7 @@ struct Wanted {
 
 /// The changes of one document that belong to a page.
 struct Part {
-    /// True if the part ends early, at a snapshot.
+    /// True if the part ends at the snapshot that the document was built from, and older changes may match too.
     is_short: bool,
     items: Vec<ChangeItem>,
     /// The last change of the page, if more follow.
@@ -224,6 +224,7 @@ fn chosen(
             Some(document.change(&hash).ok_or_else(unknown)?)
         }
     };
+    // The timeline descends by depth (`step`) and hash, so the changes after the cursor compare lower.
     let past = |change: &PastChange| {
         start.as_ref().is_none_or(|start| (change.step, change.hash) < (start.step, start.hash))
     };

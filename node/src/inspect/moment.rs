@@ -50,6 +50,7 @@ impl super::Inspector<'_> {
             let Some(document) = reader.version_at(space, name, seconds).map_err(failed)? else {
                 return Ok(None);
             };
+            // With no heads, the document did not exist yet. `at_time` on an empty document returns that error.
             return match document.heads() {
                 heads if heads.is_empty() => at_time(&Document::new(), text, seconds).map(|_| None),
                 heads => Ok(Some((document, heads))),
@@ -117,7 +118,7 @@ fn at_time(document: &Document, text: &str, seconds: i64) -> Inspected<Vec<Chang
     if document.trimmed_until().is_some() {
         return Err(too_old());
     }
-    // A later change may carry an earlier time than the one that created the document.
+    // Report the time of the first change (depth 1), not the minimum: a later change may carry an earlier time.
     let timeline = document.timeline(None).unwrap_or_default();
     let created = timeline.iter().filter(|change| change.step == 1).map(|change| change.time_seconds).min();
     let since =

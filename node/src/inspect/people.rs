@@ -30,6 +30,7 @@ impl Inspector<'_> {
         } else {
             named
         };
+        // Several matches are unambiguous if they are all keys of one member that has rotated its key.
         let covers_all = |keys: &BTreeSet<AuthorKey>| found.iter().all(|(key, _)| keys.contains(*key));
         if let Some(keys) = found.iter().map(|(key, _)| keys(**key)).find(covers_all) {
             return Ok(keys);

@@ -203,7 +203,7 @@ impl Service {
         Ok((node, space, prefix.to_owned()))
     }
 
-    /// A caller limited to one space does not learn which others exist.
+    /// Resolves a space name or ID. A caller limited to one space does not learn which others exist.
     fn resolve(&self, text: &str) -> Result<SpaceId, ServiceError> {
         if let Ok(id) = text.parse() {
             return Ok(id);
@@ -214,7 +214,7 @@ impl Service {
         read::find_space(&spaces, text).map_err(|_| outside_space(own))
     }
 
-    /// Call before joining a space at startup.
+    /// Records durably that the space needs a first sync. Call before joining a space at startup.
     pub(crate) fn expect_first_sync(&self, space: SpaceId) -> Result<(), Refusal> {
         self.backend.expect_first_sync(space).map_err(Refusal::Store)
     }

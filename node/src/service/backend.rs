@@ -1,7 +1,7 @@
 //! The node behind the service: typed requests to the replica, and bounded threads for reads.
 //!
-//! Writes and node-wide requests go through the driver. Reads use the store's last commit and never wait for a
-//! writer. Nothing here checks access.
+//! Writes and node-wide requests go through the driver. Reads use the store's last commit and never wait for the
+//! replica thread. Nothing here checks access.
 
 mod reads;
 pub(super) mod turns;
@@ -48,7 +48,7 @@ use crate::{
 };
 use turns::Turns;
 
-/// Clones share the node, and cost one pointer.
+/// The service's connection to the node. Clones share one `Arc`.
 #[derive(Clone)]
 pub(super) struct Backend(Arc<Shared>);
 
@@ -65,7 +65,7 @@ pub(super) struct Shared {
     pub(super) host: Host,
     pub(super) values: ValueCache,
     pub(super) watches: Slots,
-    /// Separate, so that remote callers cannot lock local ones out.
+    /// Watch slots for callers with a token. They are separate, so that remote callers cannot lock local ones out.
     pub(super) token_watches: Slots,
     pub(super) batches: Slots,
     pub(super) inspections: Slots,
@@ -243,7 +243,7 @@ impl Backend {
         }
     }
 
-    /// Call before joining. Blocks.
+    /// Records durably that the space needs a first sync, unless this node already has it. Call before joining. Blocks.
     pub(super) fn expect_first_sync(&self, space: SpaceId) -> Result<(), StoreError> {
         match self.reader().space(space) {
             Err(ReadFault::UnknownSpace(_)) => self.host.readiness.begin(space),

@@ -30,7 +30,7 @@ impl ConflictCounts {
     }
 }
 
-/// Counts until it is dropped.
+/// Recounts the conflicts of every space periodically. Never returns.
 pub(super) async fn run(node: &Backend) {
     let (mut censuses, mut pause) = (BTreeMap::<SpaceId, Census>::new(), PERIOD);
     loop {

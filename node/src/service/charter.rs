@@ -1,5 +1,8 @@
-//! Revocations and grants. They are planned on a snapshot, off the replica's thread, and then signed by this node or
-//! by an admin key that is kept elsewhere.
+//! Revocations and grants. They are planned on a snapshot, off the replica's thread, and then signed by this node or by
+//! an admin key that is kept elsewhere.
+//!
+//! A plan is a list of unsigned statements (*drafts*). A revocation is preceded by *frontier parts*: statements that
+//! list the revoked key's changes that remain accepted.
 
 pub(super) mod late;
 mod log;
@@ -29,13 +32,13 @@ use super::{
     roster::{PREFIX_DIGITS_MIN, Roster},
 };
 
-/// Statements given to the replica at once, so that a large frontier does not delay writes.
+/// Statements given to the replica at once, so that a revocation with many frontier parts does not delay writes.
 const STEP_STATEMENTS: usize = 32;
 
 type Planned = Result<(CharterChange, Vec<Draft>), ServiceError>;
 
 impl Service {
-    /// Revokes members and closes invites. The changes that this node shows at this moment stay.
+    /// Revokes members and closes invites. Their changes that are visible on this node at this moment remain accepted.
     pub async fn revoke(&self, space: &str, asked: Revoke) -> Result<CharterChange, ServiceError> {
         let (node, space) = self.authorize_space(Role::Admin, space, Part::Whole)?;
         if asked.members.is_empty() && asked.invites.is_empty() && asked.away_for_s.is_none() {
@@ -92,7 +95,8 @@ impl Signing {
             let store = reader.store().snapshot()?;
             let planner = Planner::new(&*store, &reader.space(space)?, issuer, now)?;
             if !planner.charter().is_member(own) {
-                // A revocation from its copy would quarantine everything that the others have accepted since.
+                // A revocation planned on this stale copy would quarantine everything that the members have accepted
+                // since.
                 let problem =
                     Problem::new(Code::NotAllowed, "this node is not a member, so its copy is out of date");
                 return Err(problem.with_hint("use the node of a current member").into());
@@ -107,7 +111,8 @@ impl Signing {
             change.drafts = Some(drafts.iter().map(|draft| STANDARD.encode(draft.to_bytes())).collect());
             return Ok(change);
         }
-        // The removals come last and share the last commit. Frontier parts without them have no effect.
+        // Split from the end, so that the removals, which come last, share one commit. If the call is interrupted
+        // before that, the frontier parts alone have no effect.
         for chunk in drafts.rchunks(STEP_STATEMENTS).rev() {
             node.command(space, Command::Issue(chunk.to_vec())).await?;
             change.applied = true;
@@ -154,12 +159,14 @@ fn plan_removal(planner: &Planner<'_>, roster: &Roster, asked: &Revoke) -> Plann
     let named = removal.members.clone();
     let is_revoked =
         |key| matches!(removed_by(charter, key), Some(StatementKind::Revoke(revoke)) if revoke.member == key);
+    // Revoke an already revoked key again only to reject some of its statements.
     removal.members.retain(|key| asked.reject_from.is_some() || !is_revoked(*key));
 
     let plan = planner.remove(&removal)?;
     let mut change = describe(&plan, roster, named);
     name_bootstrap_keys(charter, &mut change);
     let remains = |key: &AuthorKey| plan.removed.binary_search(key).is_err();
+    // Report the remaining members that a revoked one granted, invited or approved, for the operator to review.
     let admitted = charter.members().filter(|member| match member.admitted {
         Admitted::Founder => false,
         Admitted::Granted { by, .. } => removal.members.contains(&by),
@@ -168,7 +175,7 @@ fn plan_removal(planner: &Planner<'_>, roster: &Roster, asked: &Revoke) -> Plann
         }
     });
     change.admitted = roster.holders(admitted.map(|member| member.key).filter(remains));
-    // The version that a revoked member claims does not count.
+    // Ignore the members being revoked, so that they cannot block their revocation by claiming an old version.
     change.outdated = roster.holders(roster.outdated().filter(|key| remains(key) && !plan.drafts.is_empty()));
     if change.outdated.is_empty() || asked.force || asked.dry_run {
         return Ok((change, plan.drafts));
@@ -176,7 +183,7 @@ fn plan_removal(planner: &Planner<'_>, roster: &Roster, asked: &Revoke) -> Plann
     Err(would_stall(change.outdated.into_iter().map(|holder| holder.name)))
 }
 
-/// A bootstrap secret's key runs no node, so the roster has no name for it.
+/// Labels the keys of bootstrap secrets in the result. Such a key runs no node, so the roster has no name for it.
 fn name_bootstrap_keys(charter: &Charter, change: &mut CharterChange) {
     let keys = charter.invites().map(|state| state.invite().invite_key);
     let keys: Vec<String> = keys
@@ -219,6 +226,7 @@ fn removed_by(charter: &Charter, key: AuthorKey) -> Option<StatementKind<'_>> {
     Some(charter.removal_of(key)?.kind())
 }
 
+/// Resolves a member's name or key. A key that was replaced by a key rotation matches only in full.
 fn find_member(charter: &Charter, roster: &Roster, text: &str) -> Result<AuthorKey, ServiceError> {
     let has_rotated = |key| {
         let mut own = charter
@@ -240,7 +248,7 @@ fn find_statement(
     if let [one] = found[..] {
         return Ok(one);
     }
-    // The text may be a pasted ticket, which is a secret.
+    // Quote only the start of the text: it may be a pasted ticket, which is a secret.
     let detail = format!(
         "{} {what} has an ID that starts with \"{text:.16}\"",
         if found.is_empty() { "no" } else { "more than one" }

@@ -40,7 +40,8 @@ impl Service {
         let members = node.members(space).await?;
         let named = members.iter().map(|found| (found.member.key, Some(report::member(found).name)));
         let named: BTreeMap<AuthorKey, Option<String>> = named.collect();
-        // Unlike for blocking a peer, a full key must belong to a member.
+        // A live member wins among members with the same name. Unlike in `block_peer`, even a full key must belong to a
+        // member.
         let keys: Vec<AuthorKey> = asked
             .nodes
             .iter()

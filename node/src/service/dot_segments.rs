@@ -24,7 +24,7 @@ pub(super) fn refusal(name: &DocumentName) -> ServiceError {
         .into()
 }
 
-/// Refuses a write to such a name unless the document exists, or the write deletes it.
+/// Refuses a write to a name with a dot segment, unless the document exists or the write deletes it.
 pub(super) fn check(reader: &Reader, write: &Write) -> Result<(), ServiceError> {
     if !write.document.has_dot_segment() || matches!(write.edit, Edit::Remove) {
         return Ok(());
@@ -36,12 +36,13 @@ pub(super) fn check(reader: &Reader, write: &Write) -> Result<(), ServiceError> 
     }
 }
 
-/// Finds such documents incrementally. Holds, for each space, the commit up to which there is none.
+/// Finds documents with a dot segment incrementally. Holds, for each space, the commit up to which there is none.
 #[derive(Default)]
 pub(super) struct Scanner(Mutex<BTreeMap<SpaceId, u64>>);
 
 impl Scanner {
-    /// The oldest such documents, each with its last author.
+    /// Returns the oldest documents with a dot segment, each with its last author. The cursor stops before the first
+    /// one, so that it is reported until it is deleted.
     pub(super) fn scan(
         &self,
         reader: &Reader,

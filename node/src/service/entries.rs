@@ -14,7 +14,7 @@ use starling_crdt::{
 use super::{Service, ServiceError, backend::Backend, dot_segments, read, refused, report};
 
 impl Service {
-    /// Creates or refreshes this node's entry. A TTL of zero removes it.
+    /// Creates or refreshes this node's expiring entry. A TTL of zero removes it.
     pub async fn put_entry(
         &self,
         space: &str,
@@ -45,7 +45,8 @@ impl Service {
         })
     }
 
-    /// Removes the entry that a name shows. Returns `None` if it shows a document or nothing.
+    /// Removes this node's expiring entry. Returns `None` if there is no entry of this name, or a document hides it.
+    /// Fails if the visible entry belongs to another node.
     pub async fn remove_entry(&self, space: &str, name: &str) -> Result<Option<Written>, ServiceError> {
         let (node, id, document) = self.authorize_document(Role::Writer, space, name)?;
         let Some(entry) = node.visible_entry(id, &document)? else { return Ok(None) };
@@ -57,7 +58,8 @@ impl Service {
         self.put_entry(space, name, &Json::Map(Default::default()), Duration::ZERO).await.map(Some)
     }
 
-    /// The value of the entry that a name shows, or a part of it. Returns `None` if it shows a document or nothing.
+    /// Reads an expiring entry, or the part at `pointer`. Returns `None` if there is no entry of this name, or a
+    /// document hides it.
     pub fn entry(
         &self,
         space: &str,

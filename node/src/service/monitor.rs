@@ -36,7 +36,7 @@ pub(super) async fn picture(node: &Backend) -> Result<NodeSnapshot, ServiceError
                 if kept_out.forks > 0
                     && let Ok((forks, None)) = node.aside(move |reader| reader.forks(id, None, None)).await?
                 {
-                    // Revoking its author settles a fork.
+                    // Count only the forks of current members: revoking the author clears the warning.
                     let is_member = |key| members.iter().any(|report| report.member.key == key);
                     kept_out.forks = forks.iter().filter(|kept| is_member(kept.fork.author)).count() as u64;
                 }

@@ -1,7 +1,10 @@
 //! Tracks whether this node has joined its spaces and synced each of them once.
 //!
-//! An empty file, `joining-SPACE`, exists in the data directory from just before a join until the first sync. So a
-//! restart neither skips that sync nor asks for another, and spaces joined by older releases count as synced.
+//! An empty marker file, `joining-SPACE`, exists in the data directory from just before a join until the first sync. So
+//! a restart neither skips that sync nor asks for another, and spaces joined by older releases count as synced.
+//!
+//! A *bootstrapped* node joined with a bootstrap secret, which needs no member's approval. It may therefore be the
+//! first node of its space, with no member to sync with, and counts as synced after a timeout.
 
 use std::{
     collections::BTreeSet,
@@ -43,7 +46,7 @@ pub(super) struct Readiness {
     unsynced: watch::Sender<BTreeSet<SpaceId>>,
     /// The spaces that refused or revoked this node, as of the last check.
     refused: Mutex<BTreeSet<SpaceId>>,
-    /// Joining a further space does not take a serving node out of its load balancer.
+    /// Set once the node has been ready, so that joining a further space does not take it out of its load balancer.
     was_ready: AtomicBool,
     bootstrapped: OnceLock<SpaceId>,
 }
@@ -63,7 +66,7 @@ impl Readiness {
         }
     }
 
-    /// Blocks until it is durable that the space needs a first sync.
+    /// Writes the space's marker file. Blocks until it is durable.
     pub(super) fn begin(&self, space: SpaceId) -> Result<(), StoreError> {
         data_dir::replace_file(&self.directory, &marker(space), &[]).map_err(|error| match error.kind() {
             io::ErrorKind::StorageFull => StoreError::Full,
@@ -90,7 +93,7 @@ impl Readiness {
 
     /// Checks readiness. The error names no space, because the monitoring listener is unauthenticated.
     pub(super) fn check(&self, spaces: &[SpaceReport]) -> Result<(), ServiceError> {
-        // A revoked node is no longer ready.
+        // Once ready, a node stays ready while it is a member of any space.
         if self.was_ready.load(Ordering::Relaxed) && spaces.iter().any(|space| space.membership.is_some()) {
             return Ok(());
         }
@@ -108,7 +111,7 @@ impl Readiness {
         Err(Problem::new(Code::Busy, reason).while_joining().with_hint(hint).into())
     }
 
-    /// Points out an unfinished join where it is the likely cause of an error. The code stays the same.
+    /// Adds a note and a hint to an error whose likely cause is an unfinished join. The error code stays the same.
     pub(super) fn explain(&self, space: SpaceId, mut error: ServiceError) -> ServiceError {
         let plausible = matches!(error.code(), Code::UnknownDocument | Code::UnknownHeads | Code::NotAllowed);
         if plausible && self.is_unsynced(space) {
@@ -150,8 +153,8 @@ pub(super) async fn track(node: &Backend) {
     }
 }
 
-/// Returns true if this is a bootstrapped node whose neighbours have no data either. Hosts that start together may meet
-/// each other before they meet the fleet.
+/// Returns true if this bootstrapped node has just started and no member reports any changes. Hosts that start together
+/// may sync with each other before they reach a member that has the data.
 fn may_be_among_newcomers(node: &Backend, space: SpaceId, members: &[MemberReport]) -> bool {
     node.host.readiness.bootstrapped.get() == Some(&space)
         && node.host.clock.uptime() < ALONE_AFTER
@@ -169,8 +172,8 @@ async fn is_first(node: &Backend, space: SpaceId, members: &[MemberReport]) -> b
         && node.status().await.is_ok_and(|status| node.host.clock.uptime() >= timeout(status.peers))
 }
 
-/// Returns true if this node is a member and has as many changes as its neighbours last reported. Waiting for equal
-/// contents would never end in a space with constant writes.
+/// Returns true if this node is a member, has a heartbeat from a connected member, and has at least as many changes as
+/// each such member last reported. Waiting for equal contents would never end in a space with constant writes.
 fn has_caught_up(members: &[MemberReport]) -> bool {
     let neighbours = members.iter().filter(|member| member.connected);
     let heard: Vec<_> = neighbours.filter_map(|member| member.last_word.as_ref()).collect();

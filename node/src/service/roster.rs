@@ -40,7 +40,7 @@ impl Roster {
         self.0.keys().map(|key| (*key, self.holder(*key).name)).collect()
     }
 
-    /// The key of the live member with this name, or else the text itself.
+    /// Returns the key, as text, of the only live member with this name. Otherwise returns `text` unchanged.
     pub(super) fn prefer_live(&self, text: String) -> String {
         live_member(self.0.values(), &text).map_or(text, |key| key.to_string())
     }
@@ -84,7 +84,7 @@ impl Roster {
         .map(|report| report.member.key)
     }
 
-    /// The live members whose release does not know removals.
+    /// The live members whose release predates removals (0.2).
     pub(super) fn outdated(&self) -> impl Iterator<Item = AuthorKey> {
         let is_old = |report: &&MemberReport| {
             report.last_word.as_ref().is_some_and(|word| !Feature::RELEASE_0_2.is_supported_by(&word.version))

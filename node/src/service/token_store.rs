@@ -25,7 +25,7 @@ use crate::data_dir;
 const FILE: &str = "tokens.json";
 const FORMAT_VERSION: u32 = 1;
 
-/// Every change rewrites the whole file. At the limit, creating a token fails.
+/// Maximum number of tokens, since every change rewrites the whole file. At the limit, creating a token fails.
 const TOKENS_MAX: usize = 1_024;
 
 /// Interval at which an idle watch checks its token's expiry. Polling also notices a clock step.
@@ -81,7 +81,7 @@ type Credentials = BTreeMap<String, Arc<Credential>>;
 
 pub(crate) struct TokenStore {
     directory: PathBuf,
-    /// An unreadable file fails every operation, and is never overwritten.
+    /// The tokens, or the error from loading them. An unreadable file fails every operation, and is never overwritten.
     current: Mutex<Result<Arc<Credentials>, ServiceError>>,
     /// Serializes changes, so that authentication never waits for the disk.
     writing: Mutex<()>,
@@ -136,7 +136,7 @@ impl TokenStore {
     pub(super) fn revoke(&self, name: &str) -> Result<Token, ServiceError> {
         let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let mut all = Arc::unwrap_or_clone(self.current()?);
-        // The name is not repeated: it is logged, and may be a secret pasted by mistake.
+        // The error omits the name, because it is logged and the name may be a secret pasted by mistake.
         let found = all.values().find(|known| known.token.name == name).cloned().ok_or_else(|| {
             Problem::new(Code::WithoutEffect, "no token has this name")
                 .with_hint("`starling token list` shows the names")

@@ -126,7 +126,7 @@ impl Watch {
                 continue;
             }
             match self.live.recv().await {
-                // An empty step signals a failed commit, whose changes may be in the store anyway.
+                // An empty list of changes signals a failed commit, whose changes may be in the store anyway.
                 Ok(step) if step.is_empty() => self.behind = true,
                 Ok(step) => self.take(step.iter().cloned()),
                 // The watcher fell behind the in-memory buffer; continue from the store.
@@ -141,7 +141,7 @@ impl Watch {
 
     /// Reads a page of whole commits from the store.
     async fn read_past(&mut self) -> Result<(), ServiceError> {
-        // Changes announced before this point are already in the store.
+        // Discard the buffered live changes: they are already in the store.
         self.live = self.live.resubscribe();
         let (space, since) = (self.space, self.reached);
         // Read from a snapshot, so that the last page misses no document that is being changed.

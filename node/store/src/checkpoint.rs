@@ -1,7 +1,7 @@
-//! Runs checkpoints of full WAL segments into redb, on a background thread or on the writer's thread.
+//! Runs checkpoints of full WAL segments into redb, on a background thread or on the committing thread.
 //!
-//! Only one checkpoint runs at a time. The thread starts with the first checkpoint and is joined when the [`Checkpointer`] is
-//! dropped. A panic in a checkpoint is returned as its error.
+//! Only one checkpoint runs at a time. The thread starts with the first checkpoint and is joined when the
+//! [`Checkpointer`] is dropped. A panic in a checkpoint is returned as its error.
 
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::{self, JoinHandle};
@@ -53,7 +53,7 @@ impl Checkpointer {
         };
         self.state = match given {
             Ok(()) => State::Begun,
-            // Run inline, also if no thread could be started (for example, out of memory). This only delays the writer.
+            // Run inline, also if no thread could be started (for example, out of memory). This only delays the commit.
             Err(work) => State::Ended(contain(work)),
         };
     }

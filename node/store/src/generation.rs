@@ -1,4 +1,7 @@
 //! A generation: one redb handle and its WAL, used from opening until the first disk error.
+//!
+//! A commit appends to the WAL and then updates the WAL overlay that readers see. After an error, `crate::store`
+//! retires the generation and opens a new one, which replays the WAL.
 
 mod snapshot;
 
@@ -37,7 +40,7 @@ pub(crate) struct OpenSettings {
 
 /// A redb handle on a medium, and the WAL in front of it.
 pub(crate) struct Generation {
-    /// State of the writer. Dropped first, because a running checkpoint may still use the tables.
+    /// Dropped before `tables`, because a running checkpoint may still use them.
     writer: Mutex<Writer>,
     /// `None` only while dropping. Shared with a running checkpoint.
     tables: Option<Arc<Tables>>,
@@ -70,7 +73,7 @@ fn check_creation(medium: &Medium, layout: Layout) -> Result<(), Refusal> {
     Err(StoreError::Corrupt("it has a WAL but no pages".to_owned()).into())
 }
 
-/// State that only the writer uses.
+/// State that only the committing thread uses.
 struct Writer {
     wal: Wal,
     checkpointer: Checkpointer,
@@ -131,6 +134,7 @@ impl Generation {
         Ok(())
     }
 
+    /// Opens redb on the handle and replays the WAL. Creates the database only if `how` allows that.
     fn create(handle: Handle, how: OpenSettings, writes: bool) -> Result<Self, Refusal> {
         if matches!(how.missing, WhenMissing::Refuse) && handle.len().map_err(Refusal::Disk)? == 0 {
             return Err(Refusal::Missing);
@@ -148,7 +152,8 @@ impl Generation {
         let (tables, identity) = Tables::open(database, how.missing, handle.layout().has_wal())?;
         let read = Self::read_wal(&tables, identity.checkpointed, &handle, how.damage, writes);
         let (wal, log_damage) = read.inspect_err(|_| {
-            // redb writes on close, and readers may still fall back to an older handle.
+            // Stop this handle from writing when redb closes it: readers may fall back to an older handle, whose pages
+            // must stay unchanged.
             handle.allow(Access::Nothing);
         })?;
         let writer =
@@ -200,7 +205,7 @@ impl Generation {
         self.writes && !self.has_failed()
     }
 
-    /// Returns true for a read-only view of a medium that refuses writes.
+    /// Returns true if the generation was opened read-only, because the medium refuses writes.
     pub(crate) fn is_view(&self) -> bool {
         !self.writes
     }
@@ -215,8 +220,9 @@ impl Generation {
         self.tables().note_failure();
     }
 
-    /// Returns true if the reader that got `error` should replace this handle. `failed` counts the reads that hit a
-    /// disk error. Waits for a running checkpoint; a failed checkpoint triggers one replacement.
+    /// Returns true if the reader that got `error` should replace this handle. Waits for a running checkpoint; a failed
+    /// checkpoint triggers one replacement. Otherwise, unless `error` is corruption, marks the handle as failed and
+    /// increments `failed`, the count of reads that hit a disk error.
     ///
     /// Reopening is slow for a large store and futile while the disk is failing, so only the 1st, 2nd, 4th, 8th and so
     /// on failed read tries it. Once the disk recovers, at most as many reads fail as had failed before.

@@ -7,6 +7,16 @@
 //!
 //! The store does not interpret rows. The core verifies history again on load, because redb does not verify checksums
 //! on every read.
+//!
+//! Terms used in this crate:
+//!
+//! - The *medium* is the file or backend. It holds a header block, the WAL and redb's pages (`layout`).
+//! - A *handle* is one opening of the medium by redb. redb cannot continue after a disk error, so the store then
+//!   replaces the handle (`medium`).
+//! - A *generation* is one handle together with its WAL state (`generation`).
+//! - The WAL has two *segments*. Commits go to the *active* one. When that is full it is *frozen*, and a *checkpoint*
+//!   writes it to redb (`wal`).
+//! - The *WAL overlay* holds the rows of both segments in memory. Reads merge it with redb's tables (`seen`).
 
 pub mod backend;
 

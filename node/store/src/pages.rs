@@ -61,7 +61,8 @@ pub(crate) struct Regions {
 }
 
 impl Regions {
-    /// Resolves a page number.
+    /// Resolves a redb page number. Its top 5 bits are the order, bits 20 to 39 the region, and the low 20 bits, less
+    /// one for each order, the index in the region.
     fn page(self, number: u64, checksum: Checksum) -> Option<Link> {
         let order = number >> 59;
         if order > ORDER_MAX {

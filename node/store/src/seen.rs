@@ -1,5 +1,8 @@
-//! The merged read view: redb's tables as of its last commit, overlaid with the frozen WAL segment and then the active
-//! one.
+//! The rows that readers see: redb's tables as of its last commit, overlaid with the frozen WAL segment and then the
+//! active one.
+//!
+//! The newest layer that has a key wins, and a tombstone hides the layers below it. If redb has `a=1 b=1`, the frozen
+//! segment `b=2 c=2` and the active segment a tombstone for `a`, a scan returns `b=2 c=2`.
 
 use std::cmp::Ordering;
 use std::iter::Peekable;
@@ -110,7 +113,7 @@ pub(crate) fn stored_value(
     Ok(rows.get(key).map_err(store_error)?.map(|value| value.value().to_vec()))
 }
 
-/// Returns the first rows of the range, merged with the [WAL entries](Seen::first_written).
+/// Returns the first rows of the range, merged with the [WAL entries](ReadView::first_written).
 pub(crate) fn first_rows(
     pages: &ReadTransaction,
     table: Table,
@@ -127,7 +130,7 @@ pub(crate) fn first_rows(
     merged(stored.map(owned), written, limit)
 }
 
-/// Returns the last row of the range, merged with the [WAL entries](Seen::last_written).
+/// Returns the last row of the range, merged with the [WAL entries](ReadView::last_written).
 pub(crate) fn last_row(
     pages: &ReadTransaction,
     table: Table,
@@ -141,6 +144,7 @@ pub(crate) fn last_row(
     let stored = rows.as_ref().map(|rows| rows.range::<&[u8]>((range.start, range.end)));
     let mut stored = stored.transpose().map_err(store_error)?;
     let mut next = || stored.as_mut().and_then(|stored| stored.next_back()).map(owned).transpose();
+    // Walk both sources downwards. A tombstone for redb's last row moves `last` to the row before it.
     let mut last = next()?;
     for (key, value) in written {
         if last.as_ref().is_some_and(|(stored, _)| *stored > key) {

@@ -198,8 +198,9 @@ impl RedbStore {
     }
 }
 
-/// Opening writes, and on a copy-on-write file system even an overwrite needs free space. If there is none, the
-/// store starts as a read-only view, and each commit tries again to open it for writing.
+/// Opens the medium for writing or, if the disk is full, read-only. Opening for writing needs free space, because on a
+/// copy-on-write file system even an overwrite does. On a read-only store, each commit tries again to open it for
+/// writing.
 fn open_or_view(medium: &Arc<Medium>, how: OpenSettings) -> Result<Generation, Refusal> {
     Generation::open(medium, how).or_else(|refusal| {
         let is_full = match &refusal {
@@ -269,10 +270,10 @@ impl Shared {
         current.clone().ok_or_else(|| StoreError::Io("the store was closed".to_owned()))
     }
 
-    /// Replaces a failed handle. If the disk does not allow that, falls back to a read-only view. The caller must hold
-    /// `writing`.
+    /// Replaces a failed handle. If the disk does not allow that, falls back to a read-only handle. The caller must
+    /// hold `writing`.
     fn recover(&self, broken: &Arc<Generation>) -> Result<(), StoreError> {
-        // An existing view keeps serving reads until there is a new handle, unless it has failed too.
+        // A read-only handle that has not failed keeps serving reads until there is a new handle.
         let shows = broken.is_view() && !broken.has_failed();
         if !shows {
             broken.retire();
@@ -306,6 +307,7 @@ impl Shared {
         drop(old);
     }
 
+    /// Runs a read. After an error, retries it if this or another thread has replaced the handle.
     fn read<T>(&self, look: impl Fn(&Arc<Generation>) -> Result<T, StoreError>) -> Result<T, StoreError> {
         let mut generation = self.current()?;
         for _ in 1..READ_ATTEMPTS {

@@ -143,8 +143,8 @@ impl Tables {
 
     /// Checkpoints the frozen segment, whose last batch has number `checkpointed`.
     pub(crate) fn checkpoint_frozen(&self, frozen: &WriteBatch, checkpointed: u64) -> Result<(), StoreError> {
-        // One phase is safe: the segment keeps these batches until the next checkpoint starts. After that it holds
-        // later batches, from which an open detects the gap.
+        // One phase is safe: if redb rolls this commit back, replay finds the batches in the segment. The segment is
+        // reused only when the next checkpoint starts, and an open then reports the missing batches as corruption.
         self.commit(&[frozen], checkpointed, Phases::One)?;
         let pages = self.pages()?;
         let before = self

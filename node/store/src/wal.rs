@@ -12,6 +12,10 @@
 //! Replay relies on two facts: batches are numbered consecutively, and a segment is reused from its first block only
 //! after it has been fully checkpointed. So the first batch missing from redb starts one of the segments, and the batch
 //! after a segment's last, if any, starts the other.
+//!
+//! For example, redb has batches up to 4, segment 0 holds `9 2 3 4` and segment 1 holds `5 6 7 8`. Replay finds 5 at
+//! the start of segment 1 and reads up to 8, then finds 9 at the start of segment 0 and stops at the stale 2. Segment 1
+//! is frozen, and segment 0 is active.
 
 mod block;
 
@@ -37,6 +41,7 @@ pub(crate) struct Wal {
     used: usize,
     /// True if the other segment holds batches that may not be checkpointed yet.
     frozen: bool,
+    /// Number of the last accepted batch.
     last: u64,
 }
 
@@ -73,7 +78,7 @@ pub(crate) struct Replayed {
     settled: Vec<(usize, Vec<u8>)>,
 }
 
-/// The batches of one segment.
+/// The batches that replay found in one segment, and the number of blocks they occupy.
 struct Run {
     segment: usize,
     blocks: usize,
@@ -142,7 +147,8 @@ impl Wal {
         Ok((wal, held))
     }
 
-    /// Returns each segment's offset and valid blocks, followed by a zeroed block if one fits.
+    /// Returns the bytes to write back for each segment, with their offset: its replayed blocks, followed by a zeroed
+    /// block if one fits.
     fn settled(&self, bytes: &[u8], runs: &[Run]) -> Vec<(usize, Vec<u8>)> {
         let segment = |segment: usize| {
             let used = runs.iter().find(|run| run.segment == segment).map_or(0, |run| run.blocks);

@@ -12,7 +12,7 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 use super::{Client, ClientError};
 use crate::NodeAddress;
 
-/// The connector is never modified, so it need not cost `Client` its unwind safety.
+/// A TLS connector. It is never modified, so asserting its unwind safety is valid and keeps `Client` unwind safe.
 pub(super) struct Tls(AssertUnwindSafe<TlsConnector>);
 
 impl Tls {

@@ -42,7 +42,8 @@ pub struct Watch<'client> {
     open: Option<Open>,
     reconnect_timeout: Duration,
     entries: SeenEntries,
-    /// A marker that has arrived. The entries that were not resent are reported before it.
+    /// The position of a `synced` event that has arrived but is not delivered yet. The expiry of entries that the node
+    /// did not resend is reported first.
     synced: Option<Position>,
 }
 
@@ -109,8 +110,8 @@ impl<'client> Watch<'client> {
         }
     }
 
-    /// Waits for the next change or marker. After a reconnect, live entries are reported again, and so is the expiry
-    /// of those that this watch had reported and that are gone.
+    /// Waits for the next change or `synced` marker. After a reconnect, live expiring entries are reported again.
+    /// Entries that this watch had reported and that are gone are reported as deleted.
     ///
     /// # Errors
     /// As [`Watch::next`].

@@ -56,8 +56,8 @@ impl Backend {
         Ok(file)
     }
 
-    /// Runs an inspection of `place`, with `names` for the authors. Changes that could not be built are reported to the
-    /// node.
+    /// Runs `look` on a blocking thread, once it has the permits for `place`. `names` maps authors to node names.
+    /// Changes that could not be applied are sent to the replica for quarantine.
     pub(in crate::service) async fn inspect<T: Send + 'static>(
         &self,
         place: impl Into<Place>,
@@ -82,12 +82,12 @@ impl Backend {
 
     fn quarantine(&self, space: SpaceId, document: DocumentName, poison: Vec<Poison>) {
         if !poison.is_empty() {
-            // If the queue is full, the next read reports it again.
+            // If the request queue is full, the next read reports these changes again.
             let _ = self.handle.submit(LocalRequest::Quarantine { space, document, poison });
         }
     }
 
-    /// Runs a read of store rows on a blocking thread. It must not build documents.
+    /// Runs a read of store rows, or other blocking work, on a blocking thread. `work` must not build documents.
     pub(in crate::service) async fn aside<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Reader) -> T + Send + 'static,

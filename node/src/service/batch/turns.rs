@@ -1,8 +1,8 @@
 //! A per-document round-robin queue for the lines of a batch.
 //!
-//! The document that has waited longest goes next, with as many lines as one signature can cover. With enough lines
-//! queued, interleaved lines therefore leave in runs of one document. A document waits for at most one turn of each
-//! document ahead of it.
+//! The document that has waited longest goes next, with as many lines as one signature can cover. Lines queued for
+//! documents `a b a c b a` therefore leave as `a a a b b c`. A document waits for at most one turn of each document
+//! ahead of it.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,4 +1,5 @@
-//! Changes that a removal did not accept: reporting them, and restoring one.
+//! Late changes: changes by a removed key that the removal did not accept. They are quarantined, unless a member has
+//! built on them. This module reports them and restores one on request.
 
 use starling_api::{
     Code, Problem,
@@ -16,7 +17,7 @@ use starling_crdt::{
 
 use crate::service::{Service, ServiceError, access::Part, read, roster::PREFIX_DIGITS_MIN};
 
-/// Maximum number of runs in one response.
+/// Maximum number of items in one response. Each is a range of one actor's changes.
 const RUNS_MAX: usize = 1_000;
 
 impl Service {

@@ -69,7 +69,7 @@ fn creation(charter: &Charter, roster: &Roster) -> CharterEntry {
     entry
 }
 
-/// Frontier parts have no entry.
+/// Describes a statement for the log. Returns `None` for a frontier part.
 fn entry(charter: &Charter, roster: &Roster, statement: &VerifiedStatement) -> Option<CharterEntry> {
     let who = |key| called(charter, roster, key);
     let under = |prefix: &Option<Prefix>| {

@@ -47,7 +47,7 @@ impl Filter {
         check(text).map_err(|(offset, cause)| invalid(offset, cause))?;
         JsonPath::parse(&format!("{OPENING}{text}]")).map(Self).map_err(|error| {
             let offset = error.position().saturating_sub(OPENING.len());
-            // The library's words for a syntax error describe the enclosing query, which the user did not write.
+            // The library's generic syntax errors describe the enclosing query, which the user did not write.
             let is_generic =
                 ["closing ']'", "parser error"].iter().any(|words| error.message().contains(words));
             let cause = match text.get(offset..).unwrap_or_default().trim() {
@@ -135,7 +135,7 @@ fn unwrap_forms(value: &mut Value) {
     }
 }
 
-// The library's own versions of these two compile the pattern again for every value.
+// Replacements for the library's `match` and `search`, which compile the pattern again for every value.
 #[serde_json_path::function(name = "match")]
 fn match_whole(value: ValueType, pattern: ValueType) -> LogicalType {
     is_match(&value, &pattern, |pattern| format!("^(?:{pattern})$")).into()

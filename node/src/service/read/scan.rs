@@ -1,4 +1,4 @@
-//! One page of a listing: documents and entries in name order, with bounded work.
+//! One page of a listing: documents and expiring entries in name order, with bounded work.
 
 use std::{
     collections::BTreeMap,
@@ -29,7 +29,7 @@ use crate::{
 
 /// Documents, and entries, that one page tests against a filter.
 const SCANNED_MAX: usize = 4_096;
-/// A page ends with the item that takes it past either of these.
+/// Size and time limits of a page. It ends with the item that exceeds either.
 const PAGE_BYTES: usize = 4 * 1024 * 1024;
 const PAGE_TIME: Duration = Duration::from_secs(1);
 
@@ -43,7 +43,7 @@ pub(in crate::service) struct Scan<'a> {
 
 enum Row {
     Document(DocumentName, DocumentRecord),
-    /// With its remaining time.
+    /// An expiring entry and its remaining lifetime.
     Entry(Arc<Entry>, Duration),
 }
 
@@ -89,7 +89,8 @@ impl Scan<'_> {
         Ok(page)
     }
 
-    /// Up to `most` of each kind, and the name up to which they are complete if more may follow.
+    /// Merges up to `most` documents and `most` entries by name. If either list was cut short, the rows end at the
+    /// earlier cut, and that name is returned as the cursor.
     fn rows(
         &self,
         query: &ListingQuery,

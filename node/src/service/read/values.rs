@@ -1,4 +1,5 @@
-//! The JSON of small documents that filters have scanned. Building a document costs far more than parsing this.
+//! A cache of the JSON text of small documents that filters have scanned. Parsing the text is far cheaper than building
+//! the document.
 
 use std::{
     collections::BTreeMap,
@@ -7,13 +8,13 @@ use std::{
 
 use starling_crdt::id::ChangeHash;
 
-/// Enough for about 100,000 documents of 200 bytes.
+/// Cache size: enough for about 100,000 documents of 200 bytes.
 const BYTES_MAX: usize = 32 * 1024 * 1024;
 const VALUE_BYTES_MAX: usize = 16 * 1024;
 /// Estimated cost of an item besides its heads and text.
 const OVERHEAD_BYTES: usize = 96;
 
-/// Heads determine a value, so nothing here is ever out of date.
+/// JSON text by heads. Heads determine a document's value, so the cache needs no invalidation.
 #[derive(Default)]
 pub(in crate::service) struct ValueCache(Mutex<State>);
 
@@ -28,7 +29,8 @@ impl ValueCache {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).values.get(heads).cloned()
     }
 
-    /// Evicts the neighbours in hash order, which are random. LRU would never hit in a scan larger than the cache.
+    /// Caches a value. If the cache is full, evicts the next keys in hash order, which amounts to random eviction. LRU
+    /// would never hit in a scan larger than the cache.
     pub(super) fn insert(&self, heads: Vec<ChangeHash>, text: Arc<str>) {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if text.len() > VALUE_BYTES_MAX || state.values.contains_key(&heads) {

@@ -1,4 +1,7 @@
-//! The entries of one watch. It reports the difference to what the watcher last saw, so a slow watcher loses nothing.
+//! Expiring entries in a watch.
+//!
+//! The watch remembers the entries it has reported and sends the difference from the current ones. A slow watcher may
+//! therefore skip intermediate values, but always reaches the current state.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -34,19 +37,20 @@ impl EntryWatch {
         Self { node, space, prefix, changes, seen, pending: BTreeSet::new() }
     }
 
-    /// Reports every live entry.
+    /// Forgets what was reported, so that every live entry is sent again.
     pub(super) fn resend(&mut self) {
         self.pending.extend(std::mem::take(&mut self.seen).into_keys());
     }
 
-    /// Reports every difference that exists now, without reading the queued changes.
+    /// Marks every live or reported entry for comparison, and discards the queued notifications.
     pub(super) fn compare_all(&mut self) {
         self.changes = self.changes.resubscribe();
         let live = self.node.handle.entries().list(self.space, &self.prefix, None, usize::MAX);
         self.pending.extend(live.into_iter().map(|(name, _)| name).chain(self.seen.keys().cloned()));
     }
 
-    /// A document's event replaces what the watcher knew of the name. A deletion may uncover an entry.
+    /// Records that a document event replaced the watcher's state for this name. An entry of that name is checked
+    /// again, because deleting the document uncovers it.
     pub(super) fn document_reported(&mut self, name: &str) {
         self.seen.remove(name);
         if self.node.handle.entries().get(self.space, name).is_some() {
@@ -56,7 +60,8 @@ impl EntryWatch {
 
     /// Waits until [`Self::pop`] may have something. Cancelling the call loses nothing.
     pub(super) async fn changed(&mut self) -> Option<()> {
-        // Takes all queued names, or a watcher that lags on documents would get one entry per page of those.
+        // Drain all queued names. Otherwise a watcher that is catching up on documents would get only one entry per
+        // page of documents.
         while self.pending.is_empty() || !self.changes.is_empty() {
             match self.changes.recv().await {
                 Ok((space, name)) if space == self.space && name.starts_with(&self.prefix) => {
@@ -70,6 +75,8 @@ impl EntryWatch {
         Some(())
     }
 
+    /// Returns the next entry that appeared, changed or expired. Skips mere refreshes, and entries hidden by a
+    /// document.
     pub(super) fn pop(&mut self, position: Position) -> Result<Option<Change>, ServiceError> {
         while let Some(name) = self.pending.pop_first() {
             let old = self.seen.remove(&name);

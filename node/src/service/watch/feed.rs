@@ -1,7 +1,10 @@
-//! A watch with the current state, values, expiring entries and a marker.
+//! A feed: a watch that can also send the current state, values and expiring entries.
 //!
-//! The current state is the change feed from its beginning, so there is no seam between state and changes, and an
-//! interrupted start resumes like any watch.
+//! The current state is sent by replaying the change feed from position 0. There is therefore no gap between state and
+//! changes, and an interrupted start resumes like any watch.
+//!
+//! The *marker* is the `synced` event, sent once when the watcher has caught up. The order is: past document changes,
+//! expiring entries, the marker, then live changes.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +34,8 @@ pub struct Feed {
 }
 
 impl Service {
-    /// Follows the documents and entries that a query selects. The feed always has a marker.
+    /// Follows the documents and expiring entries that a query selects. The feed includes `Update::Synced` even if the
+    /// query does not ask for markers.
     pub fn follow(&self, space: &str, query: &FeedQuery) -> Result<Feed, ServiceError> {
         let parse = |text: &str| {
             text.parse().map_err(|_| refused(Code::BadPosition, format!("invalid position {text:?}")))
@@ -65,19 +69,21 @@ struct Source {
     watch: Watch,
     entries: Option<EntryWatch>,
     values: bool,
-    /// Whenever the watch has caught up, every change up to here has been delivered.
+    /// The position reported with the marker and with expiring entries. Once the watch has caught up, every change up
+    /// to it has been delivered.
     position: Position,
     marker: Marker,
 }
 
-/// A client drops the entries that were not sent before the marker, so the marker must not overtake any.
+/// Progress towards the marker. On the marker, a client drops the entries that were not resent, so all of them must be
+/// sent first.
 #[derive(Clone, Copy)]
 enum Marker {
-    /// The node has not finished its first sync, so its state is not the space's yet.
+    /// The node has not finished its first sync, so its documents are incomplete.
     Joining,
     /// The node may still be fetching entries from its peers.
     Waiting,
-    /// It follows the pending entries.
+    /// The marker is sent as soon as the pending entries have been.
     Due,
     Sent,
 }
@@ -101,12 +107,13 @@ impl Source {
                 change.value.take_if(|_| !self.values);
                 return Ok(Some((Update::Change(change), None)));
             }
+            // Nothing is ready to send. Advance the marker, or choose how long to wait before checking it again.
             let wait = match (self.marker, &mut self.entries) {
                 (Marker::Joining, _) if self.watch.node.host.readiness.is_unsynced(self.watch.space) => {
                     Some(CHECK_PERIOD)
                 }
                 (Marker::Joining, _) => {
-                    // The last changes of that sync may not have reached this watch.
+                    // Read the store again: the last changes of the first sync may not have reached this watch yet.
                     (self.marker, self.watch.behind) = (Marker::Waiting, true);
                     continue;
                 }
@@ -161,7 +168,7 @@ impl Source {
                     change.value = (text.len() <= VALUE_BYTES_MAX).then(|| parse_value(&text)).transpose()?;
                 }
                 Err(error) if error.code() == Code::UnknownDocument => change.event.deleted = true,
-                // Ending the watch would bring its client back to the same document, and to no later one.
+                // Skip the value. If the watch ended instead, its client would resume at this document and fail again.
                 Err(error) if matches!(error.code(), Code::StoreFailed | Code::Internal) => tracing::warn!(
                     event = "watch_value_unreadable",
                     document = change.name,

@@ -85,7 +85,7 @@ pub(super) struct Disk {
 }
 
 impl Disk {
-    /// A disk that holds this, synced.
+    /// A disk that holds `image`, synced.
     pub(super) fn holding(image: Image) -> Self {
         Self { seen: image.clone(), synced: image, ..Self::default() }
     }

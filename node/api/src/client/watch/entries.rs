@@ -1,4 +1,7 @@
-//! Finds the entries that expired while a watch was disconnected: those that the node does not resend.
+//! Finds the expiring entries that expired while a watch was disconnected.
+//!
+//! A reconnect marks every known entry as unconfirmed, and the node resends the live ones. Those still unconfirmed at
+//! the `synced` event have expired.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +29,7 @@ impl SeenEntries {
         }
     }
 
-    /// Call once the node has resent its entries.
+    /// Returns the expiry of one entry that was not resent. Call only after the `synced` event.
     pub(super) fn pop_expired(&mut self, position: &Position) -> Option<Change> {
         let (_, mut change) = self.unconfirmed.pop_first()?;
         change.event.position = position.clone();
