@@ -1,4 +1,7 @@
-//! Planning of member removals, and reports on removed members' late changes.
+//! Planning of member removals, and reports on *late* changes: those that a removal did not accept.
+//!
+//! A revocation or key rotation carries a frontier, which lists the old key's changes that stay valid. The planner
+//! computes it from the changes that are visible in the store.
 //!
 //! This module only reads a snapshot of the store, so it can run alongside the replica on a space of any size. A
 //! [`Plan`] takes effect when its drafts are signed and submitted.
@@ -28,7 +31,8 @@ pub enum PlanError {
     /// The key has no right that the revocation would end.
     #[error("{0:.12} has no right to revoke there")]
     NothingToRevoke(AuthorKey),
-    /// Only an admin at least as near to the founders can remove this member or close its admin invite.
+    /// The target is senior to the issuer. Only an admin at least as near to the founders can remove this member or
+    /// close its admin invite.
     #[error("{0:.12} is a more senior admin than the signing key")]
     Senior(AuthorKey),
     /// The space would have no admin left.
@@ -135,7 +139,7 @@ impl<'a> Planner<'a> {
         Ok(Plan { drafts, granted: vec![member], ..Plan::default() })
     }
 
-    /// Plans revocations and closes that accept every change this store shows.
+    /// Plans revocations and invite closes that accept every change visible in this store.
     ///
     /// # Errors
     /// [`PlanError`] if any of them would be void or without effect, or no admin would remain.
@@ -150,7 +154,8 @@ impl<'a> Planner<'a> {
         revoked.extend(retired.iter().map(|key| (*key, None)));
         for id in &invites {
             let key = base.invite(*id).ok_or(PlanError::UnknownStatement(*id))?.invite().invite_key;
-            // The key of a bootstrap secret is itself a member. An invite can also name anybody else's key.
+            // A bootstrap secret's key is itself a member, so revoke it with its invite. Check that the key is an
+            // offline writer, because an invite could name any other member's key.
             let is_bootstrap_key = base.is_offline_key(key)
                 && base.rights_of(key).iter().map(|right| right.role).max() == Some(Role::Writer);
             revoked.extend((is_bootstrap_key && !removal.members.contains(&key)).then_some((key, None)));
@@ -170,6 +175,7 @@ impl<'a> Planner<'a> {
             }
             drafts.finish()
         };
+        // Try the statements without a frontier first, to find out whose changes the frontier must list.
         let after = self.charter.trial(draft(Vec::new())).map_err(|_| PlanError::NotAdmin)?;
         self.check(removal, &after)?;
         let left_open =
@@ -206,13 +212,14 @@ impl<'a> Planner<'a> {
         keys.filter(|key| !own.contains(key) && !removal.members.contains(key)).collect()
     }
 
+    /// Checks that the removal takes full effect in `after`, the charter with the plan applied, and leaves an admin.
     fn check(&self, removal: &Removal, after: &Charter) -> Result<(), PlanError> {
         let has_right = |charter: &Charter, key| {
             charter.rights_of(key).iter().any(|right| removal.covers(right.prefix.as_ref()))
         };
         for &key in &removal.members {
-            // A removed key may be revoked again, to reject its statements or to bar a key whose join was struck along
-            // with its witness.
+            // A removed key may be revoked again: to reject its statements, or to stop it rejoining if it was removed
+            // only because the member that witnessed its join was revoked.
             if !has_right(&self.charter, key) && !self.charter.is_removed(key) {
                 return Err(PlanError::NothingToRevoke(key));
             }
@@ -232,7 +239,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// `reduced` is the charter without the statements that the plan rejects, if it rejects any.
+    /// Builds the plan. `after` is the charter with the plan applied, and `draft` builds the statements for a given
+    /// frontier. `reduced` is the charter without the statements that the plan rejects, if it rejects any.
     fn plan(
         &self,
         after: &Charter,

@@ -41,7 +41,7 @@ pub const STATEMENTS: Rate = Rate { per_second: 50, burst: 8_192 };
 #[doc(alias = "UNDECRYPTABLE")]
 pub const UNOPENED: Rate = Rate { per_second: 10, burst: 200 };
 /// Rate of throttled requests above which a peer is considered to be flooding. An honest node waits for the retry
-/// delay. Only its comparisons, up to 64 at a time, may retry after 100 ms.
+/// delay, except that its range comparisons, up to 64 at a time, may retry after 100 ms.
 pub const REFUSALS: Rate = Rate { per_second: 1_000, burst: 4_000 };
 
 /// A resource charged to a peer.
@@ -59,7 +59,7 @@ pub enum Usage {
     BytesServed(u64),
     /// Bytes of history loaded to answer a confirmation request.
     HistoryRead(u64),
-    /// One join to witness.
+    /// One join request.
     Join,
     /// Number of statements sent by a non-member.
     Statements(u64),

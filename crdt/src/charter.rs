@@ -1,17 +1,20 @@
 //! The charter of a space: access rights as a pure function of signed statements.
 //!
 //! A space begins with a [`Genesis`], whose hash is its [`SpaceId`] and whose founders are its first admins. Every
-//! later record is a [`Statement`], signed by its issuer and citing the tips that the issuer knew, so the statements
-//! form a DAG. A statement is authorised by its closure alone (everything it cites, transitively). Equal sets of
-//! statements therefore give equal results in any arrival order.
+//! later record is a [`Statement`], signed by its issuer. It *cites* the *tips*, the latest statements that the issuer
+//! knew, as a Git commit names its parents. Everything that it cites, transitively, is its *closure* or *causal past*.
+//! A statement is authorised by its closure alone, so equal sets of statements give equal results in any arrival order.
 //!
-//! No rule depends on a clock; only the witness of a join checks the invite's expiry, once. A [`VerifiedStatement`]
-//! always has valid signatures. Void statements are excluded from fingerprints and never forwarded. All collections are
-//! bounded.
+//! On one node, a statement is in one of three states:
 //!
-//! A statement in effect is authorised permanently, but a concurrent removal can strike it, by the rules in
-//! `docs/charter-rules.md`. A statement of an unknown kind is rejected with a distinct error, and statements that cite
-//! it wait.
+//! - *Waiting*: a statement that it cites has not arrived, or is of an unknown kind.
+//! - *Void*: its closure does not authorise it. It is excluded from fingerprints and never forwarded.
+//! - *In effect*: it is authorised, permanently. It *stands* unless a concurrent removal *strikes* (cancels) it.
+//!
+//! The `authority` module evaluates removals and defines *title*. The full rules are in `docs/charter-rules.md`.
+//!
+//! No rule depends on a clock. An invite's expiry is checked once, by the *witness*: the member that approves a join
+//! and issues its statement. A [`VerifiedStatement`] always has valid signatures. All collections are bounded.
 
 mod amendment;
 mod authority;
@@ -118,13 +121,14 @@ pub struct Charter {
     space: SpaceId,
     graph: Graph,
     authority: Authority,
-    /// For each revocation and succession, the parts of its frontier, last first.
+    /// For the position of each revocation and succession, the positions of its frontier parts, last first.
     frontiers: BTreeMap<usize, Vec<usize>>,
     /// Number of statements that each issuer has added beyond the ordinary bounds.
     reserve_used: BTreeMap<AuthorKey, usize>,
     needed: capacity::Needed,
     invites: BTreeMap<StatementId, InviteState>,
     offline_keys: BTreeSet<(AuthorKey, StatementId)>,
+    /// Number of statements that count towards the bound on joins.
     joins: usize,
     fingerprint: u64,
 }
@@ -377,8 +381,8 @@ impl Charter {
         self.invites.get(&invite)
     }
 
-    /// Returns tips whose closure includes the rights of `author` and the given invites. Only one statement per right
-    /// is required, because any member can witness the same join repeatedly.
+    /// Returns tips whose closure includes the rights of `author` and the given invites. If there are too many tips to
+    /// cite, only one statement per right gets priority, because any member can witness the same join repeatedly.
     pub(crate) fn citing(
         &self,
         author: AuthorKey,
@@ -388,7 +392,7 @@ impl Charter {
         let link_of = |right: Right| titles.clone().find(|title| title.right == right)?.links().next_back();
         let links = self.rights_of(author).into_iter().filter_map(link_of);
         let invites = invites.into_iter().filter_map(|invite| self.graph.position(invite));
-        // A grant readmits a key only if it cites the revocation.
+        // Also give priority to the latest removals: a grant readmits a key only if it cites the revocation.
         let older = self.authority.removals().len().saturating_sub(TIPS_MAX / 4);
         self.graph.citations(TIPS_MAX, invites.chain(links).chain(self.authority.removals().skip(older)))
     }
@@ -404,6 +408,7 @@ impl Charter {
         right::strongest(titles.iter().map(|title| self.authority.title(*title).right.clone()))
     }
 
+    /// Adds an authorised statement, and updates the fingerprint, titles and invites.
     fn take_effect(&mut self, statement: VerifiedStatement, authorised: Authorised) {
         let id = statement.id();
         let salted = Signable::new("starling/statement-fingerprint")

@@ -1,14 +1,18 @@
 //! The connection policy: which peers to dial or disconnect, and when to retry.
 //!
-//! Seeds, known peers and members are redialled indefinitely, so a partition of any length heals by itself. With too
-//! few connections, the node dials each at least once a minute. With enough, it dials only away members, one at a time,
-//! to bridge a possible partition. A stranded node (one that has lost all or most of its peers) redials within seconds.
-//! Concurrent dials are few and jittered, so a heal causes no storm.
+//! A *wanted* peer is a member of one of this node's spaces. The node's *degree* is its number of direct connections to
+//! wanted peers.
 //!
-//! Blocked peers are disconnected and never dialled. A connection between members is pruned only if both have plenty of
-//! others. All state is bounded.
+//! Seeds, known peers and members are redialled indefinitely, so a partition of any length heals by itself. Below its
+//! target degree, the node dials each at least once a minute. At the target, it dials only to *bridge* a possible
+//! partition: one away member, or one seed that leads to no live member, at a time. A *stranded* node (one that has
+//! lost all or most of its peers) redials within seconds. Concurrent dials are few and jittered, so a heal causes no
+//! storm.
 //!
-//! The shell interprets addresses, owns the sockets and enforces the limit on total connections.
+//! Blocked peers are disconnected and never dialled. Excess connections are *pruned* (closed), but between members only
+//! if both have plenty of others. All state is bounded.
+//!
+//! The shell (the `node` crate) interprets addresses, owns the sockets and enforces the limit on total connections.
 
 mod block;
 mod known;
@@ -131,11 +135,11 @@ struct Seed {
 struct Connection {
     since: Moment,
     outbound: bool,
-    /// True if the peer is wanted.
+    /// True if the peer is a member of one of this node's spaces.
     wanted: bool,
     /// True if opened through a relay. Relayed connections do not count towards the degree.
     relayed: bool,
-    /// True if the peer has reported that it is well connected.
+    /// True if the peer has reported that it can spare this connection.
     dispensable: bool,
 }
 
@@ -153,10 +157,13 @@ pub struct ConnectPolicy {
     closing: BTreeSet<AuthorKey>,
     /// Members of this node's spaces, other than itself.
     wanted: WantedPeers,
+    /// Earliest time for the next dial to bridge a partition.
     bridge_next: Moment,
+    /// Earliest time for the next pruning round.
     prune_next: Moment,
+    /// Earliest time for the next redial while stranded.
     redial_next: Moment,
-    /// Time at which an outbound connection was last lost.
+    /// Time at which a direct outbound connection was last lost, other than by this node's own choice.
     last_loss: Option<Moment>,
     well_connected: bool,
     wakeup: Option<Moment>,
@@ -235,7 +242,7 @@ impl ConnectPolicy {
         }
     }
 
-    /// Records that a dial to one of `addresses` reached `peer` instead of the expected peer.
+    /// Records that a dial to one of `addresses` reached `peer`, which may not be the peer that was expected there.
     pub(crate) fn on_found(
         &mut self,
         now: Moment,
@@ -243,9 +250,10 @@ impl ConnectPolicy {
         peer: AuthorKey,
         addresses: &[Address],
     ) {
-        // If some of the addresses are known to belong to `peer`, the dial used one of those.
+        // If some of the addresses are already known to belong to `peer`, assume that the dial used one of those.
         let own =
             Vec::from_iter(addresses.iter().filter(|address| self.known.has_address(peer, address)).cloned());
+        // A non-member that was known at all of these addresses has been replaced by `peer`. Stop redialling it.
         let is_replaced = |former: &AuthorKey| {
             *former != peer
                 && !self.wanted.contains(*former)

@@ -29,12 +29,12 @@ pub const VALUE_BYTES_MAX: usize = 4_096;
 pub const NAMES_PER_AUTHOR_MAX: usize = 2_000;
 /// Rate limit on one author's puts in a space.
 pub const PUTS_PER_AUTHOR: Rate = Rate { per_second: 500, burst: 4_000 };
-/// The `what` of the refusal at [`NAMES_PER_AUTHOR_MAX`].
+/// The `what` field of the error for exceeding [`NAMES_PER_AUTHOR_MAX`].
 pub const TOO_MANY_NAMES: &str = "expiring entries";
-/// The `what` of the refusal at [`PUTS_PER_AUTHOR`].
+/// The `what` field of the error for exceeding [`PUTS_PER_AUTHOR`].
 pub const TOO_MANY_PUTS: &str = "puts of expiring entries";
 
-/// A live entry, as one node shows it.
+/// The visible value of a live expiring entry on one node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Entry {
@@ -100,12 +100,13 @@ pub struct Version {
     pub(crate) name: DocumentName,
     #[n(1)]
     value: String,
-    /// Orders the author's versions of the name.
+    /// The *signed time*: the time of the put by the author's clock. It orders the author's versions of the name.
     #[n(2)]
     time: WallTime,
     #[n(3)]
     ttl_ms: u32,
-    /// Picks the winner among authors. A refresh leaves it unchanged, so that the winner does not alternate.
+    /// Time at which the value last changed. Among several authors of a name, the latest wins. A refresh leaves it
+    /// unchanged, so that the winner does not alternate.
     #[n(4)]
     modified: WallTime,
     /// Time after `time` for which this or an earlier version may still be live on some node. The version is retained
@@ -123,13 +124,14 @@ impl Version {
         Duration::from_millis(self.ttl_ms.into())
     }
 
+    /// Checks that the times are consistent, the retention covers the TTL, and the value and TTL are within limits.
     fn is_valid(&self) -> bool {
         self.modified <= self.time
             && (self.ttl()..=TTL_MAX).contains(&Duration::from_millis(self.retain_ms.into()))
             && check(&self.value, self.ttl()).is_ok()
     }
 
-    /// Milliseconds from `now` to the signed time; negative if that is past.
+    /// Milliseconds by which the signed time is ahead of `now`; negative if it is in the past.
     fn lead_ms(&self, now: WallTime) -> i64 {
         self.time.0.saturating_sub(now.0)
     }

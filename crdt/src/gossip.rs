@@ -246,7 +246,7 @@ pub enum ScreenedAnswer {
         /// The responder's tips.
         tips: Vec<StatementId>,
     },
-    /// A join was witnessed.
+    /// The response to a join request: the statements that make this node a member.
     Joined(Vec<ScreenedStatement>),
     /// Any other response.
     Plain(Response),

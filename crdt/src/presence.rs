@@ -1,14 +1,20 @@
 //! Membership and failure detection, based on heartbeats.
 //!
-//! Every node sends a periodic heartbeat ([`Beacon`]) in each of its spaces. A member is *alive* while it is directly
-//! connected or its heartbeats arrive. It becomes *suspect* when its connection breaks, a neighbour reports it lost or
-//! its heartbeats stop, and *away* if nothing refutes that within [`SUSPECT_FOR`]. It is *left* from its leave
-//! announcement until its next heartbeat or greeting in the space. As in serf and foca, a node that is reported lost
-//! refutes the report with an immediate heartbeat.
+//! Every node sends a periodic heartbeat ([`Beacon`]) in each of its spaces. Each other member is in one of four
+//! states:
+//!
+//! - *Alive* while it is directly connected or its heartbeats arrive.
+//! - *Suspect* once its connection breaks, its heartbeats stop or a *loss report* names it. A node adds a loss report
+//!   to its own heartbeat when it loses a neighbour (a directly connected member). As in serf and foca, a node that is
+//!   reported lost refutes the report with an immediate heartbeat.
+//! - *Away* if nothing refutes the suspicion within [`SUSPECT_FOR`].
+//! - *Left* after it announces that it is leaving, until it sends another heartbeat or a *greeting*: the entry for this
+//!   space in the `Hello` that opens a sync session.
 //!
 //! Timeouts use only the receiver's monotonic clock. A replayed or older heartbeat changes nothing. The heartbeat
-//! interval grows with the fleet, so idle traffic does not, and it doubles while nothing changes. State is kept only
-//! for members and connected peers. A member is never forgotten for being away.
+//! interval grows with the number of members, which keeps the total heartbeat rate about constant. The interval also
+//! doubles, up to a limit, while nothing changes. State is kept only for members and connected peers. A member is never
+//! forgotten for being away.
 //!
 //! The caller transports heartbeats and detects dead connections. It must report a silent connection as down within a
 //! few seconds.
@@ -51,8 +57,9 @@ use crate::time::{Moment, Now, WallTime};
 pub const BEACONS_MISSED: u32 = 3;
 /// Base suspicion timeout: the time that a suspect has to refute the suspicion.
 ///
-/// A refutation takes a few round trips, and a dead neighbour is marked away everywhere well within ten seconds. The
-/// timeout is longer if this node was paused or reported lost, or if the member recently recovered from suspicion.
+/// It is long enough for a refutation, which takes a few round trips, and short enough that every node marks a dead
+/// member as away within ten seconds. The timeout is longer if this node was paused or reported lost, or if the member
+/// recently recovered from suspicion.
 #[doc(alias = "suspicion timeout")]
 pub const SUSPECT_FOR: Duration = Duration::from_secs(4);
 /// Maximum counter gap between one author's heartbeats that is attributed to reordering in transit.
@@ -76,7 +83,8 @@ pub struct Presence {
     last_loss: Option<Moment>,
     deadlines: Deadlines,
     health: Health,
-    /// Members whose state changed since it was last stored.
+    /// Members whose stored record must be written or deleted promptly: after a state change other than between alive
+    /// and suspect, a first or relayed heartbeat, or a removal. Other updates only set `fresh` on the member's record.
     news: BTreeSet<AuthorKey>,
 }
 
@@ -155,6 +163,7 @@ impl Presence {
         sighting.former_neighbour = false;
         self.schedule.cancel_report(author);
         let connected = self.connected.contains(&author);
+        // Update the sender's own state first, then apply its reports about other members.
         let own = if leaving {
             self.enter(author, now, State::Left, Reason::Farewell)
         } else if connected {
@@ -189,8 +198,9 @@ impl Presence {
         self.enter(author, now, State::Alive, Reason::Connected)
     }
 
-    /// Records a greeting for this space from `author`, whose connection is `connected` old. Only a node that has the
-    /// space sends one, so a left member is alive again if it connected after its leave announcement.
+    /// Records that `author` listed this space in a `Hello`, on a connection of age `connected`. Only a node that has
+    /// the space lists it, so a member in the left state becomes alive, provided that the connection is newer than its
+    /// leave announcement.
     pub fn on_greeting(
         &mut self,
         now: Moment,
@@ -240,6 +250,7 @@ impl Presence {
                 continue;
             }
             let (state, reason) = (sighting.state, sighting.reason);
+            // Other nodes may not know that a neighbour from before this node's restart is gone, so report it.
             if state == State::Alive && std::mem::take(&mut sighting.former_neighbour) {
                 self.schedule.report(author, sighting.counter(), now);
             }
@@ -350,7 +361,7 @@ impl Presence {
         self.members.get(&author)
     }
 
-    /// Returns true if this node is itself a member, which it is not until its join is witnessed.
+    /// Returns true if this node is itself a member. A joining node is not until a member approves its join.
     #[doc(alias = "is_member")]
     pub fn belongs(&self) -> bool {
         self.belongs
@@ -400,6 +411,7 @@ impl Presence {
         VerifiedBeacon::sign(beacon, identity)
     }
 
+    /// Applies one loss report from the heartbeat of `reporter`.
     fn on_report(
         &mut self,
         now: Moment,
@@ -420,6 +432,7 @@ impl Presence {
         }
         let sighting = self.members.get_mut(&lost.author)?;
         let unrefuted = sighting.state == State::Alive && sighting.counter() <= lost.counter;
+        // A report with counter 0 is only a prompt for a heartbeat (see `probe`), and does not count as a loss.
         sighting.loss_reports = sighting.loss_reports.saturating_add(u8::from(unrefuted && lost.counter > 0));
         if !unrefuted || self.connected.contains(&lost.author) {
             return None;

@@ -1,4 +1,4 @@
-//! Compares the stored frontiers of documents with those of removals.
+//! Builds the frontier for a new removal, and finds the changes that lie beyond the frontiers of existing removals.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,10 +42,13 @@ pub struct LateRun {
     pub quarantined: u64,
 }
 
-/// The frontier for the removals that follow the first `known` statements of `after`.
+/// Builds the frontier for the new removals: the statements of `after` beyond its first `known`.
 ///
-/// It has every actor's last shown change in each document that an affected actor wrote, so that it is causally closed.
-/// A change that only a rejected statement excludes, and so stands in the `reduced` charter, counts as shown.
+/// An actor is affected if its author is in `removed` or a new removal limits its warrant. For each document that an
+/// affected actor wrote, the frontier has the last visible change of every actor, so that it is causally closed.
+///
+/// `reduced` is the charter without the statements that the plan rejects. A change that is in quarantine only because
+/// of such a statement counts as visible.
 pub(super) fn accepted(
     store: &dyn StoreRead,
     index: SpaceIndex,
@@ -58,6 +61,7 @@ pub(super) fn accepted(
     affected
         .retain(|_, (author, warrant)| removed.binary_search(author).is_ok() || after.limits(warrant, known));
     let rights = reduced.map(|reduced| warrants(store, index, reduced)).transpose()?.unwrap_or_default();
+    // A change is accepted if it is not in quarantine, or is there for a revocation that `reduced` does not apply.
     let stays = |name: &DocumentName, chunk: &ChangeChunk| {
         let Some(row) = store.value(Table::Quarantine, &index.quarantined(name, chunk.hash))? else {
             return Ok(true);
@@ -95,7 +99,7 @@ pub(super) fn accepted(
     Ok(frontier)
 }
 
-/// Calls `each` with the late runs of one document or of all, in order of name.
+/// Calls `each` with every actor's late changes, in one document or in all, in order of document name.
 ///
 /// # Errors
 /// [`StoreError`] if the store cannot be read.
@@ -136,6 +140,7 @@ pub fn late_runs(
     )
 }
 
+/// Returns the author and warrant of every stored actor whose cited statements are in effect in `charter`.
 fn warrants(
     store: &dyn StoreRead,
     index: SpaceIndex,
@@ -152,6 +157,7 @@ fn warrants(
     Ok(warrants)
 }
 
+/// Calls `each` with the name and stored frontier of every document under the key `prefix`.
 fn walk_documents(
     store: &dyn StoreRead,
     prefix: &[u8],

@@ -1,7 +1,8 @@
-//! Statements that remove rights: revocations, successions and the frontiers they accept.
+//! Statements that remove rights: revocations, successions (key rotations) and their frontiers.
 //!
-//! A removal accepts exactly the statements in its causal past. The changes it accepts are listed in a chain of
-//! [`FrontierPart`] statements that it cites, so no node applies a removal before it has the whole list.
+//! A removal *accepts* the removed key's work so far, which stays valid. It accepts exactly the statements in its
+//! causal past. The document changes that it accepts are its *frontier*, listed in a chain of [`FrontierPart`]
+//! statements. The removal cites that chain, so no node applies a removal before it has the whole list.
 
 use minicbor::{Decode, Decoder, Encode};
 
@@ -13,7 +14,7 @@ use crate::history::{DocumentHistory, ItemKey};
 use crate::id::{Actor, AuthorKey, ChangeHash, DocumentName, StatementId};
 use crate::limits::FRONTIER_PART_ENTRIES_MAX;
 
-/// A kind of statement that [`StatementBody`](super::StatementBody) does not list.
+/// A kind of statement added after release 0.1, which [`StatementBody`](super::StatementBody) therefore does not list.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Amendment {

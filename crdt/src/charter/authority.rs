@@ -1,10 +1,20 @@
 //! Titles and the evaluation of removals: rules 2 to 5 of `docs/charter-rules.md`.
 //!
-//! A title is one source of a key's rights. A statement *stands* if it is still valid after all removals are applied,
-//! and is *struck* otherwise. A title is *live* if its statements stand and no standing removal ends it.
+//! - A *title* is one source of a key's rights: being a founder, a grant or a join. Successions (key rotations) pass it
+//!   along a *chain* of keys. The statements that added those keys are its *links*.
+//! - A *removal* is a revocation, the close of an invite, or a succession as it affects the old key.
+//! - A statement's *support* is the set of titles that authorised it. The statement is *struck* if each of them has a
+//!   struck link or is ended by a standing removal concurrent with the statement. Otherwise it *stands*.
+//! - A title is *live* if its links stand and no standing removal ends it.
+//! - A *level* is a distance from the founders, who act at level 0. An admin appointed at level n acts at n + 1. A
+//!   revocation ends an admin's title only if it comes from the same level or a lower (more senior) one.
 //!
-//! Statements are identified by their position in the graph. The outcome for the whole charter is kept up to date. The
-//! outcome for an earlier past is computed on demand, from only the statements that can affect the query.
+//! For example, a founder revokes admin A while A grants a right to B. The revocation stands and strikes the grant, so
+//! B has no live title. Had the revocation cited the grant, B would keep the right.
+//!
+//! Statements are identified by their position in the graph, a `usize` usually named `at`. The outcome for the whole
+//! charter is kept up to date. The outcome for an earlier past is computed on demand, from only the statements that can
+//! affect the query.
 
 mod carry;
 mod strata;
@@ -41,7 +51,7 @@ pub(super) struct Title {
     pub(super) right: Right,
     /// The level at which the holder acts if nothing is removed.
     floor: Level,
-    /// The rank of its last statement, which is the same on every node.
+    /// The sort key (`Graph::rank`) of the title's last link, which is the same on every node.
     pub(super) rank: Option<(u32, StatementId)>,
 }
 
@@ -72,6 +82,7 @@ pub(super) struct Authorised {
 }
 
 impl Authorised {
+    /// Every title on which the statement depends: its support and, for a join, the witness's titles.
     fn titles(&self) -> impl Iterator<Item = TitleId> {
         let witness = match &self.act {
             Act::Join { witness, .. } => witness.as_slice(),
@@ -84,7 +95,9 @@ impl Authorised {
 /// The standing statements of a set, each with the level at which it was decided. A succession can be in both maps.
 #[derive(Clone, Debug, Default)]
 struct Outcome {
+    /// Statements that stand as removals.
     removals: BTreeMap<usize, Level>,
+    /// Statements that stand in any other capacity: links of titles, invites and frontier parts.
     links: BTreeMap<usize, Level>,
     /// One past the highest admin level at which anything stands.
     depth: Level,
@@ -103,9 +116,10 @@ pub(super) struct Authority {
     against: BTreeMap<AuthorKey, Vec<usize>>,
     /// The closes of each invite.
     closes: BTreeMap<usize, Vec<usize>>,
-    /// For each removal, its ancestors and descendants.
+    /// For each removal, its ancestors and descendants. All other statements are concurrent with it.
     ordered: BTreeMap<usize, Bits>,
-    /// The statements that can change whether another stands: removals, and those that give titles to a retired key.
+    /// The statements that can retroactively change whether another stands: removals, and the links of every title
+    /// given to a key that has issued a succession.
     pivots: BTreeSet<usize>,
     outcome: Outcome,
 }
@@ -125,6 +139,7 @@ impl Authority {
         let (at, revision) = (self.statements.len(), self.revision());
         let act = statement.act.clone();
         self.statements.push(statement);
+        // The new statement descends from a removal if it cites the removal or one of its descendants.
         for (removal, ordered) in &mut self.ordered {
             let cites = |parent: &usize| parent == removal || (parent > removal && ordered.contains(*parent));
             if graph.parents(at).iter().any(cites) {
@@ -143,6 +158,7 @@ impl Authority {
             self.ordered.insert(at, graph.reach(graph.parents(at)));
             self.pivots.insert(at);
         } else {
+            // Extend the outcome. If the statement turns out to be a pivot, everything is evaluated again below.
             let outcome = std::mem::take(&mut self.outcome);
             self.outcome = strata::decide(self, outcome, [at]);
         }
@@ -152,6 +168,7 @@ impl Authority {
         }
     }
 
+    /// Creates the title of a grant or join, or a copy of each supporting title for the new key of a succession.
     fn give_titles(&mut self, at: usize, rank: (u32, StatementId), act: Act) {
         let (link, rank) = (Some(at), Some(rank));
         match act {
@@ -185,6 +202,7 @@ impl Authority {
         }
     }
 
+    /// Recomputes the outcome and the live titles from scratch.
     fn evaluate(&mut self) {
         self.outcome = strata::decide(self, Outcome::default(), 0..self.statements.len());
         let mut live = self.given.clone();
@@ -293,7 +311,8 @@ impl Authority {
         self.live_within(&self.statements[invite].support, past)
     }
 
-    /// Evaluates the statements in `past`. The outcome is only guaranteed to be correct for `wanted`.
+    /// Evaluates the statements in `past`. The outcome is only guaranteed to be correct for `wanted`, because only the
+    /// statements on which those depend are evaluated.
     fn outcome_within(&self, wanted: impl IntoIterator<Item = usize>, past: &Closure) -> Cow<'_, Outcome> {
         if self.pivots.iter().all(|pivot| past.contains(*pivot)) {
             return Cow::Borrowed(&self.outcome);
@@ -314,7 +333,7 @@ impl Authority {
         Cow::Owned(strata::decide(self, Outcome::default(), relevant))
     }
 
-    /// The statements that make up a title or name one of its keys.
+    /// The links of a title, and the revocations and successions that name one of its keys.
     fn bearing_on(&self, title: TitleId) -> impl Iterator<Item = usize> {
         let chain = self.title(title).chain.iter();
         chain.flat_map(|holder| self.against(holder.key).chain(holder.link))
@@ -356,7 +375,7 @@ impl Authority {
             && self.enders(outcome, title).next().is_none()
     }
 
-    /// The standing removals that can end a title.
+    /// The standing removals that end a title.
     fn enders(&self, outcome: &Outcome, title: &Title) -> impl Iterator<Item = usize> {
         let acting = outcome.acting(title);
         self.threats(title).filter(move |removal| {
@@ -364,16 +383,18 @@ impl Authority {
         })
     }
 
-    /// The removals that can end a title, ignoring seniority (rule 2).
+    /// The revocations and successions that can end a title, ignoring seniority and whether they stand (rule 2).
     fn threats(&self, title: &Title) -> impl Iterator<Item = usize> {
         title.chain.iter().flat_map(move |holder| {
             self.against(holder.key).filter(move |&removal| {
+                // A link that has the removal in its past readmits the key, unless the link is a join.
                 let readmits = |link: usize| {
                     let is_join = matches!(self.statements[link].act, Act::Join { .. });
                     !is_join && link > removal && self.is_ordered(removal, link)
                 };
                 let applies = match &self.statements[removal].act {
                     Act::Revoke { scope, .. } => is_within(&title.right, scope.as_ref()),
+                    // A succession ends the old key's titles, but not the copies that it passes on.
                     _ => title.links().all(|link| link != removal),
                 };
                 applies && !holder.link.is_some_and(readmits)
@@ -381,6 +402,8 @@ impl Authority {
         })
     }
 
+    /// Returns true if a removal decided at `level` is senior enough to end a title whose holder acts at `acting`. A
+    /// succession always is.
     fn outranks(&self, removal: usize, level: Level, acting: Level) -> bool {
         level <= acting || matches!(self.statements[removal].act, Act::Succession { .. })
     }
@@ -392,6 +415,7 @@ impl Authority {
         })
     }
 
+    /// Returns true if a close decided at `level` is senior enough. Only admin invites require seniority.
     fn may_close(&self, outcome: &Outcome, level: Level, invite: usize) -> bool {
         !matches!(self.statements[invite].act, Act::Invite { role: Role::Admin })
             || outcome.links.get(&invite).is_some_and(|invited| level <= *invited)
@@ -409,6 +433,7 @@ impl Outcome {
     }
 }
 
+/// Returns true if `right` lies entirely within a revocation's `scope`.
 fn is_within(right: &Right, scope: Option<&Prefix>) -> bool {
     scope
         .is_none_or(|scope| right.prefix.as_ref().is_some_and(|own| own.as_str().starts_with(scope.as_str())))

@@ -1,8 +1,10 @@
 //! Size limits of a charter, designed so that filling it cannot block a revocation.
 //!
-//! Nodes can fill up with different statements, and a removal depends on those that its issuer has. A full node
-//! therefore follows citations back from an admin's waiting removal, and admits exactly those IDs when a sync sends
-//! them again.
+//! Beyond the ordinary bounds, each admin has a *reserve* for revocations, invite closes and their frontier parts.
+//!
+//! A removal also needs every statement that it cites, and nodes can fill up with different statements. A full node
+//! therefore records the missing ancestors of an admin's waiting removal, and admits exactly those IDs when a sync
+//! sends them again.
 
 use std::collections::BTreeSet;
 
@@ -81,6 +83,7 @@ impl Charter {
         }
         let is_own_and_struck =
             |at: &usize| self.graph.statement(*at).issuer == issuer && !self.authority.stands(*at);
+        // The key's own admission was struck, or it has already issued too many successions or struck removals.
         !self.authority.has_standing_admission(issuer)
             || self.authority.successions_of(issuer) >= SUCCESSIONS_OF_KEY_MAX
             || self.authority.removals().filter(is_own_and_struck).count() >= STRUCK_REMOVALS_OF_KEY_MAX
@@ -138,7 +141,8 @@ impl Charter {
         self.len() < factor * STATEMENTS_MAX && self.authority.removals().len() < factor * REMOVALS_MAX
     }
 
-    /// Any member can issue frontier parts, so they share the bound on joins.
+    /// Returns true if the statement counts towards the bound on joins. Frontier parts by non-admins do, because any
+    /// member can issue them.
     fn counts_as_join(&self, statement: &VerifiedStatement) -> bool {
         match statement.kind() {
             StatementKind::Frontier(_) => !self.is_admin(statement.issuer),

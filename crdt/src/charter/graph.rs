@@ -87,10 +87,12 @@ pub(super) struct Graph {
     /// Positions that no other statement in effect cites.
     tips: BTreeSet<usize>,
     waiting: BTreeMap<StatementId, Waiting>,
+    /// The waiting statements, oldest first.
     waiting_since: VecDeque<StatementId>,
     /// For each missing statement, the waiting statements that cite it.
     dependents: BTreeMap<StatementId, BTreeSet<StatementId>>,
     void: BTreeMap<StatementId, VoidReason>,
+    /// The void statements, oldest first.
     void_since: VecDeque<StatementId>,
 }
 
@@ -99,6 +101,7 @@ impl Graph {
         self.entries.len()
     }
 
+    /// Returns true if the statement is in effect, void or waiting.
     pub(super) fn holds(&self, id: StatementId) -> bool {
         self.evaluated(id) || self.waiting.contains_key(&id)
     }
@@ -237,6 +240,7 @@ impl Graph {
         self.waiting.values().any(|waiting| waiting.statement.is_join_of(member))
     }
 
+    /// The statements that waiting statements cite and that have not arrived.
     pub(super) fn wanted(&self) -> BTreeSet<StatementId> {
         let absent = |id: &&StatementId| !self.waiting.contains_key(id);
         self.dependents.keys().filter(absent).copied().collect()

@@ -1,7 +1,7 @@
-//! One view of all seven kinds of statement.
+//! One enum for all seven kinds of statement.
 //!
 //! The released [`StatementBody`] cannot gain variants, so later kinds are an [`Amendment`] beside a placeholder body.
-//! Match on [`StatementKind`] instead of either: the placeholder never shows, and the compiler finds a missed kind.
+//! Match on [`StatementKind`] instead of either: it hides the placeholder, and the compiler finds a missed kind.
 
 use super::statement::Content;
 use super::{Amendment, CloseInvite, FrontierPart, Grant, Invite, Join, Revoke, StatementBody, Succession};

@@ -1,7 +1,10 @@
 //! Keys that have rights but never run a node: an offline admin key, or the key in a bootstrap secret.
 //!
-//! Nodes should not dial them, wait for them or report them as away. The mark changes no right, but a bootstrap
-//! secret's key cannot be rotated.
+//! A *bootstrap secret* is a ticket whose invite key is itself a member, so a host that holds it can witness its own
+//! join.
+//!
+//! Nodes should not dial offline keys, wait for them or report them as away. Marking a key as offline changes no right,
+//! except that a bootstrap secret's key cannot be rotated.
 
 use super::authority::TitleId;
 use super::{Charter, Grant, Member, Role, StatementKind, VerifiedStatement};

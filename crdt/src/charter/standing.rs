@@ -1,4 +1,4 @@
-//! The effect of removals on members and their changes.
+//! The effect of removals on members and their changes. The `authority` module defines *title*, *stand* and *strike*.
 
 use std::collections::BTreeSet;
 
@@ -7,8 +7,8 @@ use super::{Accepted, Charter, MissingTips, Role, StatementKind, VerifiedStateme
 use crate::history::ItemKey;
 use crate::id::{AuthorKey, DocumentName, StatementId};
 
-/// The titles that authorise an incarnation's writes. A warrant is immutable, and valid only for the charter that
-/// created it.
+/// The basis of an incarnation's right to write: its author's titles that were live in the statements it cites. A
+/// warrant is immutable, and valid only for the `Charter` value that created it.
 #[derive(Clone, Debug)]
 pub struct Warrant {
     titles: Vec<TitleId>,
@@ -49,7 +49,9 @@ impl Charter {
         Some(Cutoff { seq, removal: self.graph.statement(removal?).id() })
     }
 
-    /// The last change of an item that a standing revocation accepted. Of rival branches, the longer one.
+    /// Returns the *pinned* change of an item: the last one that a standing revocation accepted. A fork does not
+    /// exclude changes up to it. If revocations name different changes, the highest sequence number wins, then the
+    /// highest hash.
     pub(crate) fn pin(&self, document: &DocumentName, item: ItemKey) -> Option<Accepted> {
         let covers = |at: &usize| match self.graph.statement(*at).kind() {
             StatementKind::Revoke(revoke) => {
@@ -61,8 +63,10 @@ impl Charter {
         revocations.filter_map(|at| self.accepted(at, item)).max_by_key(|pin| (pin.seq, pin.hash))
     }
 
-    /// Returns true if a removal after the first `known` statements limits any title of `warrant`.
+    /// Returns true if any title of `warrant` is limited by a removal that is not among the first `known` statements.
     pub(crate) fn limits(&self, warrant: &Warrant, known: usize) -> bool {
+        // Pretend that older removals accept every change and newer ones none. A limit of 0 then comes from a newer
+        // one.
         let accepted = |removal| if removal < known { u64::MAX } else { 0 };
         warrant.titles.iter().any(|title| self.authority.carry(&[*title], &warrant.cited, &accepted).0 == 0)
     }
@@ -143,6 +147,7 @@ impl Charter {
         }
     }
 
+    /// Looks up an item in a removal's frontier, by binary search over its parts and then within one part.
     fn accepted(&self, removal: usize, item: ItemKey) -> Option<Accepted> {
         let parts = self.frontiers.get(&removal)?;
         let is_above = |part: &usize| self.entries(*part).first().is_some_and(|first| first.item > item);

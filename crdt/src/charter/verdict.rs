@@ -56,7 +56,7 @@ impl VoidReason {
 }
 
 impl Charter {
-    /// Authorises a statement whose tips have all been evaluated (rule 1).
+    /// Authorises a statement whose tips have all been evaluated (rule 1 of `docs/charter-rules.md`).
     pub(super) fn authorise(&self, statement: &VerifiedStatement) -> Result<Authorised, VoidReason> {
         let cited = self.cited(&statement.tips).map_err(|_| VoidReason::CitesVoid)?;
         let issuer = statement.issuer;
@@ -78,6 +78,7 @@ impl Charter {
                 return self.judge_succession(issuer, succession, &cited);
             }
             StatementKind::Frontier(part) => {
+                // Items must ascend from one part to the next.
                 if before.zip(part.entries.first()).is_some_and(|(before, first)| before.item >= first.item) {
                     return Err(VoidReason::CitesVoid);
                 }
@@ -100,6 +101,7 @@ impl Charter {
         kind.part().map(last_entry).transpose()
     }
 
+    /// Authorises a succession. The new key must have no title in the statement's past.
     fn judge_succession(
         &self,
         issuer: AuthorKey,

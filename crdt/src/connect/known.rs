@@ -72,13 +72,14 @@ pub(crate) struct StoredPeer {
     pub(super) blocked: bool,
     #[n(3)]
     pub(super) blocked_until: Option<WallTime>,
-    /// Present if this node has ever dialled it successfully. Release 0.1.0 ignores it.
+    /// `Some(true)` if this node has ever dialled the peer successfully. Release 0.1.0 ignores this field.
     #[n(4)]
     pub(super) reached: Option<bool>,
 }
 
 #[derive(Debug, Clone, Default)]
 struct Known {
+    /// Each direct address, with its most trusted source and the time at which it was last seen.
     addresses: BTreeMap<Address, (AddressSource, Moment)>,
     last_contact: Option<WallTime>,
     /// Time of the last update to this entry.
@@ -86,7 +87,7 @@ struct Known {
     retry: Retry,
     /// The peer is exempt from pruning until this time. An inbound connection before then extends the exemption.
     prune_exempt_until: Moment,
-    /// The relayed addresses in its last heartbeat.
+    /// The relayed addresses in the peer's last heartbeat.
     relayed: Vec<Address>,
     /// True if the peer has ever announced a relayed address.
     behind_nat: bool,
@@ -130,6 +131,7 @@ impl KnownPeers {
     /// Returns the earliest time for the next dial and the failure count, if the peer has an address.
     pub(super) fn next_attempt(&self, peer: AuthorKey) -> Option<(Moment, u32)> {
         let known = self.peers.get(&peer).filter(|known| !known.addresses.is_empty())?;
+        // A peer behind NAT that has failed repeatedly and was never reached is probably on another network.
         let is_futile = known.behind_nat && known.retry.failures() > 1 && !known.reached;
         let pause = if is_futile { BEHIND_NAT_PAUSE } else { Duration::ZERO };
         Some((known.retry.due() + pause, known.retry.failures()))
@@ -169,6 +171,7 @@ impl KnownPeers {
         self.peers.get(&peer).is_some_and(|known| known.addresses.contains_key(address))
     }
 
+    /// Returns true if the peer has an address that is not in `taken`.
     pub(super) fn has_address_outside(&self, peer: AuthorKey, taken: &BTreeSet<&Address>) -> bool {
         self.peers
             .get(&peer)
@@ -251,7 +254,8 @@ impl KnownPeers {
         }
     }
 
-    /// Records an inbound connection. Soon after pruning, it suggests that the peer has few others.
+    /// Records an inbound connection. One that comes soon after pruning suggests that the peer has few other
+    /// connections, so the peer's exemption from pruning is extended.
     pub(super) fn on_inbound(&mut self, now: Moment, peer: AuthorKey) {
         if let Some(known) = self.peers.get_mut(&peer).filter(|known| known.prune_exempt_until > now) {
             known.prune_exempt_until = now + SPARED_TIME;
@@ -284,6 +288,7 @@ impl KnownPeers {
             return;
         }
         let known = self.peers.entry(peer).or_default();
+        // Artificial last-seen times preserve the stored order, best first.
         for (rank, address) in addresses.iter().rev().enumerate() {
             known.add(address, AddressSource::Stored, Moment(rank as u64));
         }

@@ -45,6 +45,7 @@ enum Need {
 
 pub(super) fn tick(policy: &mut ConnectPolicy, now: Moment, rng: &mut ChaCha8Rng) -> Vec<ConnectAction> {
     policy.expire_blocks(now);
+    // Hysteresis: a node becomes well connected at the target degree, and stays so down to half of it.
     let enough = if policy.well_connected { DEGREE_TARGET / 2 } else { DEGREE_TARGET };
     policy.well_connected = policy.degree() >= enough;
     give_up_overdue_dials(policy, now, rng);
@@ -113,13 +114,15 @@ fn prunable(policy: &ConnectPolicy) -> impl Iterator<Item = (AuthorKey, Moment)>
     standing.filter(move |(peer, _)| !seeds.contains(peer) && !policy.closing.contains(peer))
 }
 
-/// Connections on which neither end depends.
+/// The connections that both ends can spare: those to non-members, relayed ones, and those between two well connected
+/// nodes.
 fn dispensable(policy: &ConnectPolicy) -> impl Iterator<Item = (&AuthorKey, &Connection)> {
     policy.connected.iter().filter(|(_, connection)| {
         !connection.wanted || connection.relayed || (connection.dispensable && policy.well_connected)
     })
 }
 
+/// Number of dispensable connections above `DEGREE_HIGH`, excluding those already closing.
 fn excess(policy: &ConnectPolicy) -> usize {
     dispensable(policy).count().saturating_sub(policy.closing.len()).saturating_sub(DEGREE_HIGH)
 }
@@ -131,6 +134,7 @@ fn candidates(policy: &ConnectPolicy, now: Moment, needed: Need) -> Vec<Candidat
             && !policy.is_blocked(now, peer)
             && !policy.dialling.contains_key(&DialTarget::Peer(peer))
     };
+    // Peers that are already being dialled at a seed's address.
     let mut in_flight = BTreeSet::new();
     let mut found = Vec::new();
     for (address, seed) in &policy.seeds {
@@ -156,14 +160,15 @@ fn candidates(policy: &ConnectPolicy, now: Moment, needed: Need) -> Vec<Candidat
         Need::Bridges => policy.wanted.away().for_each(&mut add),
     }
     if needed == Need::Connections && may_lack_a_hub(policy) {
-        // A non-member may be a revoked hub whose address leads to its replacement, or that replacement, whose
-        // admission has not reached this node yet.
+        // Also dial the non-members that were reached before. One may be a revoked hub whose address now leads to its
+        // replacement, or the replacement itself, whose admission has not reached this node yet.
         policy.known.reached().filter(|peer| !policy.wanted.contains(*peer)).for_each(&mut add);
     }
     found
 }
 
-/// Returns true if some member is not connected, and neither this node nor a neighbour is well connected.
+/// Returns true if this node may have lost its *hub*, the well connected member through which it reaches the others:
+/// some member is not connected, and neither this node nor a neighbour is well connected.
 fn may_lack_a_hub(policy: &ConnectPolicy) -> bool {
     !policy.well_connected
         && !policy.connected.values().any(|connection| connection.wanted && connection.dispensable)

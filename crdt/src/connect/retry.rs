@@ -23,6 +23,7 @@ const RESET_SPACING_MIN: Duration = Duration::from_secs(10);
 pub(super) struct Retry {
     failures: u32,
     due: Moment,
+    /// Time of the last backoff reset.
     reset: Option<Moment>,
     /// Time of the next attempt for a stranded node; absent unless the last attempt failed.
     urgent: Option<Moment>,
@@ -49,6 +50,7 @@ impl Retry {
         self.failures = self.failures.saturating_add(1);
         let jittered = between(rng, delay / 2, delay);
         self.due = now + jittered;
+        // The same jittered delay, scaled down so that it is at most `RETRY_STRANDED_MAX`.
         self.urgent = Some(now + jittered.mul_f64(RETRY_STRANDED_MAX.div_duration_f64(delay).min(1.0)));
         if is_planted("never-retry-seed") {
             (self.due, self.urgent) = (Moment(u64::MAX), None);

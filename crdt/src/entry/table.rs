@@ -1,4 +1,11 @@
-//! The entries of one space: the latest version of each name by each author.
+//! The in-memory table of one space's expiring entries.
+//!
+//! Each (name, author) pair has one *slot*, which holds that author's latest version. A version is live until its
+//! deadline. It then stays as a tombstone until its retention ends, so that an older version from another node cannot
+//! bring the entry back. Readers see one live version per name.
+//!
+//! For anti-entropy, names are hashed into buckets. Neighbours compare one hash per bucket and send the versions in the
+//! buckets that differ.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -16,13 +23,16 @@ use crate::time::{Moment, Now, WallTime};
 const SKEW_MS: i64 = CLOCK_SKEW_MAX.as_millis() as i64;
 /// Maximum size of a signed body: a value, a name and a margin for fields of newer versions.
 const BODY_BYTES_MAX: usize = VALUE_BYTES_MAX + 1_024;
-/// A forward step of the wall clock above this moves the deadlines. The monotonic clock stops during a suspend.
+/// If the wall clock gains more than this on the monotonic clock between ticks, deadlines are capped again by the wall
+/// clock. The monotonic clock stops while the host is suspended, so entries would otherwise outlive their TTL.
 const CLOCK_STEP_MS: i64 = 1_000;
-/// Receivers allow this multiple of an author's limits, because delay bunches puts and skew shifts expiry.
+/// Factor by which the per-author limits are raised for versions from other nodes. An author within its limits can
+/// appear to exceed them, because delayed puts arrive in bursts and clock skew keeps names longer.
 const RECEIVER_SLACK: u64 = 2;
+/// Number of hash buckets in a `Digest`.
 const BUCKETS: usize = 32;
 
-/// For each bucket of names, the XOR of its versions' hashes.
+/// The anti-entropy summary of a table: for each bucket of names, the XOR of its versions' hashes.
 pub(crate) type Digest = [u64; BUCKETS];
 
 pub(crate) type SlotKey = (DocumentName, AuthorKey);
@@ -52,14 +62,16 @@ pub(crate) enum Rejection {
 
 struct Slot {
     version: Signed<Version>,
-    /// None once it has expired.
+    /// Expiry time on this node; `None` once the version has expired.
     deadline: Option<Moment>,
+    /// End of the retention, at which the slot is dropped.
     forget_at: Moment,
     /// True once the version has been gossiped through this node.
     gossiped: bool,
 }
 
 impl Slot {
+    /// Time of the slot's next transition: its expiry, or else its removal.
     fn timer(&self) -> Moment {
         self.deadline.unwrap_or(self.forget_at)
     }
@@ -70,18 +82,21 @@ impl Slot {
     }
 }
 
+/// One author's use of its quotas.
 struct Usage {
     names: usize,
+    /// Token bucket that limits the rate of puts.
     puts: Bucket,
 }
 
-/// The entries of one space. The caller checks write rights, which also bounds the number of authors.
+/// The expiring entries of one space. The caller checks write rights, which also bounds the number of authors.
 #[derive(Default)]
 pub(crate) struct Table {
     slots: BTreeMap<SlotKey, Slot>,
     timers: BTreeSet<(Moment, SlotKey)>,
     usage: BTreeMap<AuthorKey, Usage>,
     digest: Digest,
+    /// Names whose visible value may have changed.
     touched: BTreeSet<DocumentName>,
     /// Wall clock minus monotonic clock at the last tick.
     clock_offset_ms: i64,
@@ -96,7 +111,7 @@ impl Table {
         self.digest
     }
 
-    /// Among the live versions of a name, the one whose value changed last.
+    /// Returns the visible entry for a name: among its live versions, the one whose value changed last.
     pub(crate) fn shown(&self, name: &DocumentName) -> Option<Entry> {
         let all = (name.clone(), AuthorKey([0; 32]))..=(name.clone(), AuthorKey([u8::MAX; 32]));
         let live = self.slots.range(all).filter_map(|(_, slot)| Some((&slot.version, slot.deadline?)));
@@ -114,6 +129,7 @@ impl Table {
             next.time = now.max(WallTime(version.time.0.saturating_add(1)));
             let is_refresh = deadline.is_some() && version.value == next.value;
             next.modified = if is_refresh { version.modified } else { next.time };
+            // Retain the new version at least until the previous one's retention would have ended.
             let left = version.lead_ms(next.time).saturating_add(version.retain_ms.into());
             next.retain_ms = ttl_ms.max(u32::try_from(left).unwrap_or(0));
         }
@@ -152,6 +168,7 @@ impl Table {
         Ok(())
     }
 
+    /// Checks the author's limit on names and charges one put to its rate limit.
     fn charge(&mut self, now: Moment, key: &SlotKey, source: Source) -> Result<(), Rejection> {
         let slack = if source == Source::Local { 1 } else { RECEIVER_SLACK };
         let rate =
@@ -196,7 +213,8 @@ impl Table {
         std::mem::take(&mut self.touched)
     }
 
-    /// The versions after a key in the buckets where a neighbour differs, each with its remaining milliseconds.
+    /// Returns the versions in the buckets where `difference` is not zero, each with its remaining milliseconds.
+    /// Resumes after the key `after`.
     pub(crate) fn differing<'a>(
         &'a self,
         now: Moment,
@@ -240,13 +258,13 @@ fn after_ms(now: Now, ms: i64) -> Moment {
     now.monotonic + Duration::from_millis(u64::try_from(ms).unwrap_or(0))
 }
 
-/// The time at which `span_ms` has passed since the signed time on every clock within the tolerated skew.
+/// Returns the local time at which `span_ms` will have passed since the signed time, plus the tolerated clock skew.
 fn latest_end(now: Now, version: &Version, span_ms: u32) -> Moment {
     after_ms(now, version.lead_ms(now.wall).saturating_add(i64::from(span_ms) + SKEW_MS))
 }
 
-/// Computes the local expiry time. A neighbour's claimed remaining time is clamped to within the skew of the signed
-/// expiry.
+/// Computes the local expiry time. The lifetime starts as the full TTL or, after a sync, as the neighbour's remaining
+/// time. It is clamped to within the tolerated skew of the signed expiry, and never exceeds the TTL.
 fn deadline(now: Now, version: &Version, source: Source) -> Moment {
     let ttl = i64::from(version.ttl_ms);
     let claimed = match source {

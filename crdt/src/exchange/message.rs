@@ -77,13 +77,13 @@ pub enum Request {
         #[n(2)]
         ranges: Tiles,
     },
-    /// Requests runs of changes.
+    /// Requests the missing changes of some items.
     #[n(4)]
     Fetch {
         /// The space.
         #[n(0)]
         space: SpaceId,
-        /// The runs to fetch.
+        /// The items, and the sequence number after which to start in each.
         #[n(1)]
         wants: Vec<Want>,
         /// Bytes of deltas that the requester's link can carry before the timeout. A larger delta is sent alone, after
@@ -91,7 +91,7 @@ pub enum Request {
         #[n(2)]
         bytes_max: Option<u64>,
     },
-    /// Offers runs that the responder lacks and should fetch.
+    /// Offers items on which the responder is behind, and which it should fetch.
     #[n(5)]
     Offer {
         /// The space.
@@ -101,7 +101,7 @@ pub enum Request {
         #[n(1)]
         items: Vec<OfferedItem>,
     },
-    /// Asks the responder to witness an encoded join request.
+    /// Asks the responder to approve an encoded join request.
     #[n(6)]
     Join(#[n(0)] ByteVec),
     /// Checks that the responder has stored changes durably.
@@ -265,7 +265,7 @@ pub struct OfferedItem {
     /// The item's key.
     #[n(0)]
     pub key: ItemKey,
-    /// Highest clean sequence number.
+    /// Sequence number of the actor's last admitted change to the document.
     #[n(1)]
     pub seq: u64,
     /// First 8 bytes of that change's hash.
@@ -273,7 +273,7 @@ pub struct OfferedItem {
     pub hash: [u8; 8],
 }
 
-/// A run of changes to fetch.
+/// A request for one actor's changes to one document, after a sequence number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Encode, Decode)]
 pub struct Want {
     /// The item's key.

@@ -33,8 +33,8 @@ pub(crate) enum Notice {
         #[n(1)]
         view: View,
     },
-    /// Heartbeats that the receiver's view lacked, each with its age in milliseconds and the sender's view of the
-    /// member's liveness.
+    /// Heartbeats that the receiver's membership view lacked, each with its age in milliseconds and the member's
+    /// liveness according to the sender.
     #[n(18)]
     Heartbeats {
         #[n(0)]
@@ -66,7 +66,7 @@ pub(crate) enum Notice {
     /// True if the sender can spare this connection.
     #[n(19)]
     WellConnected(#[n(0)] bool),
-    /// The sender's gossip key, and the hash of the removals that it covers.
+    /// The sender's epoch key, and the hash of the removals that were in effect when the key was generated.
     #[n(32)]
     GossipKey {
         #[n(0)]

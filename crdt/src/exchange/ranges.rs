@@ -5,6 +5,11 @@
 //! they are few. The requester splits the differing parts again, so each round trip descends two levels. For n items,
 //! it knows every difference after at most log₆₄ n rounds.
 //!
+//! For example, with 4,096 items of which one differs, the first request has ranges of 512 items and its response parts
+//! of 64. The second request has ranges of 8, and its response lists the 8 items of the range that differs.
+//!
+//! The results are *wants*, items on which the peer is ahead, and *offers*, items on which it is behind.
+//!
 //! The algorithm is from A. Meyer, "Range-Based Set Reconciliation", 2022. The parameters are explained in
 //! `docs/decisions/0034-fewer-bytes-in-ranges-and-rows.md`.
 
@@ -19,8 +24,8 @@ use crate::store::tables::FrontierRecord;
 const RANGE_PARTS: usize = 8;
 /// A range with at most this many items is listed instead of split.
 const LISTED_ITEMS_MAX: usize = 8;
-/// The listing threshold if the requester has no items in the range, so that all must be listed eventually. This many
-/// in each of [`RANGES_MAX`] ranges fill half a frame.
+/// Replaces `LISTED_ITEMS_MAX` if the requester has no items in the range, because all must then be listed eventually.
+/// This many items in each of [`RANGES_MAX`] ranges fill half a frame.
 const LISTED_FOR_EMPTY_MAX: usize = 32;
 /// The fingerprint of a range without items.
 const EMPTY_FINGERPRINT: u32 = 0;
@@ -31,8 +36,9 @@ const EMPTY_FINGERPRINT: u32 = 0;
 const DIFFERENCES_MAX: usize = 65_536;
 /// Maximum requests in one reconciliation, so that a dishonest peer cannot prolong it indefinitely.
 const ROUNDS_MAX: usize = 256;
-/// Maximum average number of times that an item is hashed in one reconciliation. Honest parts are eighths, so ten
-/// levels cover a billion items. Dishonest parts that barely shrink would otherwise cause a full rehash in every round.
+/// Maximum average number of times that an item is hashed in one reconciliation. An honest peer splits a range into
+/// eighths, so ten levels cover a billion items. A dishonest peer could otherwise cause a full rehash in every round,
+/// with parts that barely shrink.
 const HASHED_TIMES_MAX: usize = 12;
 /// Minimum item count used for the hashing budget. Small sets are cheap, and items may arrive during the
 /// reconciliation.
@@ -129,6 +135,7 @@ pub struct Reconciliation {
     hashes: usize,
     /// Ranges still to compare, disjoint and ascending.
     open: Vec<RangeFingerprint>,
+    /// The ranges of the request in flight.
     asked: Vec<RangeFingerprint>,
     /// Items on which the peer is ahead, with its sequence number.
     pub wants: BTreeMap<ItemKey, u64>,
@@ -241,6 +248,7 @@ impl Reconciliation {
         differing
     }
 
+    /// Compares the peer's items in a range with the local ones, and records wants, offers and forks.
     fn take_items(&mut self, items: &Items, range: &RangeFingerprint, theirs: Vec<OfferedItem>) {
         let inside = |key: ItemKey| key >= range.start && range.end.is_none_or(|end| key < end);
         let mut theirs: BTreeMap<ItemKey, OfferedItem> = theirs

@@ -44,7 +44,7 @@ impl ExtendedFrame {
 #[non_exhaustive]
 #[expect(clippy::large_enum_variant, reason = "nearly all are frames, so a box would only cost")]
 pub enum ScreenedMessage {
-    /// One of the kinds of 0.1, or a refusal.
+    /// A frame of a kind that release 0.1 already had, or a rejected payload.
     Frame(ScreenedFrame),
     /// A request for confirmation.
     ConfirmRequest(Signed<ConfirmRequest>),
@@ -80,7 +80,8 @@ pub enum ScreenedNotice {
 }
 
 impl ScreenedNotice {
-    /// Signatures are checked only for spaces that this node holds.
+    /// Validates a notice. Signatures are checked only for spaces that this node has, according to `holds`; signed
+    /// content for other spaces is dropped.
     pub(super) fn screen(notice: Notice, holds: impl Fn(SpaceId) -> bool) -> Result<Self, Refused> {
         Ok(match notice {
             Notice::Acks { space, acks } => {

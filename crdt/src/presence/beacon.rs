@@ -37,7 +37,7 @@ pub struct Facts {
     /// Number of its documents.
     #[n(5)]
     pub document_count: u64,
-    /// Number of its clean changes.
+    /// Number of changes that it has admitted.
     #[n(6)]
     pub change_count: u64,
     /// Its commit counter.
@@ -53,7 +53,8 @@ pub struct Lost {
     /// The lost neighbour.
     #[n(0)]
     pub author: AuthorKey,
-    /// The neighbour's highest known counter. A heartbeat with a higher one refutes the report.
+    /// The neighbour's highest known heartbeat counter. A heartbeat with a higher one refutes the report. A counter of
+    /// 0 only prompts the neighbour for a heartbeat.
     #[n(1)]
     pub counter: u64,
 }

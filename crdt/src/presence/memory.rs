@@ -84,8 +84,8 @@ impl Presence {
         news.into_iter().map(stored).collect()
     }
 
-    /// Replaces this freshly loaded state with `before` after an uncertain commit. All records are marked to be stored
-    /// again.
+    /// Replaces this freshly loaded state with `before`, the state in memory before the reload. The store may have lost
+    /// a commit, so all records are marked to be stored again.
     pub fn resume(&mut self, before: Self) {
         let gone = std::mem::replace(self, before);
         self.news.extend(gone.news);

@@ -1,4 +1,6 @@
 //! Membership updates from write confirmations, and probing of unresponsive members.
+//!
+//! A *prompt* is a loss report with counter 0. It makes a member send a heartbeat without making it suspect.
 
 use std::time::Duration;
 
@@ -22,8 +24,9 @@ impl Presence {
         }
     }
 
-    /// Handles a member that has not acknowledged a request in time. It may run 0.1, or be behind a node that does; its
-    /// heartbeat then serves as the acknowledgement.
+    /// Handles a member that has not acknowledged a confirmation request in time, by prompting it and eventually
+    /// suspecting it. It may run release 0.1, or be behind a node that does; its heartbeat then serves as the
+    /// acknowledgement.
     pub(crate) fn on_unanswered(&mut self, now: Moment, author: AuthorKey) -> Option<StateChange> {
         let seen = self.members.get_mut(&author)?;
         let since = *seen.unanswered_since.get_or_insert(now);
@@ -34,8 +37,8 @@ impl Presence {
         None
     }
 
-    /// Suspects a member and reports it lost. It is only prompted if it is connected, or if the next heartbeat is full
-    /// of reports: a delayed report would leave it too little time to refute.
+    /// Suspects a member and reports it lost. If the member is connected, or this node's next heartbeat is full of loss
+    /// reports, only prompts it: a delayed report would leave it too little time to refute.
     pub(super) fn challenge(
         &mut self,
         now: Moment,
@@ -52,8 +55,8 @@ impl Presence {
         self.enter(author, now, State::Suspect, reason)
     }
 
-    /// Prompts a member for a heartbeat by sending a loss report with counter 0. Every version responds to such a
-    /// report, and none suspects the member because of it.
+    /// Prompts a member for a heartbeat. Every release responds to a prompt, and none suspects the member because of
+    /// it.
     fn prompt(&mut self, now: Moment, author: AuthorKey) {
         self.schedule.report(author, 0, now);
     }

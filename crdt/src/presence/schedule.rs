@@ -57,6 +57,7 @@ pub type Holdings = ([u8; 8], [u8; 8]);
 /// This node's heartbeat schedule and pending loss reports.
 #[derive(Debug)]
 pub(super) struct HeartbeatSchedule {
+    /// The counter of this node's last heartbeat.
     pub(super) counter: u64,
     /// Due time of the next periodic heartbeat.
     regular: Moment,
@@ -64,18 +65,19 @@ pub(super) struct HeartbeatSchedule {
     early: Option<Moment>,
     /// Due time of a heartbeat that reports losses.
     report: Option<Moment>,
+    /// Time at which the last heartbeat was sent.
     pub(super) last: Option<Moment>,
-    /// Set while a report of this node's loss awaits refutation.
+    /// Set from when another node reports this node lost until this node sends the refuting heartbeat.
     refuting: bool,
     /// Time at which a neighbour's missed heartbeat last triggered an extra one.
     repeated: Option<Moment>,
     /// The charter and document fingerprints in the last heartbeat.
     fingerprints: Option<Holdings>,
-    /// Set when a member returns that may have missed this node's heartbeats.
+    /// Set when an away or left member has returned since this node's last heartbeat. It ends the idle backoff.
     pub(super) news: bool,
     /// Number of consecutive heartbeats with no change, which is the backoff exponent.
     idle_backoff: u32,
-    /// Neighbours lost since the last heartbeat, each with its last known counter.
+    /// Pending loss reports: each member with its last known heartbeat counter, or with 0 for a prompt (see `probe`).
     pub(super) lost: BTreeMap<AuthorKey, u64>,
     /// Duplicate identity detection.
     duplicate: DuplicateIdentity,
@@ -84,7 +86,8 @@ pub(super) struct HeartbeatSchedule {
 /// Evidence that another process runs with this node's identity.
 #[derive(Debug, Default)]
 struct DuplicateIdentity {
-    /// Number of consecutive times that a heartbeat of this node was overtaken by a higher counter.
+    /// Number of consecutive times that this node was *overtaken*: it received a heartbeat with its own key and a
+    /// higher counter. Several between two of its own heartbeats count once.
     rounds: u32,
     /// Time at which this node was last overtaken. `sent_since` is set if it has sent a heartbeat since.
     overtaken: Option<Moment>,
@@ -196,6 +199,7 @@ impl HeartbeatSchedule {
         self.duplicate.rounds >= DUPLICATE_ROUNDS && self.duplicate.overtaken.is_some_and(is_recent)
     }
 
+    /// Due time of the next heartbeat of any kind.
     pub(super) fn next(&self) -> Moment {
         self.early.into_iter().chain(self.report).fold(self.regular, Moment::min)
     }
@@ -247,6 +251,7 @@ impl HeartbeatSchedule {
         }
     }
 
+    /// Delays `at` if necessary to keep the minimum spacing after the last heartbeat.
     fn spaced(&self, at: Moment) -> Moment {
         self.last.map_or(at, |last| at.max(last + BEACON_SPACING_MIN))
     }

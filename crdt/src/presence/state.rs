@@ -159,7 +159,7 @@ pub struct Sighting {
     pub(super) check_at: Option<Moment>,
     /// Set once the suspicion timeout has been restarted because this node was paused.
     pub(super) timeout_restarted: bool,
-    /// Set if the record has changed since it was last stored.
+    /// Set if the record has changed in any way since it was last stored.
     pub(super) fresh: bool,
     /// Time of the last counter correction sent to the member.
     pub(super) corrected: Option<Moment>,
@@ -170,7 +170,8 @@ pub struct Sighting {
     pub(crate) confirmed: Option<(Progress, Moment)>,
     /// Time since which confirmation requests have gone unanswered.
     pub(super) unanswered_since: Option<Moment>,
-    /// Set if the heartbeat came from a neighbour's view. If it also arrives by gossip, it must still be forwarded.
+    /// Set if a neighbour relayed the last heartbeat after comparing membership views. If that heartbeat also arrives
+    /// by gossip, it must still be forwarded.
     pub(super) second_hand: bool,
     /// Set if the member was connected when this node stopped, and has not been heard from directly since.
     pub(super) former_neighbour: bool,
@@ -214,7 +215,8 @@ impl Sighting {
     }
 
     pub(super) fn store_heartbeat(&mut self, beacon: VerifiedBeacon, heard: Seen) {
-        // A confirmation may have overtaken the heartbeat.
+        // Keep the confirmed progress if it may have overtaken this heartbeat: it shows more changes, and arrived at
+        // most one minimum interval before the heartbeat was first received.
         self.confirmed = self.confirmed.filter(|(progress, at)| {
             progress.changes > beacon.facts.change_count
                 && heard.at.since(*at) < heard.before + BEACON_PERIOD_MIN

@@ -1,8 +1,9 @@
-//! Anti-entropy for membership: neighbours compare their views of each member.
+//! Anti-entropy for membership: neighbours compare their *membership views*, which list the latest heartbeat counter
+//! and the liveness of each member.
 //!
 //! The higher heartbeat counter wins. If the counters are equal and only one side considers the member up, that side
 //! reports it lost, as in SWIM (Das, Gupta and Motivala, 2002). A live member responds with a heartbeat, which corrects
-//! every node. A neighbour's view alone never marks an alive member as away.
+//! every node. A neighbour's membership view alone never marks an alive member as away.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,10 +15,10 @@ use crate::bounded::decode_list;
 use crate::id::AuthorKey;
 use crate::time::Moment;
 
-/// Maximum members in one view. The rest are kept current by their heartbeats alone.
+/// Maximum members in one membership view. The rest are kept current by their heartbeats alone.
 const ENTRIES_MAX: usize = 4_096;
-/// Time for which a former neighbour stays alive after a restart on second-hand information alone. No other node may
-/// have been in a position to see it fail.
+/// Maximum time for which a member counts as alive on other nodes' reports alone, if it was this node's neighbour
+/// before this node restarted. This node may have been its only neighbour, so no other node would have seen it fail.
 const FORMER_NEIGHBOUR_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The first eight bytes of a member's key.
@@ -46,12 +47,12 @@ pub(crate) enum Liveness {
 /// A member, the counter of its latest heartbeat, and its liveness.
 type Entry = (ShortKey, u64, Liveness);
 
-/// One node's view of the members of a space.
+/// One node's membership view of a space.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct View {
     #[cbor(n(0), decode_with = "decode_entries")]
     entries: Vec<Entry>,
-    /// True if this view is a reply, which is not answered with another view.
+    /// True if this is a reply to another membership view. A reply gets no reply.
     #[n(1)]
     is_reply: bool,
 }
@@ -69,13 +70,13 @@ pub struct Hearsay {
     pub(crate) liveness: Liveness,
 }
 
-/// The result of comparing views.
+/// The result of comparing membership views.
 #[derive(Default)]
 pub(crate) struct Merged {
     pub(crate) changes: Vec<StateChange>,
     /// Heartbeats that the neighbour lacks.
     pub(crate) newer: Vec<Hearsay>,
-    /// This node's view, if either side can learn from sending it.
+    /// This node's membership view, if either side can learn from sending it.
     pub(crate) reply: Option<View>,
 }
 
@@ -94,7 +95,7 @@ impl Presence {
         View { entries: own.chain(others).take(ENTRIES_MAX).collect(), is_reply: false }
     }
 
-    /// Compares a neighbour's view with this node's.
+    /// Compares a neighbour's membership view with this node's.
     pub(crate) fn merge(&mut self, now: Moment, from: AuthorKey, view: &View) -> Merged {
         let theirs: BTreeMap<_, _> =
             view.entries.iter().map(|&(key, counter, reported)| (key, (counter, reported))).collect();
@@ -139,10 +140,12 @@ impl Presence {
         let is_away = seen.state == State::Away && seen.reason != Reason::NeverHeard;
         self.news.insert(author);
         match liveness {
+            // A direct connection is better evidence than a relayed heartbeat.
             _ if self.is_connected(author) && !is_gone => None,
             _ if leaving => self.enter(author, now, State::Left, Reason::Farewell),
             Liveness::Up => self.mark_alive(now, author),
             _ if is_away => None,
+            // The member had left or was never heard from. It has run since, but the neighbour does not see it up.
             _ if is_gone => self.enter(author, now, State::Away, Reason::ReportedLost(from)),
             reported => self.merge_liveness(now, from, author, reported),
         }
@@ -168,6 +171,8 @@ impl Presence {
         }
     }
 
+    /// Marks a member alive on a neighbour's report. Its timeout is reduced by the age of its last heartbeat, but not
+    /// below one heartbeat interval, and is capped for a former neighbour.
     fn mark_alive(&mut self, now: Moment, author: AuthorKey) -> Option<StateChange> {
         if self.is_connected(author) {
             return self.enter(author, now, State::Alive, Reason::Connected);

@@ -1,6 +1,11 @@
-//! Computes the last change of an actor that the standing removals accept (rule 10).
+//! Computes the last change of an actor that stays valid after removals (rule 10 of `docs/charter-rules.md`).
 //!
-//! A frontier accepts a prefix of an actor's changes, so "every removal" is a minimum and "some title" a maximum.
+//! Each removal that ends a title accepts the actor's changes up to some sequence number. A change stands if, for some
+//! title, every such removal accepts it. The limit is therefore a maximum over titles of a minimum over removals. A
+//! title with a struck link is also limited by the removals that struck the link.
+//!
+//! For example, if two revocations of a writer accept its changes up to 5 and up to 8, changes 1 to 5 stand. If the
+//! writer also has a title that neither revocation ends, all its changes stand.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,10 +15,11 @@ use super::{Act, Authority, TitleId};
 type Limit = (u64, Option<usize>);
 const UNLIMITED: Limit = (u64::MAX, None);
 
+/// The state of one limit computation.
 struct Carrying<'a> {
     authority: &'a Authority,
     accepted: &'a dyn Fn(usize) -> u64,
-    /// The limits of the statements that do not stand.
+    /// The limit for each struck statement on which the titles depend.
     struck: BTreeMap<usize, Limit>,
 }
 
@@ -26,6 +32,7 @@ impl Authority {
         cited: &[usize],
         accepted: &dyn Fn(usize) -> u64,
     ) -> Limit {
+        // Collect the struck statements on which the titles depend, directly or through other struck statements.
         let mut open: Vec<usize> = titles.iter().flat_map(|title| self.title(*title).links()).collect();
         let mut struck = BTreeSet::new();
         while let Some(link) = open.pop() {
@@ -46,6 +53,7 @@ impl Authority {
 }
 
 impl Carrying<'_> {
+    /// Returns the highest limit among `titles`, ignoring the removals for which `is_excused` returns true.
     fn by_titles(&self, titles: &[TitleId], is_excused: &dyn Fn(usize) -> bool) -> Limit {
         let by_title = |id: &TitleId| {
             let title = self.authority.title(*id);
@@ -60,12 +68,13 @@ impl Carrying<'_> {
         self.struck.get(&link).copied().unwrap_or(UNLIMITED)
     }
 
+    /// Returns the limit for a struck statement. Only the removals concurrent with it count.
     fn by_struck(&self, link: usize) -> Limit {
         let statement = &self.authority.statements[link];
         let is_excused = |removal| self.authority.is_ordered(removal, link);
         let own = self.by_titles(&statement.support, &is_excused);
         let Act::Join { invite, witness, .. } = &statement.act else { return own };
-        // A close has no frontier.
+        // A close has no frontier, so it accepts no changes.
         let closes =
             self.authority.closers(&self.authority.outcome, *invite).filter(|close| !is_excused(*close));
         let limits = closes.map(|close| (0, Some(close)));

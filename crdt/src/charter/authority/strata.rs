@@ -1,4 +1,12 @@
-//! Decides which statements stand, level by level from the founders (rule 4).
+//! Decides which statements stand, level by level from the founders (rule 4 of `docs/charter-rules.md`).
+//!
+//! Whether a statement stands depends on other statements: its supporting titles' links must stand, and the concurrent
+//! removals that would end those titles must not. Each level decides what it can, breaks a dependency cycle if it is
+//! stuck, and repeats. A statement that does not stand at one level is tried again at the next.
+//!
+//! For example, if a founder and an admin that it appointed revoke each other concurrently, the founder's revocation
+//! stands at level 0 and strikes the other. If two founders do so, each revocation depends on the other, and both
+//! stand.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,6 +24,7 @@ pub(super) fn decide(
     let mut level = later.first().map_or(MEMBER_LEVEL, |(floor, _)| *floor);
     let mut pending = Vec::new();
     loop {
+        // No admin acts beyond `depth`, so skip to the last level.
         if level > outcome.depth {
             level = MEMBER_LEVEL;
         }
@@ -52,12 +61,15 @@ impl Facet {
     }
 }
 
+/// One facet of the statement at a position, to be decided as standing or not.
 type Question = (usize, Facet);
 type Edges = BTreeMap<Question, Vec<Question>>;
 
+/// A result in three-valued logic.
 enum Answer {
     Yes,
     No,
+    /// Undecided until these are decided.
     Waits(Vec<Question>),
 }
 
@@ -87,10 +99,12 @@ impl Answer {
     }
 }
 
+/// The evaluation of one level.
 struct Stratum<'a> {
     authority: &'a Authority,
     level: Level,
     outcome: &'a mut Outcome,
+    /// The facets that are not yet decided on this level.
     open: BTreeSet<Question>,
 }
 
@@ -131,6 +145,7 @@ impl Stratum<'_> {
         }
     }
 
+    /// Checks whether the statement `at` stands on this level (rule 3).
     fn answer(&self, at: usize) -> Answer {
         let statement = &self.authority.statements[at];
         let any_holds = |titles: &[TitleId]| Answer::any(titles.iter().map(|title| self.holds(*title, at)));
@@ -146,7 +161,8 @@ impl Stratum<'_> {
         ])
     }
 
-    /// Checks whether a title supports the statement `at` on this level.
+    /// Checks whether a title supports the statement `at` on this level: its holder acts on this level or a lower one,
+    /// its links stand, and no standing removal concurrent with `at` ends it.
     fn holds(&self, title: TitleId, at: usize) -> Answer {
         let title = self.authority.title(title);
         let acting = self.outcome.acting(title);
@@ -184,6 +200,7 @@ impl Stratum<'_> {
         Answer::any(striking.map(|removal| self.stands((removal, Facet::Removes)))).negated()
     }
 
+    /// The level at which a removal stands, or the current level if it does not stand yet.
     fn level_of(&self, removal: usize) -> Level {
         self.outcome.removals.get(&removal).copied().unwrap_or(self.level)
     }
@@ -193,7 +210,7 @@ impl Stratum<'_> {
             Facet::Removes => &self.outcome.removals,
             Facet::Gives => &self.outcome.links,
         };
-        // An outcome that is being extended already has the later levels.
+        // An outcome that is being extended already contains decisions of higher levels, which do not count yet.
         if decided.get(&at).is_some_and(|level| *level <= self.level) {
             Answer::Yes
         } else if self.open.contains(&(at, facet)) {
