@@ -3,6 +3,18 @@
 //! [`DocumentHistory`] indexes one document's changes, checks whether a new one fits, and keeps totals. [`Items`]
 //! summarises a whole space for anti-entropy. Both depend only on the set of admitted changes, not on their order.
 //! Signatures and rights are checked earlier, and the view validates the content of changes.
+//!
+//! Terms used in this module and in `view`:
+//! - A change is *admitted* once it is in history. It is *shown* if it is also in the view, and *excluded*
+//!   (quarantined) otherwise.
+//! - A change is *pending* if it is stored but not admitted. A delta is stored whole, but its later changes may lack
+//!   dependencies.
+//! - An actor's changes to a document form a *chain*: each depends on the previous one. The *tip* is the last.
+//! - A *chunk* is a change's parsed header.
+//! - The *operation counter* is a Lamport clock. A change's first operation is numbered one above the highest operation
+//!   of its dependencies.
+//! - A history is *long* from 512 changes on (`store::cache::interval`). Only its recent changes then stay in memory:
+//!   see `document_history::archive`.
 
 mod document_history;
 mod growth;

@@ -1,7 +1,9 @@
 //! Every limit of the protocol and of the core, in one place.
 //!
-//! Constants marked **P** decide what is admitted into history, so every node must use the same
-//! value: they are never configurable. The others bound one node's own memory, queues and work.
+//! Constants marked **P** decide what is admitted into history, so every node must use the same value: they are never
+//! configurable. The others bound one node's own memory, queues and work.
+//!
+//! `charter::authority` defines *title* and *struck*. A *reader* is a `view::Reader`, not the role.
 
 /// **P** Longest document name, in bytes.
 pub const DOCUMENT_NAME_BYTES_MAX: usize = 512;
@@ -9,7 +11,7 @@ pub const DOCUMENT_NAME_BYTES_MAX: usize = 512;
 pub const CHANGE_BYTES_MAX: usize = 1024 * 1024;
 /// **P** Most operations in one change.
 pub const CHANGE_OPS_MAX: u64 = 100_000;
-/// **P** Most dependencies of one change. A writer with more heads merges them first.
+/// **P** Most dependencies of one change. A node with more heads merges them before it writes.
 pub const CHANGE_DEPENDENCIES_MAX: usize = 256;
 /// **P** Longest message of one change, in bytes.
 pub const CHANGE_MESSAGE_BYTES_MAX: usize = 1024;
@@ -24,7 +26,7 @@ pub const CHANGE_COLUMNS_MAX: usize = 64;
 /// two-way conflict.
 pub const CHANGE_PREDECESSORS_MAX: u64 = 2 * CHANGE_OPS_MAX;
 /// **P** Most bytes of names used by one change's operations, counting every use. Automerge copies the name for each
-/// operation while applying them, and a run of 100,000 uses encodes in barely more bytes than one.
+/// operation while applying them, and run-length encoding stores 100,000 uses in barely more bytes than one.
 pub const CHANGE_NAME_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// **P** Most changes under one signature.
 pub const DELTA_CHANGES_MAX: usize = 64;
@@ -102,7 +104,7 @@ pub const CONNECTIONS_PER_PEER_MAX: usize = 2;
 /// Memory for built documents, in bytes (estimated from their changes). Beyond it the least recently used are evicted
 /// and rebuilt on demand.
 pub const DOCUMENTS_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// Bytes (estimated) of built documents exempt from idle eviction, in each of the writer's and the readers' caches. If
+/// Bytes (estimated) of built documents exempt from idle eviction, in each of the replica's and the readers' caches. If
 /// too small, every access to a rarely used document rebuilds it.
 pub const DOCUMENTS_SPARED_BYTES: usize = 4 * 1024 * 1024;
 /// Operations applied to a document in one call, excluding those of the last change. Automerge uses about 400 bytes for
@@ -129,15 +131,16 @@ pub const DOCUMENT_ZERO_HASHES_MAX: u64 = 8_192;
 /// by 1,000 actors fit, or a quarter of that with many concurrent writers. Beyond it local writes are rejected and
 /// remote changes are quarantined on this node.
 pub const DOCUMENT_GRAPH_BYTES_MAX: u64 = 512 * 1024 * 1024;
-/// Most operations, at about 5 µs each, of a document that the writer builds for background validation. A document over
-/// this or any of the next three limits is built by a reader, so that the writer does not stall.
+/// Most operations, at about 5 µs each, of a document that the replica thread builds for background validation. A
+/// document over this or any of the next three limits is built by a reader, so that the replica does not stall.
 pub const CHECK_OPS_MAX: u64 = 100_000;
-/// Most bytes of changes for a background build by the writer. They are hashed several times.
+/// Most bytes of changes for a background build on the replica thread. They are hashed several times.
 pub const CHECK_BYTES_MAX: u64 = 8 * 1024 * 1024;
-/// Most estimated bytes of Automerge's change graph for a background build by the writer: 16,000 changes by 1,000
-/// actors.
+/// Most estimated bytes of Automerge's change graph for a background build on the replica thread: 16,000 changes by
+/// 1,000 actors.
 pub const CHECK_GRAPH_BYTES_MAX: u64 = 16 * 1024 * 1024;
-/// Most clock entries that Automerge may compare in a background build by the writer. Each takes a nanosecond or a few.
+/// Most clock entries that Automerge may compare in a background build on the replica thread. Each takes a nanosecond
+/// or a few.
 pub const CHECK_GRAPH_WORK_MAX: u64 = 100_000_000;
 /// Objects in one document above which `status` advises to split it.
 pub const DOCUMENT_OBJECTS_ADVISED: usize = 5_000;
@@ -227,7 +230,7 @@ pub const REFUSED_ITEMS_MAX: usize = 4_096;
 /// of thousands of typical ones. Beyond it, proofs that do not fit the quota are rejected and counted.
 #[doc(alias = "quota")]
 pub const PROOF_BYTES_WITHOUT_ROOM_MAX: u64 = 16 * 1024 * 1024;
-/// Runs of changes requested in one fetch.
+/// Ranges of one actor's changes requested in one fetch.
 pub const FETCH_WANTS_MAX: usize = 1_024;
 /// Local requests waiting for other nodes. Further ones are rejected.
 pub const WAITERS_MAX: usize = 256;

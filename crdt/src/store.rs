@@ -1,8 +1,8 @@
 //! The Store contract: ordered byte tables, synchronous reads, one write transaction per step.
 //!
 //! Guarantees, with [`contract`] as the shared test suite: a batch is atomic, even across a crash; once
-//! [`Store::commit`] returns `Ok` it survives every crash; reads see the last commit and never wait for the writer.
-//! After a commit returns `Err` the batch may or may not be durable, and the caller must handle both cases.
+//! [`Store::commit`] returns `Ok` it survives every crash; reads see the last commit and never wait for one in
+//! progress. After a commit returns `Err` the batch may or may not be durable, and the caller must handle both cases.
 //!
 //! `tables` defines the keys and records.
 
@@ -122,7 +122,8 @@ pub enum StoreError {
 /// A key and its value.
 pub type Row = (Vec<u8>, Vec<u8>);
 
-/// The read half of a store. It can be shared freely and never waits for the writer. Each call sees the latest commit.
+/// The read half of a store. It can be shared freely and never waits for a commit in progress. Each call sees the
+/// latest commit.
 pub trait StoreRead: Send + Sync {
     /// The random ID generated when the store was created.
     fn store_id(&self) -> StoreId;
@@ -153,7 +154,7 @@ pub trait StoreRead: Send + Sync {
     fn snapshot(&self) -> Result<Arc<dyn StoreRead>, StoreError>;
 }
 
-/// A store with its one writer.
+/// A store with exclusive write access.
 pub trait Store: StoreRead {
     /// A read half that other threads may keep.
     fn reader(&self) -> Arc<dyn StoreRead>;
@@ -169,9 +170,9 @@ pub trait Store: StoreRead {
 /// Keys from `start` to `end`.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyRange<'a> {
-    /// First key.
+    /// Lower bound.
     pub start: Bound<&'a [u8]>,
-    /// Last key.
+    /// Upper bound.
     pub end: Bound<&'a [u8]>,
 }
 

@@ -2,8 +2,9 @@
 //!
 //! Verification checks every delta's signature, encoding and chain, then checks all other rows against the resulting
 //! history: frontiers, document records, quarantine, the change feed, statements, incarnations and fork proofs.
-//! Applying a [`Mend`] for each fault makes the store consistent with its history. Invalid rows are set aside, never
-//! rewritten, and frontiers are lowered to the remaining changes, so that anti-entropy fetches the rest.
+//! Applying a [`Mend`] for each fault makes the store consistent with its history. Invalid rows are *set aside* (saved
+//! elsewhere and removed), never rewritten. Frontiers are lowered to the remaining changes, so that anti-entropy
+//! fetches the rest.
 //!
 //! Memory is bounded: one document is checked at a time, and the lists of findings are capped. On a running node
 //! [`repair_running`] finds the damage and the replica repairs it.
@@ -91,7 +92,7 @@ pub struct Report {
     pub wrong: u64,
     /// The first findings, up to `NAMED_MAX`.
     pub findings: Vec<Finding>,
-    /// Total number of lost runs of changes.
+    /// Total number of losses, including those that are not listed.
     pub lost: u64,
     /// The first losses, up to `NAMED_MAX`.
     pub losses: Vec<Loss>,
@@ -179,8 +180,8 @@ impl Wrong {
 #[doc(alias = "repair")]
 pub type Mending<'m> = &'m mut dyn FnMut(&mut Wrong) -> Result<(), StoreError>;
 
-/// Repairs a store that has no other writer. `mend` must commit, and `store` must show those commits. Returns the first
-/// pass's report.
+/// Repairs a store that nothing else writes to. `mend` must commit, and `store` must show those commits. Returns the
+/// first pass's report.
 ///
 /// # Errors
 /// As [`verify`]. Repairs already committed remain.

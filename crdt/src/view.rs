@@ -1,10 +1,16 @@
 //! Views: the visible part of a document's history, and the document built from it.
 //!
-//! A document depends only on its view, not on the order in which changes arrived. It is built on demand, in batches,
-//! with at most one build at a time. A change that cannot be applied is excluded with its descendants and reported, so
-//! that the replica quarantines it.
+//! To *build* a document is to apply its changes to Automerge. A document depends only on its view, not on the order in
+//! which changes arrived. It is built on demand, in batches, with at most one build at a time. A change that cannot be
+//! applied (a `Poison`) is excluded with its descendants and reported, so that the replica quarantines it.
 //!
-//! This module excludes a change only if building fails on it. Cuts and the validator of hostile changes are elsewhere.
+//! The replica thread edits documents through a `WriterView`, and other threads read them through a `Reader`. Both use
+//! `BuiltView`. A long history is built from a *snapshot*, which omits (*trims*) the changes that can no longer affect
+//! the document; see `document::snapshot`. The *live size* is that of the snapshot plus the later changes. `history`
+//! defines *admitted*, *shown*, *tip* and *chunk*.
+//!
+//! This module excludes a change only if building fails on it. `document` validates changes, and the replica excludes
+//! them for removals and forks.
 
 mod built;
 mod cache;

@@ -1,4 +1,4 @@
-//! The DAG of one document.
+//! The in-memory index of one document's DAG. The `history` module defines the terms.
 
 mod ancestry;
 mod archive;
@@ -110,7 +110,7 @@ pub struct DocumentHistory {
     /// Changes excluded from the view, including their descendants.
     excluded: BTreeSet<ChangeHash>,
     view_heads: BTreeSet<ChangeHash>,
-    /// Each re-issue, with the original changes that it supersedes.
+    /// Each re-issue (see the `reissue` module), with the original changes that it supersedes.
     reissues: BTreeMap<ChangeHash, Vec<ChangeHash>>,
     bytes: usize,
     change_bytes: u64,
@@ -124,7 +124,7 @@ pub struct DocumentHistory {
     /// The highest operation counter.
     max_op: u64,
     archive: Archive,
-    /// For a partial history: every change above this floor is in memory.
+    /// For a history that is only partly in memory: every change after this floor is in `nodes`.
     floor: Option<Box<Floor>>,
     growth: Growth,
 }
@@ -230,7 +230,7 @@ impl DocumentHistory {
         left
     }
 
-    /// Recomputes the view's heads and totals.
+    /// Recomputes the view's heads and totals, from those of the floor and the shown changes after it.
     fn recompute_view(&mut self) {
         let floor = self.floor().cloned().unwrap_or_default();
         let shown = || {

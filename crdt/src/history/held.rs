@@ -2,6 +2,9 @@
 //!
 //! The totals do not depend on arrival order, so a document within the limits on one node is within them on all. The
 //! limits themselves are in `document`.
+//!
+//! A *clock* here is a vector clock, with one entry per actor. Automerge caches clocks for some changes, which costs
+//! memory and time that the changes' bytes do not reflect.
 
 use crate::chunk::ChangeChunk;
 use crate::id::ChangeHash;
@@ -43,7 +46,7 @@ pub(crate) struct Held {
     /// Operations, as they are charged ([`ChangeChunk::charged_ops`]).
     #[n(0)]
     pub(crate) ops: u64,
-    /// Changes whose hash begins with a zero byte.
+    /// Changes whose hash begins with a zero byte. Automerge's memory grows with the square of their number.
     #[n(1)]
     pub(crate) zero_hashes: u64,
     #[n(2)]

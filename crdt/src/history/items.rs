@@ -1,7 +1,7 @@
 //! Sync items: a space's contents as one item per (document, actor), which anti-entropy compares.
 //!
-//! Items are ordered by a hash of document and actor, so ranges fill evenly whatever the names. Retired incarnations
-//! cost nothing, because their items never differ.
+//! Items are ordered by a hash of document and actor, so ranges fill evenly whatever the names. An actor that has
+//! stopped writing causes no sync traffic, because its items never differ, but they still use memory.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -24,7 +24,7 @@ impl ItemKey {
     /// The smallest key.
     pub const LOWEST: Self = Self([0; 16]);
 
-    /// The key of one actor's run in one document.
+    /// The key of one actor's item in one document.
     pub fn of(document: &DocumentName, actor: Actor) -> Self {
         let of_document = Signable::new("starling/item").bytes(document.as_str().as_bytes());
         let mut key = [0; 16];
@@ -60,14 +60,14 @@ impl ItemKey {
     }
 }
 
-/// One actor's run in one document, up to its highest admitted change.
+/// One actor's progress in one document: an entry of the document's version vector.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Item {
     /// The document.
     pub document: Arc<DocumentName>,
     /// The actor.
     pub actor: Actor,
-    /// Highest admitted sequence number and its hash.
+    /// Sequence number and hash of the actor's last admitted change, not counting changes that a fork cuts off.
     pub tip: FrontierRecord,
 }
 
@@ -98,7 +98,8 @@ impl Items {
         Self { salt: u64::from_be_bytes(*salt), items: BTreeMap::new(), fingerprint: 0 }
     }
 
-    /// Raises an item to `tip`.
+    /// Sets an item's tip, adding the item if it is new. It overwrites unconditionally: the caller ensures that `tip`
+    /// is the latest.
     pub fn raise(&mut self, document: &Arc<DocumentName>, actor: Actor, tip: FrontierRecord) {
         let key = ItemKey::of(document, actor);
         let item = Item { document: document.clone(), actor, tip };

@@ -47,11 +47,12 @@ pub fn frontier(
     Ok(frontier)
 }
 
-/// Returns a document's admitted changes after `known` (each actor's last sequence number already held) and up to
-/// `frontier`, in causal order. `held` reports whether the caller has a dependency that is outside the result.
+/// Returns a document's admitted changes up to `frontier`, in causal order. `known` gives each actor's last sequence
+/// number that the caller already has; the result starts after it. `held` returns true for a dependency that the caller
+/// already has.
 ///
-/// A reader concurrent with the writer may see a change before its dependencies. That change is omitted, and the next
-/// call returns it.
+/// A reader concurrent with the replica thread may see a change before its dependencies. That change is omitted, and
+/// the next call returns it.
 ///
 /// # Errors
 /// [`StoreError`], also if a stored delta is damaged or one that the frontier covers is missing.
@@ -105,9 +106,9 @@ fn gathered(
     Ok(causal_order(changes, held))
 }
 
-/// Sorts changes causally, otherwise preserving their order. Omits changes with a dependency that is neither among them
-/// nor `held`. The input is nearly causal already: only the tail of a delta can have been admitted after deltas that
-/// arrived later.
+/// Sorts changes causally, otherwise preserving their order. Omits changes with a dependency that is not among them,
+/// unless `held` returns true for it. The input is nearly causal already: only the tail of a delta can have been
+/// admitted after deltas that arrived later.
 pub(super) fn causal_order(
     changes: Vec<StoredChange>,
     held: &dyn Fn(&ChangeHash) -> bool,
@@ -170,8 +171,8 @@ pub fn stored_delta(
     actor: Actor,
     seq: u64,
 ) -> Result<Option<(u64, DeltaRecord)>, StoreError> {
-    // Deltas overlap only if their author signed a sequence number more than once, so the first row read nearly always
-    // matches.
+    // Search backwards from `seq`. Deltas overlap only if their author signed a sequence number more than once, so the
+    // first row read nearly always matches.
     let earliest = seq.saturating_sub(DELTA_CHANGES_MAX as u64);
     let start = space.delta(document, actor, earliest);
     let mut past = space.delta(document, actor, seq.saturating_add(1));
@@ -211,7 +212,7 @@ impl DeltaRecord {
     }
 }
 
-/// Records a partly admitted delta, and returns it if the rest may still be admitted.
+/// Records the pending `bytes` of a partly admitted delta, and returns the delta if the rest may still be admitted.
 pub(super) fn waiting(history: &mut DocumentHistory, delta: VerifiedDelta, bytes: u64) -> Option<Pending> {
     history.set_pending((delta.delta().actor, delta.delta().first_seq), bytes);
     // The first unadmitted change decides. If it does not fit, it never will.
@@ -285,6 +286,7 @@ fn verify_deltas(
     })
 }
 
+/// Verifies one stored delta. If it is only partly admitted, passes it to `unfinished` with its pending bytes.
 pub(super) fn verify_delta(
     id: SpaceId,
     document: &DocumentName,

@@ -1,4 +1,5 @@
-//! Loads a long history from its summary, or makes the summary, in bounded memory.
+//! Loads a long history in bounded memory: from its summary if that is usable, else by streaming all changes into a new
+//! summary. `document_history::archive` explains summaries.
 
 use super::load::{quarantined, verify_delta, waiting};
 use super::{DocumentHistory, Pending, Source, Summary, load_verified, stored_delta};
@@ -18,7 +19,7 @@ pub(crate) enum Start {
     Summary,
     /// Ignore the summary, because the cache is damaged.
     Nothing,
-    /// Every change stays in memory.
+    /// Load and verify every change, and keep all of them in memory.
     Whole,
 }
 
@@ -32,7 +33,8 @@ impl Source<'_> {
         Ok(changes.saturating_sub(Summary::of(self)?.map_or(0, |summary| summary.held.changes)))
     }
 
-    /// Like [`load_verified`]. For a long history it verifies each actor's hash chain and last signature.
+    /// Like [`load_verified`], but a long history without forks is only partly loaded. Only the changes after its
+    /// summary are then verified, by each actor's hash chain and last signature.
     pub(crate) fn load(
         self,
         id: SpaceId,
@@ -44,11 +46,13 @@ impl Source<'_> {
             && !self.has_rows(Table::Forks)?
         {
             let saved = Summary::of(self)?.filter(|_| start == Start::Summary).map(DocumentHistory::saved);
-            // A new summary must not cover a partly admitted delta.
+            // Try the summary, then a start from scratch. The latter makes a new summary, which must not cover a partly
+            // admitted delta.
             let fresh = record.pending.is_none().then(|| (DocumentHistory::default(), true));
             for (mut history, knows_heads) in saved.into_iter().chain(fresh) {
                 let Some(pending) = self.resume(id, &mut history, incarnations)? else { continue };
                 let quarantined = quarantined(self)?;
+                // A summary does not record exclusions, so recompute the view from the newest snapshot's floor.
                 if !knows_heads || !quarantined.is_empty() {
                     history.extend_to(self, self.floor(|_| true)?)?;
                     history.exclude_only(quarantined);
@@ -59,7 +63,8 @@ impl Source<'_> {
         load_verified(self.store, self.space, id, self.name, incarnations)
     }
 
-    /// Catches up with the store. `None` if the history does not reach the stored frontier.
+    /// Inserts the stored changes that `history` lacks, and returns the partly admitted deltas. `None` if the history
+    /// does not lead to the stored frontier, or its cache rows are incomplete.
     fn resume(
         self,
         id: SpaceId,
@@ -72,6 +77,7 @@ impl Source<'_> {
             return Ok(None);
         }
         for (actor, tip) in tips.iter().filter(|(actor, tip)| saved.get(*actor) != Some(*tip)) {
+            // The last delta's signature covers the whole chain. To find pending changes, read every new delta.
             let mut next =
                 if has_pending { saved.get(actor).map_or(1, |saved| saved.seq + 1) } else { tip.seq };
             while next <= tip.seq

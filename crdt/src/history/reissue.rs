@@ -1,4 +1,7 @@
-//! The message format of a re-issue. Its first line is `reissue HASH...`, listing the superseded changes, oldest first.
+//! The message format of a re-issue: a change that repeats its author's edits after another author's fork excluded them
+//! from the view.
+//!
+//! The first line is `reissue HASH...`, listing the superseded changes, oldest first.
 
 use crate::id::ChangeHash;
 

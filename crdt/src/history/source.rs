@@ -11,7 +11,9 @@ use crate::store::{KeyRange, StoreError, StoreRead, Table, after_prefix};
 /// Each actor's last change.
 pub(crate) type Frontier = BTreeMap<Actor, FrontierRecord>;
 
-/// A prefix of a history that is entirely in the view. The default is empty.
+/// A prefix of a history that is entirely in the view, described by its tips, heads and totals. Floors come from
+/// snapshots. The view's heads and totals can be recomputed from a floor and the later changes alone. The default is
+/// the empty prefix.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Floor {
     pub(crate) tips: Frontier,
@@ -35,7 +37,7 @@ pub(crate) struct Source<'a> {
 }
 
 impl Source<'_> {
-    /// None if it is missing or damaged.
+    /// The document's record; `None` if it is missing or damaged.
     pub(crate) fn record(self) -> Result<Option<DocumentRecord>, StoreError> {
         let row = self.store.value(Table::Documents, &self.space.document(self.name.as_str()))?;
         Ok(row.and_then(|row| document_record(self.name, &row).ok()))
@@ -59,7 +61,7 @@ impl Source<'_> {
         frontier(self.store, self.space, self.name)
     }
 
-    /// Each actor's last change that is not quarantined. All its later changes are.
+    /// Each actor's last change that is not quarantined. The actor's later changes are all quarantined.
     pub(crate) fn shown_frontier(self) -> Result<Frontier, StoreError> {
         self.shown(&self.frontier()?)
     }
@@ -67,7 +69,8 @@ impl Source<'_> {
     /// Like `shown_frontier`, limited to `tips`.
     pub(crate) fn shown(self, tips: &Frontier) -> Result<Frontier, StoreError> {
         let mut shown = self.probe(tips.clone())?;
-        // A commit between two probes could leave a change without its dependency.
+        // The reads of one `probe` may span a commit, which could leave a change in the result without its dependency.
+        // Repeat until two results agree.
         while shown != *tips
             && let again = self.probe(tips.clone())?
             && again != shown
@@ -88,8 +91,8 @@ impl Source<'_> {
         Ok(self.store.value(Table::Quarantine, &self.space.quarantined(self.name, chunk.hash))?.is_none())
     }
 
-    /// Lowers each tip, by binary search, to the last change that satisfies `stays`. The predicate must also hold for
-    /// all of the actor's earlier changes.
+    /// Lowers each tip, by binary search, to the actor's last change that satisfies `stays`, and drops actors that have
+    /// none. If the predicate holds for a change, it must hold for all of the actor's earlier changes.
     pub(crate) fn shorten(
         self,
         mut tips: Frontier,
@@ -97,6 +100,7 @@ impl Source<'_> {
     ) -> Result<Frontier, StoreError> {
         let missing = || StoreError::Corrupt(format!("document {:?}: a delta is missing", self.name));
         for (actor, tip) in &mut tips {
+            // `tip.seq` is the highest number known to pass; `gone` is the lowest known to fail.
             let (mut seq, mut gone) = (tip.seq, tip.seq + 1);
             tip.seq = 0;
             while seq != tip.seq {
@@ -113,7 +117,7 @@ impl Source<'_> {
         Ok(tips)
     }
 
-    /// Returns true if the stored history up to `until` starts with the changes up to `tips`.
+    /// Returns true if the stored history up to `until` has the history up to `tips` as a prefix.
     pub(crate) fn starts_with(self, until: &Frontier, tips: &Frontier) -> Result<bool, StoreError> {
         for (actor, tip) in tips {
             let Some(last) = until.get(actor).filter(|last| last.seq >= tip.seq) else { return Ok(false) };

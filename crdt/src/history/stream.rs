@@ -9,10 +9,11 @@ use crate::id::{Actor, ChangeHash};
 use crate::store::StoreError;
 use crate::store::tables::FrontierRecord;
 
-/// One actor's next changes, and its last.
+/// One actor's buffered changes, and the tip at which to stop.
 type Cursor = (VecDeque<StoredChange>, FrontierRecord);
 
-/// The changes between two frontiers, ordered by operation counter rather than by arrival.
+/// The changes between two frontiers: a k-way merge of the actors' chains by operation counter. The order is causal,
+/// because a change's counter is never below those of its dependencies.
 pub(crate) struct Stream<'a> {
     source: Source<'a>,
     cursors: BTreeMap<(u64, Actor), Cursor>,
@@ -40,7 +41,7 @@ impl<'a> Stream<'a> {
             }
         }
         if group.len() > 1 {
-            // A change without operations starts at the same counter as its successors.
+            // A change without operations has the same counter as its dependents, so sort the group causally.
             let hashes: BTreeSet<ChangeHash> = group.iter().map(|change| change.chunk.hash).collect();
             group = causal_order(group, &|hash| !hashes.contains(hash));
         }

@@ -27,7 +27,7 @@ pub(crate) fn interval() -> u64 {
 pub(crate) enum Cache {
     /// Each actor's last change, and the totals of the history.
     Summary = 1,
-    /// Hash prefixes of a run of one actor's changes.
+    /// Hash prefixes of consecutive changes of one actor.
     Hashes = 2,
     /// A compacted prefix of the history.
     Snapshot = 3,

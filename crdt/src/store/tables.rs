@@ -39,15 +39,15 @@ pub struct SpaceRecord {
 /// A stored delta, without the fields that are in its key. The `delta` module defines its encoding.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DeltaRecord {
-    /// Arrival number of its first change, which increases with each stored delta. That change's dependents have higher
-    /// numbers. The dependencies of its later changes may have higher numbers too.
+    /// Arrival number of its first change, which increases with each stored delta. Sorting by it gives a nearly causal
+    /// order: the first change was admitted on arrival, but later ones may depend on deltas that arrived afterwards.
     pub arrival: u64,
     /// The change chunks.
     pub changes: Vec<minicbor::bytes::ByteVec>,
     /// The author's signature over the last change.
     pub signature: [u8; 64],
     /// Number of its leading changes that are in history. The rest are pending or will never be admitted: an author may
-    /// sign a run and then contradict its end.
+    /// sign a delta and then contradict its last changes.
     pub admitted: u64,
 }
 
@@ -164,7 +164,7 @@ pub const REISSUED: &str = "reissued";
 /// Replaces [`FORKED`] on the author's node if it cannot write the edit again.
 pub const NOT_REISSUED: &str = "not-reissued";
 
-/// A [`NOT_REISSUED`] edit whose change was dropped from history for a pinned branch.
+/// A [`NOT_REISSUED`] edit whose change was dropped from history, because a revocation chose the fork's other branch.
 ///
 /// It is stored in [`Table::Meta`], because every row of [`Table::Quarantine`] must name a change in history.
 #[derive(Debug, Encode, Decode)]
@@ -189,7 +189,7 @@ pub(crate) fn evicted_key(quarantine_key: &[u8]) -> Vec<u8> {
     [b"evicted/".as_slice(), quarantine_key].concat()
 }
 
-/// Two signed runs of one actor that disagree: proof of equivocation.
+/// Two signed deltas of one actor that disagree: proof of equivocation.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[cbor(map)]
 pub struct ForkRecord {

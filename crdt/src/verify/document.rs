@@ -223,6 +223,7 @@ impl<'c> DocumentCheck<'c> {
         }
     }
 
+    /// Checks that each quarantine row is readable and names a change in history, and that its descendants have rows.
     fn quarantine(&mut self, store: &dyn StoreRead) -> Result<(), StoreError> {
         let prefix = self.space.index.document_rows(&self.name);
         let (mut hashes, mut damaged) = (BTreeSet::new(), Vec::new());
@@ -291,6 +292,7 @@ impl<'c> DocumentCheck<'c> {
         let row = store.value(Table::Documents, &key)?;
         let old = row.as_deref().map(|row| record::<DocumentRecord>(row, "document record"));
         let heads = self.history.view_heads();
+        // Commit, author and time cannot be checked against history, so keep the old record's if it is readable.
         let known = match (&old, &self.latest) {
             (Some(Ok(old)), _) => Some((old.commit.min(meta.commit), old.author, old.time)),
             (_, Some(latest)) => Some((meta.commit, latest.author, latest.time)),

@@ -15,7 +15,7 @@ use crate::id::{DocumentName, SpaceId};
 use crate::store::{StoreError, StoreRead, Table};
 
 /// Independent rows repaired in one step. Each holds up to 1 MiB and is read before removal, so more would delay
-/// writers.
+/// writes.
 const ROWS_REPAIRED_MAX: usize = 64;
 /// Attempts to repair a document whose damaged rows change while they are being saved. After that it is left to the
 /// next pass.

@@ -16,6 +16,7 @@ use crate::store::{StoreError, StoreRead, Table};
 /// A document built from its stored history.
 pub struct BuiltView {
     document: Document,
+    /// Each actor's last sequence number that was applied, or skipped as quarantined.
     known: BTreeMap<Actor, u64>,
     quarantined: BTreeSet<ChangeHash>,
     /// This node's own actor, whose latest changes may not be in the store yet.

@@ -38,6 +38,7 @@ pub struct ViewCache<T> {
     sizes: BTreeMap<usize, usize>,
     bytes: usize,
     bytes_max: usize,
+    /// A logical clock that counts uses. It orders `by_use`.
     uses: u64,
     /// Value of `uses` at the last idle eviction.
     aged: u64,
@@ -66,8 +67,8 @@ impl Dropped {
     }
 
     fn built(&mut self, key: &DocumentKey) {
-        // The key stays in `order` until it is the oldest. If it is evicted again before then, it is forgotten slightly
-        // early.
+        // Counts a rebuild if the key was evicted recently. The key stays in `order` until it is the oldest. If it is
+        // evicted again before then, it is forgotten slightly early.
         self.again += u64::from(self.known.remove(key));
     }
 }

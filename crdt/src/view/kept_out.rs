@@ -204,7 +204,7 @@ impl Reader {
             chunks.iter().filter(|chunk| kept.contains(&chunk.hash)).collect();
         // The sort is stable, so both groups stay in causal order.
         listed.sort_by_key(|chunk| rows.get(&chunk.hash).is_none_or(|row| row.code.is_none()));
-        // Always list the newest overruled change, because readmitting it restores the others.
+        // Always list the newest change that a removal or a fork excluded, because readmitting it restores the others.
         let newest = listed
             .iter()
             .rposition(|chunk| rows.get(&chunk.hash).is_some_and(QuarantineRecord::is_overruled));

@@ -1,4 +1,4 @@
-//! Reads that never wait for the writer.
+//! Reads that never wait for the replica thread.
 //!
 //! A [`Reader`] sees the store's last commit. It builds documents on demand, caches them within a budget and updates
 //! them incrementally.
@@ -61,12 +61,13 @@ pub struct ChangedPage {
 
 type Shared = Arc<Mutex<BuiltView>>;
 
-/// Reads documents and listings concurrently with the writer. Clones share their cache.
+/// Reads documents and listings concurrently with the replica thread. Clones share their cache.
 #[derive(Clone)]
 pub struct Reader {
     store: Arc<dyn StoreRead>,
     views: Arc<Mutex<ViewCache<Shared>>>,
-    /// Additional views of documents with snapshots, which reach further back for history queries.
+    /// A second cache, for views of long histories that start from an older snapshot or from none. Queries about the
+    /// past use it, so they do not displace the views of the present.
     past: Arc<Mutex<ViewCache<Shared>>>,
     offers: Arc<Mutex<Vec<SnapshotOffer>>>,
     large: Arc<Mutex<LargeDocuments>>,

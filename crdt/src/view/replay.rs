@@ -1,4 +1,8 @@
-//! Replays a stored history into a snapshot, trimming on the way so that memory follows the live size.
+//! Replays a stored history into a snapshot, in memory proportional to the live size.
+//!
+//! Changes stream into a `Compactor` in causal order. Whenever its contents have doubled or approach the size limits,
+//! the replay *trims*: it takes a snapshot and continues from that. A later change may turn out to need trimmed data. A
+//! replay of the whole history then starts over, and postpones trimming until after that change.
 
 use std::collections::BTreeSet;
 
@@ -44,8 +48,8 @@ impl Replay<'_> {
         self.run(Compactor::resume(base).ok_or(Stop::Defect)?, &base.floor().tips, 0)
     }
 
-    /// Replays the whole history. If a change refers to trimmed data, it is validated in another pass that starts
-    /// trimming later.
+    /// Replays the whole history. If a change refers to trimmed data, another pass validates it. Each pass at least
+    /// doubles the operation counter at which trimming starts, which bounds the number of passes.
     pub(super) fn all(&mut self) -> Result<Replayed, Stop> {
         let mut trim_from = 0;
         loop {
@@ -56,6 +60,7 @@ impl Replay<'_> {
         }
     }
 
+    /// Replays the changes after `after`. Below the operation counter `trim_from` it trims only when nearly full.
     fn run(&mut self, mut compactor: Compactor, after: &Frontier, trim_from: u64) -> Result<Replayed, Stop> {
         let (mut stream, recent) =
             (Stream::new(self.source, after, self.until)?, cache::interval() as usize / 16);
@@ -71,7 +76,8 @@ impl Replay<'_> {
                     None => match compactor.add(change.chunk, change.bytes) {
                         Ok(()) => None,
                         Err(reason) if compactor.is_verdict(reason) => Some(reason),
-                        // The history before it is too long to hold.
+                        // This pass postponed trimming for the change but had to trim anyway: the history before it is
+                        // too long to hold.
                         Err(_) if counter < trim_from => Some(PoisonReason::NoRoom),
                         Err(_) => return Err(Stop::NeedsTrimmed(counter)),
                     },
@@ -82,6 +88,7 @@ impl Replay<'_> {
                 }
             }
             let working = compactor.working();
+            // Require two points of growth since the last trim, or a nearly full snapshot would be retaken every time.
             let is_full = percent_used(working) >= FULL_PERCENT.max(percent_used(&kept) + 2);
             if is_full || (counter >= trim_from && has_doubled(&kept, working)) {
                 let snapshot = compactor

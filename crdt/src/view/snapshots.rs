@@ -8,7 +8,7 @@ use crate::store::cache::{self, Cache};
 use crate::store::tables::{SpaceIndex, Transaction};
 use crate::store::{KeyRange, Row, StoreError, Table};
 
-/// Most bytes of snapshots that are stored at once.
+/// Most bytes of snapshots in one offer. Beyond it the oldest are dropped.
 const BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// New snapshots of a document, for the replica to store.
@@ -29,7 +29,8 @@ impl SnapshotOffer {
         self.obsolete.push(stored.row.0);
     }
 
-    /// Adds a snapshot in place of any later ones, unless it saves too little to be worth its space.
+    /// Adds a snapshot in place of any later ones. Skips it if it keeps more than half of both the history's bytes and
+    /// its operations, because it then saves too little to be worth its space.
     pub(super) fn add(&mut self, source: Source<'_>, snapshot: &Snapshot) {
         let (now, working) = (snapshot.held.changes, snapshot.working());
         if working.bytes > snapshot.held.bytes / 2 && working.ops > snapshot.held.ops / 2 {
@@ -43,7 +44,7 @@ impl SnapshotOffer {
         }
     }
 
-    /// Thins out the stored snapshots. None if there is nothing to do.
+    /// Marks the older snapshots that `thinned` drops for removal. `None` if there is nothing to store or remove.
     pub(super) fn finish(mut self, source: Source<'_>) -> Result<Option<Self>, StoreError> {
         if let (Some(&first), Some(&now)) = (self.rows.keys().next(), self.rows.keys().next_back()) {
             let mut all = source
@@ -74,7 +75,8 @@ pub(super) struct Stored {
 }
 
 impl Stored {
-    /// None unless it is intact and the history up to `shown` starts with it.
+    /// Decodes the snapshot. `None` unless it is intact, follows the current validation rules and is a prefix of the
+    /// history up to `shown`.
     pub(super) fn open(&self, source: Source<'_>, shown: &Frontier) -> Result<Option<Snapshot>, StoreError> {
         let Some(snapshot) = cache::open(&self.row.0, &self.row.1).filter(Snapshot::is_current) else {
             return Ok(None);
@@ -120,7 +122,7 @@ impl Source<'_> {
         Ok(None)
     }
 
-    /// The highest acceptable floor at which a snapshot ends, or the empty one.
+    /// The floor of the newest usable snapshot that satisfies `accepts`, or the empty floor.
     pub(crate) fn floor(self, accepts: impl Fn(&Floor) -> bool) -> Result<Floor, StoreError> {
         Ok(self
             .snapshot(|snapshot| accepts(&snapshot.floor()))?
@@ -129,8 +131,11 @@ impl Source<'_> {
     }
 }
 
-/// Selects the snapshots to keep from an ascending list, so that going back any number of changes replays about twice
-/// as many.
+/// Selects the snapshots to keep, so that going back any number of changes replays about twice as many. Snapshots are
+/// identified by their number of changes: `stored` lists the older ones, ascending, and `now` is the one being added.
+///
+/// A snapshot is dropped if the gap that it leaves is no longer than the age of the next one kept, so gaps grow with
+/// age. For example, of 1 to 7, adding 8 keeps 4, 6 and 7.
 fn thinned(stored: &[u64], now: u64) -> Vec<u64> {
     let (mut kept, mut newer) = (Vec::new(), now);
     for (rank, changes) in stored.iter().enumerate().rev() {

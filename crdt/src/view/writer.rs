@@ -1,4 +1,4 @@
-//! The writer's in-memory view of a document.
+//! The in-memory document on which the replica thread makes local edits.
 
 use super::{BuiltView, Effort, Refreshed};
 use crate::document::{Commit, Deletion, Edit, EditError, Edited, Extent, PlainDocument, Poison};
@@ -7,8 +7,8 @@ use crate::id::{Actor, ChangeHash, DocumentName};
 use crate::store::tables::SpaceIndex;
 use crate::store::{StoreError, StoreRead};
 
-/// The writer's view of a document. It uses the fast path as long as possible. Once it needs the built document it
-/// stays built, so history is read at most once more, however local edits and remote changes alternate.
+/// The replica's editable view of a document. It uses the fast path as long as possible. Once it needs the built
+/// document it stays built, so history is read at most once more, however local edits and remote changes alternate.
 pub enum WriterView {
     /// The fast path: edited without Automerge.
     Plain(Box<PlainDocument>),
@@ -89,6 +89,7 @@ impl WriterView {
         &mut self,
         refresh: impl FnOnce(&mut BuiltView) -> Result<Option<Refreshed>, StoreError>,
     ) -> Result<Option<Refreshed>, StoreError> {
+        // Only an empty fast-path view returns to the fast path after the build.
         let stays_built = !matches!(self, Self::Plain(plain) if plain.changes() == 0);
         if let Self::Plain(_) = self {
             *self = Self::to_build();

@@ -54,7 +54,7 @@ impl DocumentHistory {
         found
     }
 
-    /// Dependents are rarely needed, so they are gathered on demand, in one pass.
+    /// Maps each change to its direct dependents. The map is rarely needed, so it is computed on demand.
     pub(super) fn dependents(&self) -> BTreeMap<ChangeHash, Vec<ChangeHash>> {
         let mut dependents: BTreeMap<ChangeHash, Vec<ChangeHash>> = BTreeMap::new();
         for (hash, node) in &self.nodes {

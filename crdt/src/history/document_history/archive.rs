@@ -1,7 +1,16 @@
 //! Keeps only the recent changes of a long history in memory, and finds older ones in the store on demand.
 //!
-//! Call `recall` for a change before querying a partial history about it; the result then matches the whole history's.
-//! Before excluding changes, extend the history to a floor below them.
+//! Deltas are stored by actor and sequence number, but dependencies are hashes. So every 512 changes or more, a *save*
+//! writes two kinds of cache rows and then evicts, or *archives*, the older changes:
+//! - a `Summary`, from which the history is loaded without reading the archived changes;
+//! - the first four bytes of each change's hash, in sequence order per actor.
+//!
+//! For example, a new change depends on `9f3a01c4…`, which is not in memory. That prefix is the third in actor A's row
+//! that starts at sequence number 513. So `recall` reads A's change 515 and adds it to the index under its full hash.
+//!
+//! A history with archived changes is *partial*; otherwise it is *whole*. Call `recall` for a change before querying a
+//! partial history about it; the result then matches the whole history's. Before excluding changes, call `extend_to`
+//! with a `Floor` that precedes them, so that all their descendants are in memory.
 
 mod search;
 
@@ -22,7 +31,7 @@ use crate::store::{Row, StoreError, StoreRead, Table};
 const PREFIX_BYTES: usize = 4;
 /// Most hashes in one row.
 const RUN_MAX: usize = 4_096;
-/// Unknown hashes that are remembered, see [`DocumentHistory::missed_before`].
+/// Capacity of each set of unknown hashes, `missed` and `absent`. A full set is cleared.
 const MISSED_MAX: usize = 64;
 
 /// A long history as of its last save.
@@ -81,20 +90,23 @@ fn run_key(space: SpaceIndex, name: &DocumentName, actor: Actor, first_seq: u64)
     Cache::Hashes.key(space, name, &[actor.0.as_slice(), &first_seq.to_be_bytes()].concat())
 }
 
-/// The stored prefixes of these hashes, in order.
+/// The hashes' prefixes, sorted for binary search.
 fn prefixes(hashes: &BTreeSet<ChangeHash>) -> Vec<u32> {
     hashes.iter().filter_map(|hash| hash.0.first_chunk().copied()).map(u32::from_be_bytes).collect()
 }
 
-/// The cached part of a history.
+/// Bookkeeping for the archived part of a history.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Archive {
     /// Each actor's last archived sequence number.
     seqs: BTreeMap<Actor, u64>,
     changes: u64,
-    /// True if the stored rows belong to this history.
+    /// True if the prefix rows in the store belong to this history. Otherwise they are stale, and the next save deletes
+    /// them.
     is_stored: bool,
+    /// Cache rows that are not written to the store yet.
     unsaved: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// Unknown hashes that were requested once, see [`DocumentHistory::missed_before`].
     missed: BTreeSet<ChangeHash>,
     /// Hashes that a search did not find since the last save, so that they are not searched for again.
     absent: BTreeSet<ChangeHash>,
@@ -123,7 +135,8 @@ impl DocumentHistory {
         tips.map(|(actor, (seq, hash))| (actor, FrontierRecord { seq, hash })).collect()
     }
 
-    /// Inserts the stored changes up to `tips`. Returns true if each actor's hash chain reaches its tip.
+    /// Inserts the stored changes up to `tips`. Returns true if each actor's hash chain reaches its tip. If `archives`
+    /// is set, old changes are evicted along the way to bound memory.
     pub(in crate::history) fn catch_up(
         &mut self,
         source: Source<'_>,
@@ -150,9 +163,9 @@ impl DocumentHistory {
         self.nodes.len() as u64 == self.changes
     }
 
-    /// Brings every change above a floor into memory.
+    /// Loads every change after `floor` into memory.
     pub(crate) fn extend_to(&mut self, source: Source<'_>, floor: Floor) -> Result<(), StoreError> {
-        // The floor's own tips may become heads.
+        // Also load the floor's own tips: they become heads if the changes after them are excluded.
         let below = floor.tips.iter().map(|(actor, tip)| {
             (*actor, FrontierRecord { seq: tip.seq - u64::from(!self.contains(&tip.hash)), ..*tip })
         });
@@ -168,7 +181,8 @@ impl DocumentHistory {
         self.floor.as_deref()
     }
 
-    /// Saves the history if a save is due, and evicts its old changes. All its changes must be in the transaction.
+    /// Saves the history if a save is due, and evicts its old changes. All its changes must be in the transaction. No
+    /// save is due while the document has pending changes or a fork proof.
     pub(crate) fn save(
         &mut self,
         transaction: &mut Transaction<'_>,
@@ -199,6 +213,7 @@ impl DocumentHistory {
         (self.archive.seqs.len() as u64 / 4).clamp(cache::interval(), 4 * cache::interval())
     }
 
+    /// Queues prefix rows for the changes since the last save and a new summary, and evicts old changes from memory.
     fn archive(&mut self, space: SpaceIndex, name: &DocumentName) {
         let seqs: BTreeMap<Actor, u64> = self.actors().collect();
         let (mut kept_from, mut rows) = (BTreeMap::new(), Vec::<Row>::new());
@@ -212,7 +227,7 @@ impl DocumentHistory {
                 let run = Run { actor, first_seq, prefixes: prefixes.into() };
                 rows.push(cache::seal(run_key(space, name, actor, first_seq), &run));
             }
-            // Concurrent changes mostly depend on recent ones.
+            // Keep each actor's last few changes in memory, because concurrent changes mostly depend on recent ones.
             kept_from.insert(actor, saved.max(last.saturating_sub(cache::interval() / 8)));
         }
         (self.by_actor, self.bytes, self.floor) = (BTreeMap::new(), 0, None);
@@ -249,8 +264,11 @@ impl DocumentHistory {
         is_repeated
     }
 
-    /// Brings into memory what [`Self::check`] needs for these chunks, and the changes with these hashes. Returns false
+    /// Loads the archived changes with these `hashes`, and those that [`Self::check`] needs for `chunks`. Returns false
     /// if the cache is incomplete; the history must then be read without it.
+    ///
+    /// A chunk whose sequence number is archived needs the stored change with that number, to tell a duplicate from a
+    /// fork. Any other chunk needs its dependencies. Hashes are looked up in the newest prefix rows first, then in all.
     pub(crate) fn recall(
         &mut self,
         source: Source<'_>,
@@ -301,12 +319,13 @@ impl DocumentHistory {
         Ok(true)
     }
 
-    /// Returns true if the change certainly depends on one that has not arrived.
+    /// Returns true if the change certainly depends on one that has not arrived, because it skips a sequence number or
+    /// an operation counter. It will be an orphan, so searching the archive is pointless.
     fn is_early(&self, chunk: &ChangeChunk) -> bool {
         chunk.seq > self.tip(chunk.actor).map_or(0, |(seq, _)| seq) + 1 || chunk.start_op > self.max_op + 1
     }
 
-    /// Loads these changes into memory. Returns true if all could be read.
+    /// Loads changes into memory by actor and sequence number. Returns true if all could be read.
     fn fetch(&mut self, source: Source<'_>, places: Vec<(Actor, u64)>) -> Result<bool, StoreError> {
         for (actor, seq) in places {
             if !self.by_actor.contains_key(&(actor, seq)) {

@@ -8,8 +8,8 @@ use crate::store::{StoreError, StoreRead, Table};
 use crate::view::Size;
 
 impl DocumentCheck<'_> {
-    /// Streaming check; `None` unless the history is long and sound. Diagnosing damage needs the whole history in
-    /// memory.
+    /// Fast path for a long history: a streaming check. Returns `None` if the history is short, forked or damaged, or
+    /// has pending changes. The caller then runs the full check, which holds the whole history in memory.
     pub(super) fn stream(
         mut self,
         store: &dyn StoreRead,

@@ -1,4 +1,9 @@
 //! Builds the view of a long history from a snapshot and the changes after it.
+//!
+//! A refresh first tries to apply the new changes to the document in memory (`catch_up`). A trimmed document rejects a
+//! change that needs trimmed data, so on any rejection the view is rebuilt: from the newest snapshot, then from each
+//! older one, and finally from the whole history (`rebuild`). Queries about the past need more history than the newest
+//! snapshot keeps, and use `reach_back` instead.
 
 use super::BuiltView;
 use crate::document::{Document, Extent, Poison, PoisonReason, Snapshot, fits};
@@ -42,7 +47,9 @@ impl Size {
         self.changes > 8 * cache::interval() || self.bytes > CHECK_BYTES_MAX
     }
 
-    /// Returns true if another snapshot is due. A large one is renewed less often, which bounds the work per change.
+    /// Returns true if a history of this size needs a newer snapshot than the one with this `extent`. The later changes
+    /// must be a long history themselves, and at least as large as the data that the snapshot keeps. So a large
+    /// snapshot is renewed less often, which bounds the work per change.
     pub(crate) fn outgrows(self, extent: Extent) -> bool {
         let tail = self.after(extent);
         tail.is_long() && tail.bytes >= extent.kept_bytes
@@ -74,7 +81,8 @@ struct Goal<'a> {
 impl<'a> Goal<'a> {
     fn new(source: Source<'a>, frontier: Frontier, effort: Effort) -> Result<Self, StoreError> {
         let changes = frontier.values().map(|tip| tip.seq).sum();
-        // The record counts quarantined changes too, and lacks those of the open step.
+        // Estimate the bytes pro rata, because the record includes quarantined changes and lacks those of the current
+        // step.
         let bytes = source.record()?.map_or(0, |record| {
             (u128::from(record.bytes.unwrap_or(0)) * u128::from(changes) / u128::from(record.changes.max(1)))
                 as u64
@@ -88,17 +96,18 @@ impl<'a> Goal<'a> {
 }
 
 impl BuiltView {
-    /// An empty view that will build from a snapshot of fewer than `changes` changes, if that fits the node's limits.
+    /// An empty view for queries about the past. It will build from a snapshot of fewer than `changes` changes, if that
+    /// fits the node's limits. With 0 it builds the whole history.
     pub(crate) fn before(changes: u64) -> Self {
         Self { before: Some(changes), ..Self::empty() }
     }
 
-    /// See [`BuiltView::before`].
+    /// The argument of [`BuiltView::before`]; `None` for a view that starts from the newest snapshot.
     pub(crate) fn reach(&self) -> Option<u64> {
         self.before
     }
 
-    /// Changes in the snapshot that it was built from.
+    /// Number of changes covered by the snapshot that the view was built from; 0 if it has the whole history.
     pub(crate) fn trimmed(&self) -> u64 {
         self.document.extent().changes
     }
@@ -113,6 +122,7 @@ impl BuiltView {
         let (goal, before) = (Goal::new(source, source.shown_frontier()?, effort)?, self.before);
         // Take the view out, because a failed catch-up leaves rejections in it that are not final.
         let mut view = std::mem::replace(self, Self { before, ..Self::empty() });
+        // Rebuild when a new snapshot is due, unless this is a view of the past or only a catch-up is allowed.
         let is_current =
             before.is_some() || effort == Effort::CatchUp || !goal.size.outgrows(view.document.extent());
         if is_current && !view.known.is_empty() && view.catch_up(&goal)? {
@@ -155,6 +165,7 @@ impl BuiltView {
             let base = stored.as_ref().map(|stored| stored.open(source, &goal.frontier)).transpose()?;
             let extent = base.iter().flatten().next().map(Snapshot::extent).unwrap_or_default();
             let mut replay = Replay { source, until: &goal.frontier, offer: &mut offer };
+            // `base` is `Some(None)` for an unusable snapshot, and `None` when no snapshot is left to try.
             let outcome = match base {
                 Some(None) => Err(Stop::Defect),
                 _ if goal.is_too_far(extent) => return Ok(None),
@@ -191,8 +202,9 @@ impl BuiltView {
         }
     }
 
-    /// Builds from a snapshot of fewer than `changes` changes, without trimming. If that exceeds the limits, builds the
-    /// current state instead.
+    /// Restores the newest usable snapshot of fewer than `changes` changes, and applies all later changes without
+    /// trimming. Without such a snapshot it builds the whole history, or, if that exceeds the limits, falls back to
+    /// `rebuild`.
     fn reach_back(goal: &Goal<'_>, changes: u64) -> Result<Option<(Self, Refreshed)>, StoreError> {
         let source = goal.source;
         let newest = source.snapshot(|_| true)?.map(|snapshot| snapshot.held).unwrap_or_default();
@@ -201,6 +213,7 @@ impl BuiltView {
             if goal.is_too_far(snapshot.extent()) {
                 return Ok(None);
             }
+            // Estimate the size in memory: the changes from here to the newest snapshot, plus this one's kept actors.
             let added = newest.without(&snapshot.held);
             if fits(&Held { actors: added.actors + snapshot.working().actors, ..added })
                 && let Some(mut view) = Self::restore(&snapshot)

@@ -37,7 +37,8 @@ pub struct ExportedHistory {
 }
 
 impl Reader {
-    /// The documents with long histories that are not deleted. `has_old_members` keeps the limits on history in force.
+    /// Lists the undeleted documents with long histories. `has_old_members` means that some member applies the size
+    /// limits to the whole history, as release 0.1.0 does. Otherwise only the live size counts.
     ///
     /// # Errors
     /// [`ReadFault`].
@@ -58,7 +59,8 @@ impl Reader {
                 && !(has_old_members && fits(&held))
                 && let Some(snapshot) = source.snapshot(|_| true)?
             {
-                // A tail is trimmed before it outgrows what the snapshot keeps.
+                // A new snapshot is due when the later changes are as large as this one, so the live size at most
+                // doubles.
                 used = used.min(2 * live_percent_used(&snapshot.working()));
             }
             found.push(LongDocument {

@@ -1,4 +1,9 @@
-//! Old versions of a long history, each built by a replay that ends there. Memory follows the size of that version.
+//! Old versions of a long history, each built by a replay that ends there. Memory is proportional to the size of that
+//! version.
+//!
+//! The ancestors of a set of heads are not known without reading the history. But no ancestor has a higher operation
+//! counter than the heads, so the first replay takes every change up to that counter. If it took any that are not
+//! ancestors, a second replay omits them.
 
 use std::collections::BTreeSet;
 
@@ -66,6 +71,7 @@ impl Reader {
             let row = row.map(|row| record::<QuarantineRecord>(&row, "quarantine record")).transpose()?;
             Ok::<_, StoreError>(row.map(|row| row.is_overruled()))
         };
+        // The changes that are shown (`None`), or quarantined only by a removal or a fork (`Some(true)`).
         let valid =
             source.shorten(source.frontier()?, |chunk| Ok(is_overruled(chunk.hash)? != Some(false)))?;
         let (mut stream, mut found) = (Stream::new(source, &source.shown_frontier()?, &valid)?, Vec::new());
@@ -75,6 +81,7 @@ impl Reader {
                 let named = (0..prefixes.len()).filter(|rank| hash.starts_with(&prefixes[*rank]));
                 found.extend(named.map(|rank| (rank, chunk.hash, chunk.start_op)));
             }
+            // One surplus match is enough to show that a prefix is ambiguous.
             found.truncate(prefixes.len() + 1);
         }
         found.sort_unstable();
@@ -124,6 +131,7 @@ fn version_within(
     })
 }
 
+/// The frontier of the shown changes whose timestamp, and that of every ancestor, is at most `time_seconds`.
 fn tips_at(source: Source<'_>, time_seconds: i64) -> Result<Frontier, StoreError> {
     let snapshot = source.snapshot(|snapshot| snapshot.latest_time <= time_seconds)?;
     let mut tips = snapshot.map(|snapshot| snapshot.floor().tips).unwrap_or_default();

@@ -11,8 +11,8 @@ use crate::store::Table;
 use crate::store::tables::DocumentRecord;
 use crate::view::{BuiltView, Effort, Refreshed, Size, SnapshotOffer, ViewCache};
 
-/// Most refreshes of a view for one read while a writer keeps adding changes. After that the view may be slightly ahead
-/// of or behind its record.
+/// Most refreshes of a view for one read while the replica keeps adding changes. After that the view may be slightly
+/// ahead of or behind its record.
 const VIEW_PASSES_MAX: usize = 4;
 /// Most snapshots queued for the replica. Further ones are dropped.
 const OFFERS_MAX: usize = 16;
@@ -21,7 +21,7 @@ const OFFERS_MAX: usize = 16;
 #[derive(Clone, Copy, PartialEq)]
 enum Reach {
     Present,
-    /// Further back than a snapshot of this many changes.
+    /// Start from a snapshot of fewer than this many changes. 0 asks for the whole history.
     Before(u64),
 }
 
@@ -62,6 +62,7 @@ impl Reader {
         loop {
             let ((seen, trimmed), poison) =
                 self.look(space, name, reach, |view, known| (look(view, known), view.trimmed()))?;
+            // Stop at the whole history, or if the limits prevented a build from an older snapshot.
             let is_furthest = trimmed == 0 || matches!(reach, Reach::Before(changes) if trimmed >= changes);
             if is_furthest || suffices(&seen) {
                 return Ok((seen, poison));
@@ -88,6 +89,7 @@ impl Reader {
         let views = if reach != Reach::Present && is_long { &self.past } else { &self.views };
         let shared = shared(&mut lock(views), &key);
         let mut view = lock(&shared);
+        // Start over if the cached view begins too late, or is a new entry that has no reach yet.
         if let Reach::Before(changes) = reach
             && is_long
             && (view.trimmed() >= changes.max(1) || view.reach().is_none())
@@ -115,7 +117,8 @@ impl Reader {
             let is_stuck =
                 view.document().heads() != record.heads && (record.commit == commit || !poison.is_empty());
             if !is_long && was_built && is_stuck && source.has_rows(Table::Forks)? {
-                // The view may hold a branch that has since been replaced.
+                // The refresh failed to reach the record's heads, and a newer commit does not explain that. The view
+                // may hold a fork's branch that has since been replaced, so start over.
                 (*view, poison) = (BuiltView::empty(), Vec::new());
             }
         }

@@ -35,6 +35,7 @@ impl Source<'_> {
             }
             Ok::<_, StoreError>(())
         };
+        // Search the prefix rows, if the summary still matches the store. Then scan the changes after the summary.
         let places = self.starts_with(&tips, &history.tips())?.then(|| history.archive.find(self, is_wanted));
         let Some(places) = places.transpose()?.flatten() else { return Ok(None) };
         for (actor, seq) in places {
@@ -84,7 +85,8 @@ impl DocumentHistory {
 }
 
 impl Archive {
-    /// Searches all rows. None unless they cover every archived change.
+    /// Searches all prefix rows and returns the actor and sequence number of each match. `None` unless the rows cover
+    /// every archived change.
     pub(super) fn find(
         &self,
         source: Source<'_>,
@@ -95,7 +97,8 @@ impl Archive {
         let mut search = |key: &[u8], value: &[u8]| {
             if let Some(run) = cache::open::<Run<'_>>(key, value) {
                 let last = covered.entry(run.actor).or_insert(0);
-                // A reader may see rows that are newer than its summary.
+                // Use only rows that continue the actor's previous row, up to the last archived change. A reader may
+                // see rows that are newer than its summary.
                 if run.first_seq == *last + 1 && self.seqs.get(&run.actor).is_some_and(|saved| *last < *saved)
                 {
                     *last += (run.prefixes.len() / PREFIX_BYTES) as u64;
