@@ -71,6 +71,7 @@ type Walked = Result<(), Crashed>;
 /// A traversal of the document that collects conflicts.
 struct Walk<'a> {
     view: &'a View<'a, automerge::Automerge>,
+    /// Pointer to the value being visited.
     place: Pointer,
     found: Vec<Conflict>,
     /// Estimated size of `found`.
@@ -78,6 +79,7 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
+    /// Visits the fields of maps that merge into one, including removed fields that may have lost edits.
     fn members(&mut self, maps: &[ObjId]) -> Walked {
         let view = self.view;
         view.live_and_raced_members(maps)?.into_iter().try_for_each(|(key, live)| {
@@ -86,7 +88,8 @@ impl Walk<'_> {
         })
     }
 
-    /// Recursion is bounded by the depth rule of the validator.
+    /// Reports the conflict at the field or element `step`, then those inside it. Recursion is bounded by the
+    /// validator's depth limit.
     fn visit(&mut self, step: String, entry: Option<&Entry>, lost: &[Lost]) -> Walked {
         self.place.enter(step);
         let node = entry.map(|entry| &entry.node);
@@ -106,6 +109,8 @@ impl Walk<'_> {
         Ok(())
     }
 
+    /// Records the conflict at the current pointer, if there is one. After the visible value it lists concurrent values
+    /// that lost, removed values with lost edits, and alternative versions of a list or text.
     fn report(&mut self, entry: Option<&Entry>, lost: &[Lost], alternatives: &[Alternative]) -> Walked {
         let (view, scope) = (self.view, self.view.scope);
         let rivals = entry.map(|entry| hidden(view, entry)).transpose()?.unwrap_or_default();
@@ -118,6 +123,8 @@ impl Walk<'_> {
             return Ok(());
         }
         let shown = entry.map(|entry| view.json(&entry.node)).transpose()?;
+        // Attribute the visible value to the winner of the first alternative, or else to its writer. If nothing is
+        // visible, attribute that to the removal.
         let first = match (entry.zip(shown.clone()), alternatives.first()) {
             (Some((entry, shown)), None) => value(scope, shown, &entry.id),
             (_, Some(alternative)) => Some(written(scope, shown.clone(), alternative.winner, 0)),
@@ -165,8 +172,8 @@ impl Walk<'_> {
     }
 }
 
-/// Returns the concurrent values that differ from the visible one. Equal untagged counters are still distinct, because
-/// each may be an increment.
+/// Returns the concurrent values that differ from the visible one. An equal counter is returned too: it is untagged, so
+/// it may stand for a separate increment.
 pub(super) fn hidden(view: &View<'_, impl ReadDoc>, entry: &Entry) -> Result<Vec<ConflictValue>, Crashed> {
     let mut found = Vec::new();
     for (node, id) in &entry.rivals {

@@ -1,8 +1,18 @@
-//! Validation index: a document's change graph, and the object, key and effect of every operation.
+//! Index of a document's history: the change graph, and the object, key and effect of every operation.
 //!
-//! The index takes 32 bytes per operation. Vector clocks determine whether an operation is in a change's causal past.
-//! Rolling back a partly added change leaves only its actor's entry behind. The rules are in `validate`, and the values
-//! are in automerge.
+//! `validate` checks new changes against the index, and `merge` reads it. The values themselves are in automerge. These
+//! terms are used throughout `document`:
+//!
+//! - An *object* is a map, list or text.
+//! - An *operation* writes, deletes or increments one value. Its ID is a Lamport *counter* and an actor.
+//! - A *place* is one field of a map, or one element of a list or text.
+//! - An operation's *predecessors* are the values at its place that it replaces, deletes or increments.
+//! - A change *has seen* itself and its ancestors in the graph. Its vector clock *covers* exactly those changes. Two
+//!   changes are concurrent if neither has seen the other.
+//!
+//! Changes and operations are numbered in the order in which they were added. That order is causal, but differs between
+//! nodes. The index takes 32 bytes per operation. Rolling back a partly added change leaves only its actor's entry
+//! behind.
 
 mod clocks;
 mod past;
@@ -109,11 +119,13 @@ struct Run {
     first: OpRef,
 }
 
+/// One change in the graph.
 #[derive(Debug, Clone)]
 pub(super) struct Node {
     pub(super) hash: ChangeHash,
     pub(super) actor: ActorRef,
     pub(super) intent: Intent,
+    /// Position of the change's first operation in the index.
     first_op: OpRef,
     start_op: u32,
     seq: u64,
@@ -201,13 +213,16 @@ pub(super) struct Index {
     actors: BTreeMap<Actor, ActorRef>,
     /// Each actor with its changes, oldest first.
     authors: Vec<(Actor, Vec<NodeRef>)>,
+    /// For each actor, the counter ranges of its operations in ascending order. Used to look up an operation by ID.
     runs: Vec<Vec<Run>>,
     ops: Vec<Op>,
+    /// Interned field names, each with its key.
     names: BTreeMap<Arc<str>, u32>,
     spellings: Vec<Arc<str>>,
     /// The newest change's predecessor references, as (value, referring operation) pairs.
     new_targets: Vec<(OpRef, OpRef)>,
     races: Races,
+    /// Present if the index was restored from a snapshot.
     base: Option<Box<trimmed::Base>>,
     name_bytes: usize,
     objects: Vec<Object>,
@@ -216,9 +231,11 @@ pub(super) struct Index {
     nodes: Vec<Node>,
     by_hash: BTreeMap<ChangeHash, NodeRef>,
     heads: BTreeMap<ChangeHash, NodeRef>,
+    /// Cached clocks of some changes; see `clocks`.
     clocks: BTreeMap<NodeRef, Clock>,
     /// Changes whose clocks were cached to shorten a long traversal, oldest first.
     far_clocks: VecDeque<NodeRef>,
+    /// Totals of the whole history: changes, operations, bytes and so on.
     held: Held,
     /// Like `held`, but excluding everything that a snapshot dropped.
     working: Held,
@@ -279,6 +296,7 @@ impl Index {
         &self.held
     }
 
+    /// Totals of the part of the history that is in memory.
     pub(super) fn working(&self) -> &Held {
         &self.working
     }
@@ -410,6 +428,7 @@ impl Index {
         self.objects[object as usize]
     }
 
+    /// The object that `op` created, if any.
     pub(super) fn made(&self, op: OpRef) -> Option<ObjectRef> {
         self.made.get(&op).copied()
     }
@@ -481,7 +500,9 @@ impl Index {
         self.new_targets.push((value, self.next_op()));
     }
 
+    /// Adds an operation of the change being added. `makes` is the object that it creates, if any.
     pub(super) fn push_op(&mut self, op: Op, makes: Option<Object>) {
+        // Fold the operation into the digest of each enclosing object that the same change created.
         let holder = self.object(op.object);
         let (mut maker, mut word) = (holder.maker, None);
         while maker != NONE && self.op(maker).change == op.change {

@@ -11,21 +11,26 @@ use crate::chunk::{Action, ChangeChunk, Key, Operation, Scalar};
 /// Maximum number of operations, because key and element lookups are linear in the size of their object.
 const OPS_MAX: u64 = 4_096;
 
-/// The value that one operation created. Values are indexed by operation counter, with the root at 0.
+/// The value that one operation wrote. An object's `value` is empty until `assemble` fills in its contents.
 struct Made<'a> {
     value: Json,
-    /// Each live field or element, with the counter of its value.
+    /// For an object, each current field or element, with the counter of the operation that wrote its value.
     parts: Vec<(Part<'a>, u64)>,
 }
 
+/// The key of a value within its object.
 #[derive(Clone, Copy, PartialEq)]
 enum Part<'a> {
+    /// A field name.
     Member(&'a str),
+    /// The counter of the operation that inserted the element.
     Element(u64),
 }
 
-/// Returns the value after these changes. `None` unless they are valid, form a linear history and include no deletion.
+/// Returns the document's value after these changes. Returns `None` if the fast path does not apply: a change is
+/// invalid or deletes the document, the history branches, or there are too many operations.
 pub(crate) fn linear_value<'a>(changes: impl Iterator<Item = (&'a ChangeChunk, &'a [u8])>) -> Option<Json> {
+    // Operation counters in a linear history run 1, 2, 3 and so on, so they index `made`. The root is at 0.
     let (mut index, mut made) =
         (Index::new(), vec![Made { value: Json::Map(BTreeMap::new()), parts: Vec::new() }]);
     for (chunk, bytes) in changes {
@@ -52,6 +57,7 @@ fn apply<'a>(made: &mut [Made<'a>], op: &Operation<'a, '_>, start_op: u64) -> Op
         Key::Head => None,
     };
     let position = parts.iter().rposition(|(found, _)| Some(*found) == part);
+    // The cases are: insert at the start, insert after an element, add a field, and change an existing value.
     match (op.predecessors, position, part) {
         ([], _, None) => parts.insert(0, (Part::Element(counter), counter)),
         ([], Some(anchor), _) if op.insert => parts.insert(anchor + 1, (Part::Element(counter), counter)),
@@ -69,7 +75,8 @@ fn apply<'a>(made: &mut [Made<'a>], op: &Operation<'a, '_>, start_op: u64) -> Op
     Some(())
 }
 
-/// Recursion is bounded by the depth rule of the validator.
+/// Builds the JSON value that operation `counter` wrote, with its contents. Recursion is bounded by the validator's
+/// depth limit.
 fn assemble(made: &mut [Made<'_>], counter: u64) -> Json {
     let Made { mut value, parts } =
         std::mem::replace(&mut made[counter as usize], Made { value: Json::Null, parts: Vec::new() });

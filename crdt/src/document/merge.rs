@@ -1,8 +1,20 @@
 //! The merge rules, which decide the visible result of concurrent writes.
 //!
-//! Automerge decides which operations are live. These rules decide, on top of that, which of them are *copies*: equal
-//! values written concurrently by declarative changes. Copies are shown once, and a later edit of one applies to all.
-//! Every result is a function of the set of changes. See `docs/decisions/0060-merge-rules.md`.
+//! A value is *live* if automerge still holds it, because no operation has replaced or deleted it. These rules decide
+//! which live values are visible. A write is *declarative* if it states the wanted value, as `put` does, and is marked
+//! so by its change's tag. Equal values that concurrent declarative writes put at one place are *copies*. Copies are
+//! shown once, and a later edit or removal of one applies to all:
+//!
+//! ```text
+//! start          [1]
+//! A and B put    [1, 2]       concurrently
+//! automerge has  [1, 2, 2]
+//! a read shows   [1, 2]
+//! ```
+//!
+//! `place` merges the values of one field or element. `replay` finds the copies in a list or text, and `layout` maps
+//! the visible positions to automerge's. See `index` for the terms *place* and *has seen*, and
+//! `docs/decisions/0060-merge-rules.md` for the design. Every result is a function of the set of changes.
 
 mod layout;
 mod place;
@@ -30,6 +42,7 @@ pub(super) struct Scope<'a> {
     pub(super) heads: Option<Vec<automerge::ChangeHash>>,
     /// True if the document reads as empty, regardless of the fields left in its root.
     pub(super) is_deleted: bool,
+    /// The clock of `heads`. Changes that it does not cover are ignored.
     limit: Option<Clock>,
     clocks: RefCell<BTreeMap<NodeRef, Rc<Clock>>>,
     layouts: RefCell<BTreeMap<Vec<ObjId>, Rc<Layout>>>,
@@ -55,6 +68,7 @@ impl<'a> Scope<'a> {
         Self::new(self.index, Some(&[self.index.node(change).hash]))
     }
 
+    /// Returns true if `change` is part of the version being read.
     pub(super) fn includes(&self, change: NodeRef) -> bool {
         self.limit.as_ref().is_none_or(|limit| self.index.covers(limit, change))
     }
@@ -73,7 +87,7 @@ impl<'a> Scope<'a> {
         clock
     }
 
-    /// Returns true if `other` is `change` or is in its causal past.
+    /// Returns true if `change` has seen `other`: they are the same change, or `other` is an ancestor.
     pub(super) fn knows(&self, change: NodeRef, other: NodeRef) -> bool {
         // Changes are numbered in a causal order.
         other <= change
@@ -92,7 +106,7 @@ impl<'a> Scope<'a> {
         latest
     }
 
-    /// Returns true if `other` is `op` or causally precedes it.
+    /// Returns true if `op` has seen `other`: they are the same operation, or `other` causally precedes it.
     pub(super) fn saw(&self, op: OpRef, other: OpRef) -> bool {
         other <= op && self.knows(self.change(op), self.change(other))
     }
@@ -118,7 +132,7 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// Returns true if an operation is in the change that created its object.
+    /// Returns true if an operation is in the change that created the object it writes to.
     pub(super) fn is_initial(&self, op: OpRef) -> bool {
         match self.index.op(op).object {
             ROOT => self.index.creates(self.change(op)),
@@ -146,7 +160,7 @@ impl<'a> Scope<'a> {
         self.index.edits(value).filter_map(move |edits| edits[..included(edits)].last().copied())
     }
 
-    /// Returns true if a change that had seen all of `changes` carries the settlement.
+    /// Returns true if a conflict was resolved: some change that has seen all of `changes` has `settlement` in its tag.
     pub(super) fn is_settled(&self, settlement: Settlement, changes: &[NodeRef]) -> bool {
         let knows_all = |settler| changes.iter().all(|change| self.knows(settler, *change));
         self.index.settled_by(settlement).any(|settler| self.includes(settler) && knows_all(settler))

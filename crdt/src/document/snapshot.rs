@@ -1,13 +1,20 @@
 //! Snapshots: a history without the changes and operations that can no longer affect the document.
 //!
-//! Kept changes retain their original IDs and causal order, so the validator and the merge rules work on them
-//! unchanged. A document restored from a snapshot is *trimmed*. It accepts only changes that have seen the snapshot's
-//! *horizon* and refer to nothing that was dropped. Its rejections are not final: the caller retries from an older
-//! snapshot.
+//! A snapshot's *horizon* is a vector clock of the changes that all future changes are expected to have seen. Values
+//! that were removed within the horizon can be dropped. If one field was set 1,000 times and the horizon covers the
+//! first 968 changes, the snapshot keeps only the 968th value and the 32 after it. A *stub* is an operation kept
+//! without its value, because a kept operation refers to it.
 //!
-//! Every run of a node is an actor, and clocks have one entry per actor. An actor with no kept changes is *retired*: it
-//! has no entry in clocks, and only its last sequence number and hash are stored, so that it can write again. See
-//! `docs/decisions/0061-snapshots.md`.
+//! Kept changes retain their original IDs and causal order, so the validator and the merge rules work on them
+//! unchanged. A document restored from a snapshot is *trimmed*. It accepts only changes that have seen the horizon and
+//! refer to nothing that was dropped. Its rejections are not final: the caller retries from an older snapshot.
+//!
+//! A node uses a new actor after each start, and clocks have one entry per actor. An actor with no kept changes is
+//! *retired*: it has no entry in clocks, and only its last sequence number and hash are stored, so that it can write
+//! again.
+//!
+//! `compactor` chooses the horizon, `prune` selects the operations, `extract` writes the snapshot, and `restore` loads
+//! it into automerge. See `docs/decisions/0061-snapshots.md`.
 
 mod compactor;
 mod extract;
@@ -37,6 +44,7 @@ const RETIRED_BYTES: u64 = 56;
 /// A trimmed history. Operations and changes refer to each other by their positions in it.
 #[derive(Debug, Clone, Encode, Decode)]
 pub(crate) struct Snapshot {
+    /// Version of the validation rules under which the snapshot was taken.
     #[n(0)]
     pub(super) rules: u32,
     /// Totals of the full history that the snapshot represents.
@@ -56,6 +64,7 @@ pub(crate) struct Snapshot {
     pub(super) retired: BTreeMap<Actor, FrontierRecord>,
 }
 
+/// A change in a snapshot. Most fields are copied from the index's change graph.
 #[derive(Debug, Clone, Encode, Decode)]
 pub(super) struct KeptChange {
     #[n(0)]
@@ -109,6 +118,7 @@ pub(super) struct KeptOp {
     /// As [`super::index::Op::link`].
     #[n(6)]
     pub(super) link: Option<u32>,
+    /// Present for an object or counter, unless it is a stub.
     #[n(7)]
     pub(super) races: Option<Box<KeptRaces>>,
 }
@@ -124,7 +134,7 @@ pub(super) enum KeptKey {
     Element(#[n(0)] u32),
 }
 
-/// The amount of a counter or an increment is the operation's content.
+/// An operation's action and value. The amount of a counter or an increment is in [`KeptOp::content`].
 #[derive(Debug, Clone, Encode, Decode)]
 pub(super) enum KeptAction {
     #[n(0)]
@@ -153,7 +163,8 @@ pub(super) enum KeptAction {
     Time(#[n(0)] i64),
 }
 
-/// The index's concurrency state for an object or counter. Some of it comes from dropped operations.
+/// The index's concurrency flags for an object or counter, which `index::races` defines. They are stored because they
+/// may stem from dropped operations.
 #[derive(Debug, Clone, Encode, Decode)]
 pub(super) struct KeptRaces {
     #[n(0)]

@@ -1,7 +1,9 @@
 //! Merge tags in change messages. A tag records the author's intent, which the operations alone cannot express.
 //!
-//! A tag is the last line of the message: an intent, then any number of settlements, separated by spaces, such as `~set
-//! d12@0a1b2c3d`. Unknown words are ignored. Release 0.1.0 ignores the whole line.
+//! A tag is the last line of the message: an intent, then any number of settlements, separated by spaces. A
+//! *settlement* records that a user resolved a conflict. For example, `~set d12@0a1b2c3d` marks a declarative write
+//! that also discards the hidden value written by operation 12 of actor `0a1b2c3d`. Unknown words are ignored. Release
+//! 0.1.0 ignores the whole line.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -19,7 +21,7 @@ pub(super) enum Intent {
     #[n(0)]
     #[default]
     Explicit,
-    /// The change is declarative, so equal concurrent writes count once.
+    /// The change is declarative: it states the wanted value, as `put` does. Equal concurrent writes count once.
     #[n(1)]
     Set,
     /// Like `Set`, but every element added to an existing list counts.
@@ -133,8 +135,8 @@ impl Tag {
         }
     }
 
-    /// The message of an edit's change. The caller's own message is kept as it is, unless the edit settles something.
-    /// Settlements that do not fit are left out, so their conflicts stay open.
+    /// Builds the message of an edit's change. If the caller supplies a message in `own`, the tag is appended only if
+    /// it has settlements. Settlements that do not fit are left out, so their conflicts stay open.
     pub(super) fn message(&self, own: Option<&str>, edit: &Edit) -> Option<String> {
         if matches!(edit, Edit::Remove) {
             return Some(DELETION_MESSAGE.to_owned());

@@ -1,4 +1,7 @@
 //! The conflict between a deletion of the document and concurrent edits.
+//!
+//! If A deletes the document while B edits it, the document survives. The conflict is reported at the root, and stays
+//! *open* until a user resolves it or deletes the document again.
 
 use std::cmp::Reverse;
 
@@ -20,8 +23,8 @@ pub(in crate::document) struct Revival {
     is_cleared: bool,
 }
 
-/// For each actor, looks at the changes that the deletions had not seen. Returns the first of them, and the last that
-/// is concurrent with all the deletions.
+/// Returns two changes per actor: its first that no deletion had seen, which may have recreated the document, and its
+/// last that is concurrent with all the deletions.
 fn after_deletions(scope: &Scope<'_>, deletions: &[NodeRef]) -> Vec<[Option<NodeRef>; 2]> {
     let (index, deleted) = (scope.index, scope.index.clock(deletions.iter().copied()));
     let is_unaware = |change: &NodeRef| !deletions.iter().any(|deletion| scope.knows(*change, *deletion));
@@ -55,7 +58,8 @@ impl Revival {
         }
         let heads = index.heads();
         let mut is_cleared = deletions.iter().any(|deletion| !index.node(*deletion).is_empty());
-        // Release 0.1.0 settles this conflict with any write, and does not tag the change.
+        // Release 0.1.0 deletes by removing the fields, resolves the conflict with any later write, and tags nothing.
+        // So after such a deletion, an untagged edit is a conflict only while some deletion is still a head.
         let lasts =
             !is_cleared || deletions.iter().any(|deletion| heads.contains(&index.node(*deletion).hash));
         let is_open = |edit: &NodeRef| {

@@ -1,4 +1,14 @@
-//! Edits that are not shown because their target was concurrently removed or replaced.
+//! Lost edits: edits that are not shown because their target was concurrently removed or replaced.
+//!
+//! ```text
+//! start   {"m": {"a": 1}}
+//! A       removes /m
+//! B       sets /m/a to 2
+//! result  {}    with a conflict at /m that lists {"a": 2}
+//! ```
+//!
+//! Automerge drops B's edit silently. This module finds the removed value and rebuilds it with the edit. The conflict
+//! is reported until a writer that has seen the edit resolves it, writes to the same place or deletes the document.
 
 use std::collections::BTreeMap;
 
@@ -11,19 +21,24 @@ use crate::document::tag::Settlement;
 
 /// A value that was removed or replaced concurrently with changes to it.
 pub(in crate::document) struct Lost {
+    /// The operation that wrote the value.
     pub(in crate::document) value: OpRef,
+    /// The operation that removed or replaced the value, or a copy of it.
     pub(super) removal: OpRef,
-    /// Each actor's last such change.
+    /// Each actor's last edit of the value, if it is unresolved. For an unedited value, the change that wrote it.
     pub(super) changes: Vec<NodeRef>,
     /// The value with those changes.
     pub(super) node: Node,
 }
 
 impl<R: ReadDoc> View<'_, R> {
-    /// Given the live values at a place, returns the visible entry and the lost values that are not settled.
+    /// Merges the `live` values of one field or element. Returns the visible entry, and the removed values whose lost
+    /// edits are unresolved.
     pub(in crate::document) fn examine(&self, places: &[Place], live: Values) -> (Option<Entry>, Vec<Lost>) {
         let (scope, index) = (self.scope, self.scope.index);
         let merged = scope.merge(places, live);
+        // The candidates are values that were removed concurrently with an edit, and values that are still live but
+        // hidden because a copy was removed. Each maps to (value, removal, contents if it is live).
         let mut removed = BTreeMap::new();
         for value in places.iter().flat_map(|place| index.raced_at(*place)) {
             let removal = index.removals(value).max_by_key(|op| index.id(*op));
@@ -35,11 +50,13 @@ impl<R: ReadDoc> View<'_, R> {
         let is_summed = |entry: &Entry| scope.op(&entry.id).is_some_and(|op| scope.is_summed(op));
         let mut lost = Vec::new();
         for (value, removal, live) in removed.into_values() {
+            // A visible tagged counter includes the increments of the counter that it replaced, so they are not lost.
             if index.op(value).effect == Effect::Counter && merged.entry.as_ref().is_some_and(is_summed) {
                 continue;
             }
             let mut changes: Vec<NodeRef> = scope.last_edits(value).collect();
-            // Both sides added the value and one then removed it. The removal and the other addition are unordered.
+            // Both sides wrote the same value, and one then removed it. The other side's write may have been meant to
+            // come after the removal, so report the write itself, unless it was part of creating the parent.
             if changes.is_empty() && merged.entry.is_none() && !scope.is_initial(value) {
                 changes.push(scope.change(value));
             }
@@ -54,7 +71,8 @@ impl<R: ReadDoc> View<'_, R> {
         (merged.entry, lost)
     }
 
-    /// Returns true if a writer that had seen `change` discarded the value, wrote to the place or deleted the document.
+    /// Returns true if the loss of `change` is no longer a conflict, because a writer that had seen `change` discarded
+    /// or removed the value, wrote to its place or deleted the document.
     fn is_accepted(&self, places: &[Place], value: OpRef, change: NodeRef) -> bool {
         let (scope, index) = (self.scope, self.scope.index);
         let clock = scope.clock(change);
@@ -68,7 +86,8 @@ impl<R: ReadDoc> View<'_, R> {
                 .any(|later| scope.knows(later, change))
     }
 
-    /// A removed object together with its copies, or a removed counter with its increments.
+    /// Rebuilds a removed value: an object together with those that were merged with it, or a counter with its
+    /// increments. Returns `None` for any other value.
     fn removed_value(&self, places: &[Place], value: OpRef, removal: OpRef) -> Option<Node> {
         let (scope, index) = (self.scope, self.scope.index);
         let others = scope.unseen(places, &scope.clock(scope.change(value))).into_iter();
@@ -77,6 +96,8 @@ impl<R: ReadDoc> View<'_, R> {
             let sum = amounts.map(|op| index.op(op).content.cast_signed()).fold(0, i64::wrapping_add);
             return Some(Node::Scalar(Json::Counter(sum)));
         }
+        // Select the objects that the remover saw as one with `value`. Each merges with `value`, is concurrent with it,
+        // and is not the replacement itself. The remover had seen it, and had not seen an earlier change remove it.
         let copies = others.filter(|op| {
             scope.read_as_one(value, *op)
                 && !scope.saw(*op, value)

@@ -1,7 +1,16 @@
 //! Conflicts of a whole list or text.
 //!
-//! A removed element has no position to point at, so its conflict is reported at the list. Each alternative is a whole
-//! list or text, which `resolve` accepts as it is.
+//! A removed element has no position to point at, so its conflict is reported at the list. Each *alternative* is a
+//! whole list or text, which can be passed to `resolve` unchanged:
+//!
+//! ```text
+//! start   [{"id": 1}, {"id": 2}]
+//! A       removes the first record
+//! B       sets "admin" in the first record
+//! result  [{"id": 2}]    with the alternative [{"id": 1, "admin": true}, {"id": 2}]
+//! ```
+//!
+//! There is no move operation. A *move* is a removal together with the insertion of the same record elsewhere.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,6 +37,7 @@ pub(in crate::document) struct Alternative {
     proposal: Proposal,
 }
 
+/// The edit that turns the visible list or text into an alternative.
 enum Proposal {
     /// Restore a removed element at this position.
     Insert(usize, Node),
@@ -39,6 +49,7 @@ enum Proposal {
     Version,
 }
 
+/// The unresolved conflicts of one list or text.
 #[derive(Default)]
 pub(in crate::document) struct Findings {
     pub(in crate::document) alternatives: Vec<Alternative>,
@@ -47,7 +58,7 @@ pub(in crate::document) struct Findings {
 }
 
 impl<R: ReadDoc> View<'_, R> {
-    /// The open conflicts of a list or text; none for other values.
+    /// Returns the unresolved conflicts of a list or text; none for other values.
     pub(in crate::document) fn examine_sequence(&self, node: &Node) -> Result<Findings, Crashed> {
         let (scope, mut findings) = (self.scope, Findings::default());
         let (Node::List(ids) | Node::Text(ids)) = node else { return Ok(findings) };
@@ -79,6 +90,8 @@ impl<R: ReadDoc> View<'_, R> {
         Ok(findings)
     }
 
+    /// Finds the conflicts that concern single elements of a list. `items` holds the visible values. `is_open` returns
+    /// true if no `resolve` of the list has seen all the given changes.
     fn examine_elements(
         &self,
         lists: &[ObjId],
@@ -100,7 +113,8 @@ impl<R: ReadDoc> View<'_, R> {
                 let winner = self.scope.change(removal);
                 for change in changes.into_iter().filter(|change| is_open(&[*change, winner])) {
                     let value = compared.next().map(|_| self.json(&node)).transpose()?;
-                    // The moved element must be one that the editor had not seen.
+                    // The record was moved if the list shows it in an element that the editor had not seen. Nothing is
+                    // lost if that element already has the edited value.
                     let is_new = |at: &usize| {
                         shown[*at]
                             .places
@@ -116,6 +130,7 @@ impl<R: ReadDoc> View<'_, R> {
                     findings.alternatives.push(Alternative { change, winner, proposal });
                 }
             }
+            // An empty clock selects all operations on the element.
             let ops = self.scope.unseen(&element.places, &Clock::default());
             let deletions = ops.iter().filter(|op| self.scope.index.op(**op).effect == Effect::Delete);
             let deleters: BTreeSet<NodeRef> = deletions.map(|op| self.scope.change(*op)).collect();
@@ -155,6 +170,7 @@ impl<R: ReadDoc> View<'_, R> {
         };
         for (position, op) in ops.iter().copied().enumerate().filter(|(_, op)| scope.is_declared(*op)) {
             let is_single = |at: usize| shown[at].places.len() == 1;
+            // One side overwrote the element while the other removed it.
             if is_single(position) && !index.op(op).insert {
                 let unseen = scope.unseen(&shown[position].places, &scope.clock(scope.change(op)));
                 let is_removal =
@@ -167,6 +183,7 @@ impl<R: ReadDoc> View<'_, R> {
             let neighbour = position.checked_sub(1).filter(|at| {
                 items[*at] == items[position] && index.op(ops[*at]).insert != index.op(op).insert
             });
+            // Or the two sides added records with the same identity.
             let namesake = record::name(&items[position]).and_then(|name| named.insert(name, position));
             if let Some(other) = namesake.or(neighbour)
                 && is_single(position)
@@ -183,8 +200,8 @@ impl<R: ReadDoc> View<'_, R> {
         Ok(found)
     }
 
-    /// For an element that several changes deleted, finds the moves (reinsertions) that a concurrent deleter did not
-    /// make.
+    /// For an element that several changes deleted, finds where one of them reinserted it (a move) while a concurrent
+    /// one did not reinsert it there. The alternative is the list without the moved element.
     fn disputed_moves(
         &self,
         ops: &[OpRef],
@@ -220,8 +237,9 @@ impl<R: ReadDoc> View<'_, R> {
         Ok(found)
     }
 
-    /// Returns two of the latest edits if the merge may be wrong: either the search for copies hit its work limit, or
-    /// all writers declared the same version by different steps and the merge shows another.
+    /// Checks whether the merge may be wrong: either the search for copies hit its work limit, or all writers declared
+    /// the same version by different steps and the merge shows another. If so, returns the highest and lowest ranked of
+    /// the latest edits, to be reported as winner and alternative.
     fn missed_version(
         &self,
         node: &Node,
@@ -238,6 +256,7 @@ impl<R: ReadDoc> View<'_, R> {
         if survey.is_partial {
             return Ok(Some(ends));
         }
+        // All edits since the writers diverged must be declarative.
         let is_apart = |edit: &&NodeRef| !tips.iter().all(|tip| scope.knows(*tip, **edit));
         let mut apart = makers
             .iter()
@@ -255,6 +274,7 @@ impl<R: ReadDoc> View<'_, R> {
         Ok(Some(ends))
     }
 
+    /// The list or text as of `change`.
     fn version(&self, node: &Node, change: NodeRef) -> Result<Json, Crashed> {
         self.within(&self.scope.after(change)).json(node)
     }

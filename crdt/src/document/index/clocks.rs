@@ -20,6 +20,7 @@ impl Index {
     pub(in crate::document) fn past(&mut self, dependencies: &[ChangeHash]) -> Clock {
         let tips: BTreeSet<NodeRef> =
             dependencies.iter().filter_map(|hash| self.by_hash.get(hash).copied()).collect();
+        // Usually a cached clock is near. If the traversal turns out to be long, abandon it and fill the cache.
         if let Ok(clock) = self.walk(tips.clone(), |_, _| true) {
             return clock;
         }
@@ -59,6 +60,7 @@ impl Index {
         clock
     }
 
+    /// Returns true if `clock` includes `change`.
     pub(in crate::document) fn covers(&self, clock: &Clock, change: NodeRef) -> bool {
         let node = self.node(change);
         clock.0.get(node.actor as usize).is_some_and(|seq| node.seq <= u64::from(*seq))
@@ -73,6 +75,8 @@ impl Index {
             }
             let capacity =
                 (2 * VALIDATOR_FAR_CLOCKS_MAX).saturating_sub(self.far_clocks.len() + wanted.len());
+            // Pause to cache one clock per open branch, but only if those fit in the cache and are few compared with
+            // the changes visited.
             let stops = |passed: usize, branches: usize| branches <= capacity.min(passed / PASSED_PER_CLOCK);
             match self.walk(BTreeSet::from([node]), stops) {
                 Ok(clock) => {

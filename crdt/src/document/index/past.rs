@@ -38,7 +38,8 @@ impl Index {
         following.take_while(|hash| hash.to_string().starts_with(digits)).take(most).collect()
     }
 
-    /// Returns the changes `at` and their ancestors, or all changes if `at` is `None`. The order is unspecified.
+    /// Returns the changes `at` and their ancestors, or all changes if `at` is `None`. The order is unspecified. A
+    /// trimmed document lists only changes that are deeper than all those in its snapshot.
     pub(in crate::document) fn past_changes(&self, at: Option<&[ChangeHash]>) -> Vec<PastChange> {
         let below = at.map(|heads| self.below(heads));
         let unlisted = self.unlisted_step();
@@ -104,6 +105,7 @@ impl Index {
         self.nodes.iter().map(|node| node.time).min()
     }
 
+    /// The changes `heads` and their ancestors.
     fn below(&self, heads: &[ChangeHash]) -> BTreeSet<NodeRef> {
         let mut walk: Vec<NodeRef> =
             heads.iter().filter_map(|hash| self.by_hash.get(hash).copied()).collect();

@@ -1,5 +1,13 @@
 //! Concurrency tracking for the merge rules: each actor's writes at each place, and which writes were concurrent.
 //!
+//! An object or counter is identified by the operation that created it. An *edit* of it is a later change to anything
+//! inside it, or an increment. The tables flag three kinds of concurrency:
+//!
+//! - A place is *contested* if it has concurrent operations: A and B both set `/a`.
+//! - An object or counter is *shared* if it has concurrent edits: A sets `/m/x` while B sets `/m/y`.
+//! - An object or counter is *raced* if it was removed or replaced concurrently with an edit: A removes `/m` while B
+//!   sets `/m/x`.
+//!
 //! The tables are updated as changes are applied. Query results depend only on the set of changes, not on arrival
 //! order. A query's cost depends on the contents of one place; it never scans the document's history. The rules
 //! themselves are in `merge`.
@@ -30,6 +38,7 @@ pub(super) struct Races {
     removals: BTreeSet<(OpRef, OpRef)>,
     /// Objects and counters with an edit that one of their removals had not seen.
     raced: BTreeSet<(Place, OpRef)>,
+    /// Conflict resolutions, each with the change whose tag carries it.
     settlements: BTreeSet<(Settlement, NodeRef)>,
     /// Each actor's last deletion of the document.
     deletions: BTreeMap<ActorRef, NodeRef>,
@@ -58,6 +67,7 @@ impl Index {
             self.record_write(op, actor, clock);
             let object = self.op(op).object;
             let holder = self.object(object);
+            // `holder.maker < first` below means that an earlier change created the object. It is false for the root.
             let is_declared = intent == Intent::Set || (intent == Intent::Add && !self.op(op).insert);
             if holder.maker < first && holder.kind != Kind::Map && is_declared {
                 self.races.rewritten.insert(object);
@@ -88,7 +98,7 @@ impl Index {
         let place = (found.object, if has_no_place { NONE } else { found.key });
         let previous = self.races.last.insert((place, actor), op);
         self.ops[op as usize].previous = previous.unwrap_or(NONE);
-        // A change that leaves one head has seen everything.
+        // If there is only one head, this change has seen everything. Otherwise check each place once per change.
         if self.heads.len() > 1
             && previous.is_none_or(|previous| self.op(previous).change != found.change)
             && self.unseen_at(place, clock).next().is_some()
@@ -109,6 +119,7 @@ impl Index {
             if self.has_unseen_edit(value, clock) {
                 self.races.shared.insert(value);
             }
+            // A removal that is already indexed cannot have seen this edit.
             if self.removals(value).next().is_some() {
                 self.races.raced.insert((self.place(value), value));
             }
@@ -121,6 +132,7 @@ impl Index {
             && self.edits(value).filter_map(<[_]>::last).any(|edit| !self.covers(clock, *edit))
     }
 
+    /// One actor's operations at one place, from `last` backwards.
     fn chain(&self, last: OpRef) -> impl Iterator<Item = OpRef> {
         std::iter::successors(Some(last), |op| Some(self.op(*op).previous).filter(|op| *op != NONE))
     }
@@ -148,6 +160,7 @@ impl Index {
         })
     }
 
+    /// Returns true if an object or counter was removed or replaced concurrently with an edit.
     pub(in crate::document) fn is_raced(&self, value: OpRef) -> bool {
         self.races.raced.contains(&(self.place(value), value))
     }

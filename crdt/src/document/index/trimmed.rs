@@ -1,4 +1,6 @@
 //! An index that starts from a snapshot. The kept changes come first, each depending on its nearest kept ancestors.
+//!
+//! See `snapshot` for the terms *trimmed*, *horizon*, *stub* and *retired*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -8,6 +10,7 @@ use crate::document::snapshot::{Aliases, Extent, KeptAction, KeptChange, KeptKey
 use crate::history::Frontier;
 use crate::id::{Actor, ChangeHash};
 
+/// The state that an index has only if it was restored from a snapshot.
 #[derive(Debug, Clone, Default)]
 pub(in crate::document) struct Base {
     /// The causal past that every later change must include.
@@ -15,6 +18,7 @@ pub(in crate::document) struct Base {
     /// Clock of the whole snapshot. Only versions that include it can be read.
     pub(in crate::document) end: Clock,
     pub(in crate::document) aliases: Aliases,
+    /// As [`Snapshot::latest_time`].
     pub(super) latest_time: i64,
     /// Counters of the kept operations, which are not consecutive.
     pub(super) counters: Vec<u32>,
@@ -59,12 +63,14 @@ impl Index {
         self.latest_time_up_to(u32::MAX)
     }
 
-    /// The highest step in the snapshot. A timeline can list only higher ones without gaps.
+    /// The greatest depth of any change in the snapshot, or 0 without a snapshot. Changes up to this depth may have
+    /// been dropped, so a timeline lists only deeper ones.
     pub(super) fn unlisted_step(&self) -> u32 {
         let kept = &self.nodes[..self.base().map_or(0, |base| base.creates.len())];
         kept.iter().map(|node| node.step).max().unwrap_or(0)
     }
 
+    /// The latest timestamp of the changes that a timeline omits.
     pub(in crate::document) fn latest_unlisted_time(&self) -> i64 {
         self.latest_time_up_to(self.unlisted_step())
     }
@@ -104,6 +110,7 @@ impl Index {
         }
     }
 
+    /// Builds the index of a snapshot. An inconsistent snapshot gives `None` or a panic, which callers catch.
     pub(in crate::document) fn restore(snapshot: &Snapshot, aliases: Aliases) -> Option<Self> {
         let mut index = Self { held: snapshot.held, working: snapshot.working(), ..Self::new() };
         let mut base = Base {

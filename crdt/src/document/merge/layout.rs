@@ -1,4 +1,8 @@
 //! Mapping from the visible positions of a list or text to automerge's positions, which differ if there are copies.
+//!
+//! Copies occur at two levels. Two nodes that put the same new list create two automerge objects, which are read as
+//! one; the `copies` parameters name those objects. Two nodes that add the same element create two elements, which are
+//! shown as one. Automerge's position of one copy of an element is a *spot*.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -11,10 +15,10 @@ use super::replay::replay;
 use crate::document::index::{Effect, Kind, NodeRef, OpRef, Place};
 use crate::document::read::{Crashed, View};
 
-/// A live element in automerge.
+/// The location of a live element in automerge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::document) struct Spot {
-    /// Index of the copy of the list or text that contains it.
+    /// Index in `copies` of the automerge object that contains the element.
     pub(in crate::document) copy: usize,
     pub(in crate::document) position: usize,
 }
@@ -33,10 +37,11 @@ pub(in crate::document) struct Element {
 pub(in crate::document) struct Survey {
     /// The elements in order, each with a flag that is true if it is visible.
     pub(in crate::document) elements: Vec<(Element, bool)>,
-    /// Concurrent changes whose versions of a text could not be merged, the winner first.
+    /// Pairs of concurrent changes that rewrote the same characters of a text differently, the winner first.
     pub(in crate::document) clashes: Vec<[NodeRef; 2]>,
     /// True if the search for copies stopped at its work limit.
     pub(in crate::document) is_partial: bool,
+    /// As [`Layout::losers`].
     losers: Vec<Spot>,
 }
 
@@ -45,7 +50,8 @@ pub(in crate::document) struct Survey {
 #[derive(Debug, Clone)]
 pub(in crate::document) struct Layout {
     pub(in crate::document) elements: Vec<Element>,
-    /// Characters that lost a clash. The next edit must delete them, or they would become visible.
+    /// Live characters that are hidden because they lost a clash (see `replay`). The next edit must delete them, or
+    /// they would become visible.
     pub(in crate::document) losers: Vec<Spot>,
     /// As [`Survey::is_partial`].
     pub(in crate::document) is_partial: bool,
@@ -74,6 +80,8 @@ impl Layout {
         self.close(gone)
     }
 
+    /// Shifts each remaining spot down by the number of `gone` spots before it in the same object. Returns `gone`,
+    /// sorted.
     fn close(&mut self, mut gone: Vec<Spot>) -> Vec<Spot> {
         gone.sort_unstable();
         if !gone.is_empty() {
@@ -137,6 +145,7 @@ impl<R: ReadDoc> View<'_, R> {
         let objects: Vec<_> = copies.iter().filter_map(|id| scope.object(id)).collect();
         let is_text = objects.iter().any(|object| index.object(*object).kind == Kind::Text);
         let live = copies.iter().map(|id| self.live_elements(id)).collect::<Result<Vec<_>, _>>()?;
+        // The spot of each live element, by the operation that inserted it.
         let mut spots = BTreeMap::new();
         for (copy, elements) in live.iter().enumerate() {
             for (position, values) in elements.iter().enumerate() {
@@ -160,6 +169,8 @@ impl<R: ReadDoc> View<'_, R> {
                 survey.losers.append(&mut element.spots);
             }
             let values = element.spots.iter().flat_map(|spot| live[spot.copy][spot.position].iter().cloned());
+            // If a copy of a list element was overwritten or deleted, the rules in `place` decide whether any value
+            // remains. For a text, `is_erased` has already done that.
             let is_untouched = is_text || group.ops.len() == element.places.len();
             let shown = !element.spots.is_empty()
                 && (is_untouched || scope.merge(&element.places, values.collect()).entry.is_some());

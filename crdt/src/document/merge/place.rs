@@ -1,4 +1,14 @@
-//! Merge rules for one map field or list element, across all copies of its parent.
+//! Merge rules for one map field or list element. It has one place in each copy of its parent, hence `places`.
+//!
+//! `merge` takes the live values through four steps:
+//!
+//! - Hide *superseded* values, of which a copy was overwritten or removed. If A sets 2 and then 3 while B sets 2,
+//!   automerge holds both 3 and B's 2, but only 3 is shown.
+//! - Hide values that a `resolve` discarded, unless that would hide them all.
+//! - Compute the values of counters.
+//! - Group the objects that merge into one.
+//!
+//! The first remaining value is visible. The others are its rivals, which `conflicts` reports if they differ from it.
 
 use automerge::ObjId;
 
@@ -23,12 +33,15 @@ pub(in crate::document) struct Merged {
 pub(in crate::document) struct Superseded {
     pub(in crate::document) node: Node,
     pub(in crate::document) value: OpRef,
+    /// The operation that removed or overwrote the copy.
     pub(in crate::document) by: OpRef,
 }
 
 impl Scope<'_> {
     /// Merges the live values of `places`, given with automerge's winner first.
     pub(in crate::document) fn merge(&self, places: &[Place], mut values: Vec<(Node, ObjId)>) -> Merged {
+        // Fast path: automerge's result is final for a single value at an uncontested place, unless the value is a
+        // tagged counter that must be recomputed.
         let is_simple = |(node, id): &(Node, ObjId)| {
             !matches!(node, Node::Scalar(Json::Counter(_)))
                 || self.op(id).is_none_or(|op| !self.is_summed(op) || self.index.is_only_incremented(op))
@@ -41,7 +54,7 @@ impl Scope<'_> {
         };
         let ops: Option<Vec<OpRef>> =
             if is_quiet { None } else { values.iter().map(|(_, id)| self.op(id)).collect() };
-        // A value written by the open transaction has replaced all others.
+        // `ops` is also `None` if the open transaction wrote a value, which has then replaced all others.
         let Some(mut ops) = ops else {
             return Merged { entry: Entry::new(values, true), superseded: Vec::new() };
         };
@@ -79,6 +92,7 @@ impl Scope<'_> {
         let Some(common) = clocks.reduce(Clock::meet).filter(|_| live.len() <= COPIES_MAX) else {
             return Vec::new();
         };
+        // A copy is concurrent with its value, so operations that all declarative values have seen are irrelevant.
         let mut writes = self.unseen(places, &common);
         writes.retain(|op| self.index.op(*op).effect != Effect::Increment);
         let dead: Vec<OpRef> = writes.iter().copied().filter(|op| !live.contains(op)).collect();
@@ -88,6 +102,7 @@ impl Scope<'_> {
             if replaced.is_some() && live.iter().any(|op| Some(self.content(*op)) == replaced) {
                 return None;
             }
+            // Find a copy that is no longer live, and a write that replaced the copy without having seen `value`.
             dead.iter().rev().filter(|op| self.are_copies(value, **op)).take(COPIES_MAX).find_map(|copy| {
                 let place = self.index.place(*copy);
                 let follows =
@@ -96,7 +111,8 @@ impl Scope<'_> {
             })
         };
         let found: Vec<_> = declared().filter_map(|(rank, op)| Some((rank, superseder(op)?))).collect();
-        // Two sides can each have overwritten a copy of the other's value. Only a removal leaves a place empty.
+        // Two sides can each have overwritten a copy of the other's value. Hiding both would empty the place, which
+        // only a removal may do. In that case nothing is hidden.
         let is_last_removal = |op: &OpRef| {
             self.index.op(*op).effect == Effect::Delete
                 && !live.iter().any(|value| self.knows(self.change(*value), self.change(*op)))
@@ -104,7 +120,8 @@ impl Scope<'_> {
         if found.len() == live.len() && !dead.iter().any(is_last_removal) { Vec::new() } else { found }
     }
 
-    /// Returns true if two operations at one place are the same declarative write, made concurrently.
+    /// Returns true if two operations at one place are the same declarative write, made concurrently. Two overwrites
+    /// must also have replaced equal values.
     fn are_copies(&self, one: OpRef, other: OpRef) -> bool {
         let is_equal = self.content(one) == self.content(other);
         let is_same = match (self.index.op(one).insert, self.index.op(other).insert) {
@@ -116,29 +133,34 @@ impl Scope<'_> {
         is_same && self.is_declared(one) && self.is_declared(other) && self.concurrent(one, other)
     }
 
+    /// An operation's effect and digest. They are equal for operations that write equal values.
     pub(in crate::document) fn content(&self, op: OpRef) -> (Effect, u64) {
         let op = self.index.op(op);
         (op.effect, op.content)
     }
 
+    /// The `content` of the value that an operation overwrote, if any.
     fn replaced(&self, op: OpRef) -> Option<(Effect, u64)> {
         let op = self.index.op(op);
         (!op.insert && op.link != NONE).then(|| self.content(op.link))
     }
 
+    /// Returns true if a `resolve` that had seen the value and all its edits discarded it.
     fn is_discarded(&self, value: OpRef) -> bool {
         let changes: Vec<_> = self.last_edits(value).chain([self.change(value)]).collect();
         self.is_settled(Settlement::Discard(self.short_id(value)), &changes)
     }
 
-    /// Returns true for a tagged counter, which absorbs concurrent increments. An untagged counter does not.
+    /// Returns true if the value is a counter whose change has a merge tag. Such a counter also receives concurrent
+    /// increments of other counters at its place. An untagged counter receives only its own, as in automerge.
     pub(in crate::document) fn is_summed(&self, value: OpRef) -> bool {
         self.index.op(value).effect == Effect::Counter && self.intent(value) != Intent::Explicit
     }
 
     /// Computes each tagged counter's value: its initial value plus every increment at the place that no write had
-    /// seen.
+    /// seen. If A resets a counter to 0 while B adds 3, the result is 3.
     fn count(&self, places: &[Place], values: &mut Vec<((Node, ObjId), OpRef)>) {
+        // A counter that `inc` created counts as an increment if there is another tagged counter to add it to.
         let creates = |op: OpRef| self.is_summed(op) && self.intent(op) == Intent::Increment;
         if values.iter().any(|(_, op)| self.is_summed(*op) && !creates(*op)) {
             values.retain(|(_, op)| !creates(*op));
@@ -157,6 +179,7 @@ impl Scope<'_> {
         }
         let counted = increments.into_iter().filter(|op| !self.index.covers(&seen, self.change(*op)));
         let sum = counted.map(amount).fold(0, i64::wrapping_add);
+        // Other tagged counters remain as rivals only if they were set to a different initial value.
         values.retain(|(_, op)| {
             *op == first || !self.is_summed(*op) || (!creates(*op) && amount(*op) != amount(first))
         });
@@ -177,7 +200,8 @@ impl Scope<'_> {
         united.into_iter().map(|(value, _)| value).collect()
     }
 
-    /// Returns true if two concurrent values at one place are objects that merge into one.
+    /// Returns true if two concurrent values at one place are objects that merge into one. Lists and texts merge only
+    /// if they were declared with equal contents. Maps in a field always merge.
     pub(in crate::document) fn read_as_one(&self, one: OpRef, other: OpRef) -> bool {
         let kind = |op| self.index.made(op).map(|object| self.index.object(object).kind);
         if kind(one).is_none() || kind(one) != kind(other) {
@@ -189,7 +213,8 @@ impl Scope<'_> {
         if kind(one) != Some(Kind::Map) {
             return is_equal;
         }
-        // Different records that replaced one list element must not be mixed.
+        // In a list, different records that replaced one element must not be mixed. Maps there merge only if they are
+        // equal, were inserted as copies, or are both non-declarative.
         let is_member = self.index.object(first.object).kind == Kind::Map;
         is_member || is_equal || (first.insert && second.insert) || !(is_tagged || other_is_tagged)
     }

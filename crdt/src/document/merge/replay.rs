@@ -1,8 +1,20 @@
 //! Finds the copies in a list or text by a three-way comparison of concurrent changes.
 //!
-//! The operations are replayed in the order of their ids. After each change, its version is compared with concurrent
-//! versions. A *gap* lies between two elements that both versions show; equal values that both declared in one gap are
-//! copies. A change that has seen all others is compared with nothing, so a local edit never regroups what it read.
+//! The operations are replayed in the order of their IDs. After each change, its version is compared with concurrent
+//! versions; the two being compared are the *sides*. A *gap* is the stretch between two elements that both sides show.
+//! Equal values that both sides declared in one gap are copies, and are joined into one *group*:
+//!
+//! ```text
+//! start   [a, z]
+//! side A  [a, x, z]
+//! side B  [a, x, y, z]
+//! result  [a, x, y, z]    both added x in the gap between a and z
+//! ```
+//!
+//! In a text, two sides that rewrote the same characters differently *clash*. Only the winner's characters are shown,
+//! and the other version is reported as a conflict.
+//!
+//! A change that has seen all others is compared with nothing, so a local edit never regroups the elements it read.
 
 mod align;
 mod order;
@@ -25,8 +37,8 @@ use order::{Group, GroupRef, Order};
 /// the search for copies stops and the list or text is reported as a conflict.
 const WORK_MAX: usize = 2_000_000;
 const WORK_PER_OP: usize = 256;
-/// Once a sixteenth of the work is used up, a gap also ends after this many elements that both sides knew to be
-/// removed. Otherwise a word that is rewritten every day would cost all its earlier versions each time.
+/// Once a sixteenth of the work limit is used, a gap also ends after this many consecutive elements whose removal both
+/// sides have seen. Otherwise each rewrite of a word would scan all its earlier versions.
 const STALE_MAX: usize = 16;
 /// Maximum number of earlier writes of an equal value to check for concurrency.
 const EQUAL_WRITES_MAX: usize = 16;
@@ -34,6 +46,7 @@ const EQUAL_WRITES_MAX: usize = 16;
 pub(super) struct Replayed {
     pub(super) groups: Vec<Group>,
     pub(super) clashes: Vec<[NodeRef; 2]>,
+    /// True if the search for copies stopped at the work limit.
     pub(super) is_partial: bool,
 }
 
@@ -44,6 +57,8 @@ pub(super) fn replay<R: ReadDoc>(
     is_text: bool,
 ) -> Result<Replayed, Crashed> {
     let (scope, index) = (view.scope, view.scope.index);
+    // Only `ops` are compared; the `earlier` operations just establish the order. If there are several objects, their
+    // initial contents are already copies, so everything is compared.
     let mut earlier = scope.sequence_ops(objects);
     let ops = earlier.split_off(match objects {
         [only] if index.may_hold_copies(*only) => scope.first_compared(&earlier),
@@ -79,6 +94,7 @@ pub(super) fn replay<R: ReadDoc>(
 #[derive(Default)]
 struct Writer {
     ops: Vec<OpRef>,
+    /// Number of operations replayed so far.
     replayed: usize,
     /// Number of operations in fully replayed changes.
     finished: usize,
@@ -99,7 +115,7 @@ struct Replay<'a, R> {
     is_text: bool,
     order: Order,
     writers: BTreeMap<Actor, Writer>,
-    /// The changes that declared each value, or each run of characters.
+    /// For the digest of each list value or inserted string, the changes that declared it.
     written: BTreeMap<u64, Vec<NodeRef>>,
     clashes: Vec<[NodeRef; 2]>,
     work_left: Cell<usize>,
@@ -112,6 +128,7 @@ impl<R: ReadDoc> Replay<'_, R> {
         self.work_left.get() > 0
     }
 
+    /// Replays one operation. After the last operation of a change, compares that change with concurrent ones.
     fn step(&mut self, op: OpRef) -> Result<(), Crashed> {
         let (scope, change) = (self.scope, self.scope.change(op));
         self.order.add(op, scope.index.op(op));
@@ -127,12 +144,14 @@ impl<R: ReadDoc> Replay<'_, R> {
             return Ok(());
         }
         self.work_left.set(self.work_left.get().saturating_add(own.len() * WORK_PER_OP));
+        // First compare with concurrent changes that declared an equal value, even if their actors have since moved on.
         for other in self.concurrent_equal_writes(change, &own) {
             self.join_copies(&self.sides([change, other]), &own)?;
         }
+        // Then compare with each actor's latest replayed change, if it is concurrent.
         let latest = self.writers.values().filter_map(|writer| writer.ops[..writer.finished].last());
         let concurrent = latest.map(|op| scope.change(*op)).filter(|other| !scope.knows(change, *other));
-        // While a writer continues without having seen the other side, defer the comparison to its last such change.
+        // If this actor's next change has not seen `other` either, defer the comparison to that change.
         let others: Vec<_> =
             concurrent.filter(|other| next.is_none_or(|next| scope.knows(next, *other))).collect();
         for other in others {
@@ -144,10 +163,12 @@ impl<R: ReadDoc> Replay<'_, R> {
         Ok(())
     }
 
-    /// Records the values that a change declared, and returns concurrent changes that declared any of them too.
+    /// Records the values that a change declared, and returns concurrent changes that declared any of them too. For
+    /// each value, only the newest and oldest of the recent matches are returned.
     fn concurrent_equal_writes(&mut self, change: NodeRef, own: &[OpRef]) -> Vec<NodeRef> {
         let (scope, index, is_text) = (self.scope, self.scope.index, self.is_text);
         let mut found = BTreeSet::new();
+        // In a text, characters that were inserted one after another count as one value.
         for run in own.chunk_by(|one, next| is_text && index.op(*next).link == *one) {
             if !scope.is_declared(run[0]) || !index.op(run[0]).effect.is_value() {
                 continue;
@@ -174,7 +195,8 @@ impl<R: ReadDoc> Replay<'_, R> {
         self.scope.index.covers(&side.clock, self.scope.change(op))
     }
 
-    /// Compares the operations that only one of two changes has seen. Returns true if their versions are equal.
+    /// Joins copies and records clashes among the operations that only one of two changes has seen. Returns true if the
+    /// two versions are then equal.
     fn compare(&mut self, changes: [NodeRef; 2]) -> Result<bool, Crashed> {
         let sides = self.sides(changes);
         let mut sites = Vec::new();
@@ -195,12 +217,13 @@ impl<R: ReadDoc> Replay<'_, R> {
         }))
     }
 
+    /// The groups that these operations belong to. Stops early at the work limit.
     fn groups(&self, ops: impl IntoIterator<Item = OpRef>) -> BTreeSet<GroupRef> {
         let ops = ops.into_iter().take_while(|_| self.spend(1));
         ops.map(|op| self.order.group_of(self.scope.index.op(op).key)).collect()
     }
 
-    /// The operation whose value a side shows for a group.
+    /// The operation whose value a side shows for a group; `None` if the element is absent or deleted on that side.
     fn shown(&self, side: &Side, group: GroupRef) -> Option<OpRef> {
         let (index, ops) = (self.scope.index, self.order.ops(group));
         self.spend(1 + ops.len() / 8);
@@ -209,6 +232,7 @@ impl<R: ReadDoc> Replay<'_, R> {
         if !index.op(last).insert {
             return Some(last).filter(|op| index.op(*op).effect.is_value());
         }
+        // The last operation inserted a copy. A concurrent overwrite or deletion of another copy takes precedence.
         let concurrent = seen().filter(|op| {
             !index.op(*op).insert && !self.scope.knows(self.scope.change(last), self.scope.change(*op))
         });
@@ -236,7 +260,7 @@ impl<R: ReadDoc> Replay<'_, R> {
         gaps
     }
 
-    /// The groups up to the edge of a gap.
+    /// Takes from `groups` until it reaches an element that both sides show, or `STALE_MAX` ends the gap.
     fn to_edge(&self, sides: &[Side; 2], groups: impl Iterator<Item = GroupRef>) -> Vec<GroupRef> {
         let (mut found, mut stale) = (Vec::new(), 0);
         for group in groups.take_while(|group| !self.both_show(sides, *group)) {
@@ -268,6 +292,7 @@ impl<R: ReadDoc> Replay<'_, R> {
         })
     }
 
+    /// Joins the copies in each gap that contains a declarative operation among `sites`.
     fn join_copies(&mut self, sides: &[Side; 2], sites: &[OpRef]) -> Result<(), Crashed> {
         for gap in self.gaps(sides, sites) {
             let added = self.additions(sides, &gap);
@@ -279,13 +304,15 @@ impl<R: ReadDoc> Replay<'_, R> {
             let paired: BTreeSet<GroupRef> = pairs.iter().flatten().copied().collect();
             let ranks: BTreeMap<GroupRef, usize> = gap.into_iter().zip(0..).collect();
             for pair in pairs {
-                // Move the earlier copy, with the elements inserted after it, to the later one. This preserves both
-                // orders.
+                // Move the earlier copy, with the elements inserted after it, to the later copy. This preserves the
+                // order of each side.
                 let later = usize::from(ranks[&pair[1]] > ranks[&pair[0]]);
                 let moved = self.order.ops(pair[1 - later]);
                 let is_behind = |op: &OpRef| {
                     self.sees(&sides[1 - later], *op) || moved.iter().any(|copy| self.scope.saw(*op, *copy))
                 };
+                // An element moves along if it is unpaired and the later copy's side has not seen it. It must also
+                // belong to the earlier copy's side, or come from a change that had seen that copy.
                 let follows = |group: &GroupRef| {
                     !paired.contains(group)
                         && self.order.ops(*group).iter().any(is_behind)
@@ -327,6 +354,7 @@ impl<R: ReadDoc> Replay<'_, R> {
         pairs: &[[usize; 2]],
     ) -> Result<Vec<[usize; 2]>, Crashed> {
         let (scope, index) = (self.scope, self.scope.index);
+        // Each side's unpaired objects, each with its last edit that had not seen the other side.
         let left = [0, 1].map(|side| {
             let paired: BTreeSet<usize> = pairs.iter().map(|pair| pair[side]).collect();
             let is_apart =
@@ -364,6 +392,7 @@ impl<R: ReadDoc> Replay<'_, R> {
         let deletions = |group: GroupRef| {
             self.order.ops(group).iter().copied().filter(|op| !index.op(*op).insert && scope.is_declared(*op))
         };
+        // A clash needs a character that the two sides deleted independently.
         let both_deleted = |group: &GroupRef| {
             sides.iter().all(|side| deletions(*group).any(|op| self.sees(side, op)))
                 && !deletions(*group).any(|op| sides.iter().all(|side| self.sees(side, op)))
@@ -374,6 +403,7 @@ impl<R: ReadDoc> Replay<'_, R> {
         let added = self.additions(sides, gap);
         let deleters: BTreeSet<_> =
             gap.iter().flat_map(|group| deletions(*group)).map(|op| scope.change(op)).collect();
+        // A side rewrote the gap if one change both deleted and added characters in it.
         let rewrote =
             added.each_ref().map(|side| side.iter().any(|(_, op)| deleters.contains(&scope.change(*op))));
         // Number of characters that each side still shows although the other side deleted them.
@@ -383,9 +413,12 @@ impl<R: ReadDoc> Replay<'_, R> {
                 .filter(|group| is_deleted(**group) && self.shown(&sides[side], **group).is_some())
                 .count()
         });
+        // The winner is the side that deleted more, then the side that rewrote, then the change with the higher rank.
         let strength = |side: usize| (kept[1 - side], rewrote[side], index.rank(sides[side].change));
         let winner = usize::from(strength(1) > strength(0));
         let changes = [sides[winner].change, sides[1 - winner].change];
+        // There is nothing to hide if the loser did not rewrite. If a side was edited further, its later version
+        // decides.
         if !rewrote[1 - winner]
             || self.was_edited_further(changes[0], changes[1])
             || self.was_edited_further(changes[1], changes[0])

@@ -16,6 +16,7 @@ const RECENT_OPS_MAX: u64 = 2_048;
 /// Tests use a smaller factor because their histories are short.
 const BRANCH_FACTOR: usize = if cfg!(test) { 2 } else { 16 };
 
+/// A base snapshot, if any, and the validated changes added since.
 pub(crate) struct Compactor {
     index: Index,
     /// Sorted (operation, predecessor) pairs.
@@ -61,6 +62,7 @@ impl Compactor {
             || !matches!(reason, Dependency(_) | Predecessor | UnknownElement | UnknownObject)
     }
 
+    /// Validates a change and adds it to the history.
     pub(crate) fn add(&mut self, chunk: ChangeChunk, bytes: Vec<u8>) -> Result<(), PoisonReason> {
         if !Capacity::new().takes(self.index.working(), &chunk) {
             return Err(PoisonReason::NoRoom);
@@ -83,6 +85,8 @@ impl Compactor {
         let (index, mut ops, mut bytes) = (&self.index, 0, 0);
         let (branch, mut has_branches) = (BRANCH_FACTOR * (recent + 1), false);
         let recent = if self.is_shared { recent * BRANCH_FACTOR / 2 } else { recent };
+        // Count fewer changes as recent if they are large. If all added changes fit, the rest come from the base
+        // snapshot.
         let light = self.added.iter().rev().take(recent).take_while(|(chunk, change)| {
             (ops, bytes) = (ops + chunk.ops, bytes + change.len());
             ops <= RECENT_OPS_MAX && bytes <= RECENT_BYTES_MAX
@@ -92,7 +96,7 @@ impl Compactor {
         let mut upcoming = upcoming.peekable();
         let is_last = upcoming.peek().is_none();
         let newest = (0..index.changes() as NodeRef).rev().take(recent + 1).map(|change| vec![change]);
-        // A change with an unknown dependency follows another upcoming one.
+        // Skip an upcoming change with an unknown dependency: it follows another upcoming change, which is counted.
         let next = upcoming.filter_map(|hashes| {
             hashes
                 .iter()
@@ -102,7 +106,8 @@ impl Compactor {
         });
         let mut horizon =
             newest.chain(next).map(|changes| index.clock(changes)).reduce(Clock::meet).unwrap_or_default();
-        // After a partition, replaying a long branch once more costs less than giving all of it to automerge.
+        // At the end of the history, move the horizon into any long branch left by a partition. Replaying the branch
+        // again later costs less than loading all of it into automerge.
         for changes in index.changes_by_actor().filter(|_| is_last) {
             if changes.iter().rev().nth(branch).is_some_and(|change| !index.covers(&horizon, *change)) {
                 has_branches = true;

@@ -34,6 +34,7 @@ struct Extraction<'a> {
     ops: Positions,
 }
 
+/// Builds the snapshot that `pruned` describes. `actions` returns the action of each operation of a change.
 pub(super) fn snapshot(
     index: &Index,
     horizon: &Clock,
@@ -54,7 +55,8 @@ pub(super) fn snapshot(
     for change in 0..index.changes() as NodeRef {
         let below = match index.dependencies(change) {
             [only] => nearest[*only as usize].clone(),
-            // Skip `latest` here: it needs clocks, and only serves to keep the lists of dropped changes short.
+            // The change and its dependencies are all kept, so skip `latest`. It needs clocks, and only serves to
+            // shorten the lists that dropped changes pass on.
             several if several.iter().chain([&change]).all(|one| from.changes.of(*one).is_some()) => {
                 several.into()
             }
@@ -91,10 +93,10 @@ pub(super) fn snapshot(
     })
 }
 
-/// Keeps each actor's changes from its last one within the horizon onwards, or retires the actor. Returns all retired
-/// actors.
+/// Adds to `kept` each actor's last change within the horizon and all its later changes. An actor is retired instead if
+/// all its changes are within the horizon and none is needed. Returns all retired actors.
 fn keep_tips(index: &Index, horizon: &Clock, kept: &mut BTreeSet<NodeRef>) -> Frontier {
-    // Keep the heads of the horizon, which are needed to check that a change has seen it.
+    // The heads of the horizon are always needed, to check that a new change has seen it. `is_inner` marks the rest.
     let mut is_inner = vec![false; index.changes()];
     for change in (0..index.changes() as NodeRef).filter(|change| index.covers(horizon, *change)) {
         index.dependencies(change).iter().for_each(|below| is_inner[*below as usize] = true);

@@ -1,8 +1,14 @@
-//! Pruning: decides which operations a snapshot keeps.
+//! Pruning: decides which operations a snapshot keeps. See `snapshot` for the terms *horizon* and *stub*.
 //!
-//! A value *expires* once a change within the horizon has removed it, unless it has a lost edit. No later change can
-//! refer to it. The merge rules still examine expired operations that a remaining value had not seen, so some of those
-//! are kept.
+//! A value *expires* once a change within the horizon has removed or replaced it. A deletion or increment expires once
+//! it is within the horizon. No later change can refer to an expired operation, so it can be dropped. Three rules keep
+//! more:
+//!
+//! - A value with a lost edit does not expire while `conflicts` may still report the edit.
+//! - A value does not expire while a laggard's version shows it. A *laggard* is a change whose version must stay
+//!   readable although it may not have seen the whole horizon.
+//! - The merge rules examine expired operations that a remaining value had not seen, so some of those are kept. If A
+//!   set 2 and then 3 while B set 2, A's expired 2 is the reason why B's 2 is hidden.
 
 mod counters;
 mod sequence;
@@ -20,7 +26,7 @@ const COMPARED_MAX: usize = 256;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Keep {
     Nothing,
-    /// Only its id and digest, because a kept operation refers to it. A stub of a value is never shown.
+    /// Only the ID and digest, because a kept operation refers to them. A stub of a value is never shown.
     Stub,
     Whole,
 }
@@ -29,11 +35,13 @@ pub(super) enum Keep {
 pub(super) struct Pruned {
     /// The decision for each operation.
     pub(super) keep: Vec<Keep>,
-    /// Each kept operation with each kept value that it replaces, directly or through dropped ones, or increments.
+    /// (operation, value) pairs of kept operations: the operation increments the value, or replaces it directly or
+    /// through dropped operations.
     pub(super) predecessors: BTreeSet<(OpRef, OpRef)>,
     /// Increments that have absorbed dropped ones, with their sums.
     pub(super) sums: BTreeMap<OpRef, u64>,
-    /// Insertions whose anchor element was dropped, with their new anchors.
+    /// New anchors for the insertions in each list or text in which an anchor was dropped. An *anchor* is the element
+    /// that an insertion follows.
     pub(super) anchors: BTreeMap<OpRef, OpRef>,
     /// Removed values that may have a lost edit.
     pub(super) raced: BTreeSet<OpRef>,
@@ -41,7 +49,7 @@ pub(super) struct Pruned {
     pub(super) old_edits: BTreeSet<(OpRef, NodeRef)>,
 }
 
-/// Limit on pruning in one part of the document.
+/// The horizon that applies in one part of the document. Inside a list or text it may be earlier than the snapshot's.
 struct Bound {
     horizon: Clock,
     /// True inside a list or text, where the merge rules also read earlier versions.
@@ -51,10 +59,12 @@ struct Bound {
 struct Pruner<'a> {
     index: &'a Index,
     scope: Scope<'a>,
+    /// Sorted (operation, predecessor) pairs.
     targets: &'a [(OpRef, OpRef)],
-    /// Each value with each operation that removed or replaced it, in order.
+    /// Sorted pairs of a value and an operation that removed or replaced it.
     removals: Vec<(OpRef, OpRef)>,
-    /// The clocks of the first and last change of each run that has not seen the horizon. Their versions must survive.
+    /// The clocks of the first and last change in each chain of laggards. A chain is either one actor's changes outside
+    /// the horizon that have not seen all of it, or one edit that a deletion conflict lists.
     laggards: Vec<[Rc<Clock>; 2]>,
     /// For each expired value, a removal seen by every laggard that saw the value.
     expiry: Vec<OpRef>,
@@ -111,7 +121,7 @@ impl Pruner<'_> {
         self.effect(op).is_value() && partners(&self.removals, op).next().is_none()
     }
 
-    /// Returns true if every version that still matters and includes `earlier` also includes `later`.
+    /// Returns true if `later` is within the horizon, and no laggard includes `earlier` without `later`.
     fn supersedes(&self, bound: &Bound, later: OpRef, earlier: OpRef) -> bool {
         self.change_supersedes(bound, self.scope.change(later), self.scope.change(earlier))
     }
@@ -122,8 +132,9 @@ impl Pruner<'_> {
             && self.laggards.iter().all(|[first, last]| covers(first, later) || !covers(last, earlier))
     }
 
-    /// Drops all but the latest editors of a value, unless a conflict may list them. `ops` are the operations at its
-    /// place.
+    /// Marks the edits of a value that a later edit supersedes, so that their changes need not be kept. Does nothing if
+    /// a conflict may list them: the value is removed, or a removed value at its place may be its copy. `ops` are the
+    /// operations at that place.
     fn forget_editors(&mut self, value: OpRef, ops: &[OpRef], bound: &Bound) {
         let (index, scope) = (self.index, &self.scope);
         let edits: BTreeSet<_> =
@@ -148,6 +159,7 @@ impl Pruner<'_> {
         self.places(maps.iter().flat_map(|map| index.ops_in(*map)), bound, |_, _| false);
     }
 
+    /// Groups `ops` by key, and prunes each group and the objects in it. A group is kept whole if `stays` returns true.
     fn places(
         &mut self,
         ops: impl Iterator<Item = OpRef>,
@@ -166,11 +178,13 @@ impl Pruner<'_> {
         }
     }
 
+    /// Decides which of the operations at one field or element to keep.
     fn place(&mut self, ops: &[OpRef], bound: &Bound) {
         let (mut expired, mut values): (Vec<OpRef>, Vec<OpRef>) =
             ops.iter().partition(|op| self.expire(**op, bound));
         values.iter().for_each(|op| self.keep(*op, Keep::Whole));
         values.retain(|op| self.effect(*op).is_value());
+        // Drop the expired operations that every remaining value has seen.
         if !expired.is_empty() {
             let firsts = self.scope.first_by_actor(&values);
             expired.retain(|op| !firsts.iter().all(|value| self.scope.saw(*value, *op)));
@@ -190,6 +204,7 @@ impl Pruner<'_> {
         }
         let removal = partners(&self.removals, op).find(|removal| self.supersedes(bound, *removal, op));
         if self.effect(op) != Effect::Scalar && index.is_raced(op) {
+            // An edit is no longer reported as lost once a write to the place, within the horizon, has seen it.
             let is_accepted = |edit| {
                 index.unseen_at(index.place(op), &scope.clock(edit)).any(|write| {
                     self.effect(write) != Effect::Increment
@@ -239,6 +254,7 @@ impl Pruner<'_> {
         unseen.retain(|op| needed.contains(op));
     }
 
+    /// Prunes the contents of the kept objects among `ops`, and the recorded edits of those objects and of counters.
     fn descend(&mut self, ops: &[OpRef], bound: &Bound) {
         let index = self.index;
         let objects = ops.iter().filter(|op| self.kept(**op) == Keep::Whole).filter_map(|op| index.made(*op));
@@ -252,6 +268,7 @@ impl Pruner<'_> {
                 self.forget_editors(op, ops, bound);
             }
         }
+        // Lists or texts with equal initial contents may be copies of each other.
         let content = |object: &ObjectRef| index.op(index.object(*object).maker).content;
         sequences.sort_by_key(content);
         for equal in sequences.chunk_by(|one, next| content(one) == content(next)) {
@@ -268,6 +285,8 @@ impl Pruner<'_> {
         let mut open: Vec<OpRef> =
             (0..index.next_op()).filter(|op| self.kept(*op) != Keep::Nothing).collect();
         while let Some(op) = open.pop() {
+            // An operation needs the insertion of its element, the counters that it increments, and the removal that
+            // keeps it hidden. If it is kept whole, it also needs the value that it replaced and all its own removals.
             let (found, mut needed) = (index.op(op), Vec::new());
             needed.extend((index.object(found.object).kind != Kind::Map).then_some(found.key));
             needed.extend(partners(self.targets, op).filter(|_| found.effect == Effect::Increment));

@@ -1,4 +1,7 @@
 //! Loads a snapshot into automerge as synthetic changes, and rewrites later changes to depend on them.
+//!
+//! Automerge requires consecutive operation counters within a change and consecutive sequence numbers per actor.
+//! Pruning leaves gaps in both, so each kept change is split at the gaps and the parts are renumbered.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
@@ -55,19 +58,22 @@ impl Aliases {
 /// Consecutive operations of a kept change, which become one synthetic change.
 struct Run {
     start: u64,
+    /// Position of the kept change in the snapshot.
     change: usize,
     operations: Vec<Op>,
 }
 
+/// Builds the automerge document of a snapshot. Returns `None` if the snapshot is inconsistent.
 pub(super) fn automerge(snapshot: &Snapshot) -> Option<(Automerge, Aliases)> {
     let (mut aliases, mut made) = (Aliases::default(), Vec::new());
+    // For each kept change, the hash of its latest synthetic change.
     let mut ends = vec![None; snapshot.changes.len()];
     let highest = snapshot.changes.iter().map(|change| change.max_op).max();
     for Run { start, change, operations } in runs(snapshot, highest)? {
         let kept = &snapshot.changes[change];
         let below = kept.dependencies.iter().map(|below| *ends.get(*below as usize)?);
         let deps: BTreeSet<_> = ends[change].map_or_else(|| below.collect(), |end| Some([end].into()))?;
-        // Only an empty change that merges, or restores the highest operation counter, matters to automerge.
+        // Skip an empty change, unless it merges branches or restores the highest operation counter.
         if operations.is_empty() && deps.len() == 1 && Some(kept.max_op) != highest {
             ends[change] = deps.first().copied();
             continue;
@@ -101,8 +107,8 @@ pub(super) fn automerge(snapshot: &Snapshot) -> Option<(Automerge, Aliases)> {
     Some((automerge, aliases))
 }
 
-/// Splits the snapshot into runs, ordered so that every operation follows those it refers to. Every change has at least
-/// one run.
+/// Splits the snapshot into synthetic changes, ordered so that every operation follows those it refers to. Every kept
+/// change yields at least one. `highest` is the highest operation counter.
 fn runs(snapshot: &Snapshot, highest: Option<u32>) -> Option<Vec<Run>> {
     let ids = snapshot
         .changes
@@ -117,7 +123,8 @@ fn runs(snapshot: &Snapshot, highest: Option<u32>) -> Option<Vec<Run>> {
             .filter(|op| !matches!(op.action, KeptAction::Delete) || !op.predecessors.is_empty())
         {
             let (start, operation) = (u64::from(op.counter), operation(op, &ids)?);
-            // A new anchor can be concurrent with the change.
+            // Pruning can give an insertion a new anchor that is concurrent with its change. Split the change there if
+            // necessary, so that sorting by first counter applies the anchor first.
             let follows = |run: &Run| {
                 op.link
                     .map(|link| ids[link as usize])

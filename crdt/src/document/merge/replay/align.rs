@@ -1,4 +1,5 @@
-//! Alignment of the values that two sides inserted into one gap. Values are given as digests.
+//! Pairs up the equal values that two sides inserted into one gap. Values are given as digests, and each pair holds an
+//! index into either side. See `replay` for the terms.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,8 +16,8 @@ pub(super) fn elements([one, other]: &[Vec<u64>; 2]) -> Vec<[usize; 2]> {
     one.iter().enumerate().filter_map(pair).collect()
 }
 
-/// Pairs all characters of the shorter side, if they equal the longer side or its first or last lines. Anything finer
-/// would mix two different passages that share a word or a closing bracket.
+/// Pairs all characters of the shorter side, if they equal the whole longer side or its first or last lines. Otherwise
+/// pairs nothing: a finer match would mix two different passages that share a word or a closing bracket.
 pub(super) fn characters([one, other]: &[Vec<u64>; 2]) -> Vec<[usize; 2]> {
     let is_swapped = one.len() > other.len();
     let (short, long) = if is_swapped { (other, one) } else { (one, other) };

@@ -12,11 +12,11 @@ const END: GroupRef = 0;
 /// One element and its copies.
 #[derive(Default)]
 pub(in crate::document::merge) struct Group {
-    /// Their insertions, overwrites and deletions.
+    /// The insertions, overwrites and deletions of all the copies.
     pub(in crate::document::merge) ops: Vec<OpRef>,
     /// True if the group is hidden because it lost a clash.
     pub(in crate::document::merge) is_loser: bool,
-    /// The retired groups directly before it.
+    /// The groups directly before this one that `retire` took out of the ring. `into_groups` puts them back.
     retired: Vec<GroupRef>,
     before: GroupRef,
     after: GroupRef,
@@ -25,7 +25,9 @@ pub(in crate::document::merge) struct Group {
 /// A doubly linked ring of groups.
 pub(super) struct Order {
     groups: Vec<Group>,
+    /// The group of each insertion.
     by_op: BTreeMap<OpRef, GroupRef>,
+    /// Each group with each change that deleted it.
     deleted: BTreeSet<(GroupRef, NodeRef)>,
 }
 
@@ -56,9 +58,12 @@ impl Order {
         }
     }
 
-    /// Excludes from the comparison anything that a snapshot may have dropped, so that trimming cannot change the
-    /// result: values overwritten in all versions, and elements removed in all versions that no compared operation
-    /// refers to.
+    /// Excludes from the comparison anything that a snapshot may have dropped, so that nodes with and without the
+    /// snapshot get the same result. That is every value overwritten in all compared versions, and every element
+    /// removed in all of them, unless it is in `named`.
+    ///
+    /// `named` holds the elements that compared operations refer to. `is_common` returns true for an operation that all
+    /// compared versions have seen.
     pub(super) fn retire(
         &mut self,
         index: &Index,

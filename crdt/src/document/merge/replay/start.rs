@@ -21,6 +21,7 @@ impl Scope<'_> {
         let (mut earlier, mut first) = (BTreeMap::<ActorRef, [Vec<usize>; 2]>::new(), ops.len());
         for (rank, op) in ops.iter().copied().enumerate() {
             let (is_declared, is_seen) = (self.is_declared(op), |rank: &usize| self.saw(op, ops[*rank]));
+            // Check a declarative operation against all earlier operations, and any other against the declarative ones.
             for ranks in earlier.values().map(|ranks| &ranks[usize::from(is_declared)]) {
                 if !ranks.last().is_none_or(is_seen) {
                     first = first.min(ranks[ranks.partition_point(is_seen)]);

@@ -6,7 +6,9 @@ use super::{Bound, Keep, Pruner, partners};
 use crate::document::index::{Effect, OpRef};
 
 impl Pruner<'_> {
-    /// Adds an increment to a later one of the same counters that has seen it, unless a write saw only one of them.
+    /// Folds increments within the horizon into later ones that have seen them. Two increments are combined only if
+    /// they apply to the same counters and each write at the place has seen both or neither, because setting a counter
+    /// cancels exactly the increments that the writer had seen.
     pub(super) fn sum_increments(&mut self, ops: &[OpRef], bound: &Bound) {
         let kept = ops.iter().filter(|op| self.kept(**op) == Keep::Whole);
         let (mut increments, writes): (Vec<OpRef>, Vec<OpRef>) =

@@ -6,7 +6,8 @@ use super::{Bound, Keep, Pruner};
 use crate::document::index::{Clock, Effect, NONE, NodeRef, ObjectRef, OpRef};
 
 impl Pruner<'_> {
-    /// Prunes a list or text, and returns the bound used inside it.
+    /// Prunes a list or text, and returns the bound used inside it. If the whole object may have a copy, the merge
+    /// rules compare all its operations, so its horizon is empty.
     pub(super) fn sequence(&mut self, object: ObjectRef, outer: &Bound, has_copies: bool) -> Bound {
         let index = self.index;
         let horizon =
@@ -21,6 +22,7 @@ impl Pruner<'_> {
             removals().count() > 1 && removals().any(|op| inserters.contains(&index.op(*op).change))
         };
         self.places(index.ops_in(object), &bound, may_have_moved);
+        // An insertion outside the horizon keeps its original anchor.
         for op in insertions().filter(|op| index.op(*op).link != NONE) {
             if !self.covers(&bound.horizon, op) {
                 self.keep(index.op(op).link, Keep::Stub);
@@ -39,6 +41,8 @@ impl Pruner<'_> {
         let edits = index
             .edits(maker)
             .filter_map(|edits| edits.get(edits.partition_point(|edit| index.covers(horizon, *edit))));
+        // The oldest such versions are each actor's first compared operation, each actor's first edit outside the
+        // horizon, and the latest edits.
         let versions = compared
             .into_iter()
             .map(|op| scope.change(op))
@@ -47,7 +51,8 @@ impl Pruner<'_> {
         versions.map(|change| Clock::clone(&scope.clock(change))).fold(horizon.clone(), Clock::meet)
     }
 
-    /// Anchors each kept element at the nearest kept one before it with a smaller id, which gives the same order.
+    /// Repairs the lists and texts in which a kept element's anchor was dropped. Each kept element is anchored at the
+    /// nearest kept element before it with a smaller ID, from which automerge derives the same order.
     pub(super) fn reanchor(&mut self) {
         let index = self.index;
         let is_adrift = |op: &OpRef| {
@@ -60,7 +65,7 @@ impl Pruner<'_> {
         let objects: BTreeSet<_> =
             (0..index.next_op()).filter(is_adrift).map(|op| index.op(op).object).collect();
         for object in objects {
-            // In ID order, each element is inserted directly after its anchor.
+            // Rebuild the full order as a linked list. In ID order, each element goes directly after its anchor.
             let mut next = BTreeMap::new();
             for op in self.scope.sequence_ops(&[object]).into_iter().filter(|op| index.op(*op).insert) {
                 let follower = next.insert(index.op(op).link, op);
