@@ -7,8 +7,27 @@
 //! A failed commit may or may not be durable. The replica then reloads its state from the store, and the next local
 //! write starts a new incarnation. Until a commit succeeds, requests from peers run in a separate transaction.
 //!
-//! Sockets and threads belong to the shell. [`Screener`] verifies the signatures of incoming messages before the step,
-//! on any thread.
+//! Sockets and threads belong to the *shell*, the program that drives the replica. [`Screener`] *screens* incoming
+//! messages before the step, on any thread: it decrypts and decodes them and verifies their signatures.
+//!
+//! # Source layout
+//! Five folders hold the components:
+//!
+//! - `documents`: writes, signs, receives, loads and validates changes.
+//! - `sync`: requests between peers, including anti-entropy and write confirmation.
+//! - `members`: connections and failure detection.
+//! - `authority`: charter statements, revocations and forks.
+//! - `maintenance`: compaction, purging and store repair.
+//!
+//! The files beside them connect the components and define the interface:
+//!
+//! - `core` owns the components. `dispatch` routes inputs to them, and `tick` runs their timers.
+//! - `step` is the working state of one step, and `failed_commit` handles a failing store.
+//! - `space` is the state of one space, and `spaces` the map of all of them.
+//! - `input` and `effect` are the inputs and outputs of release 0.1, whose enums cannot grow. `event` wraps them in
+//!   extensible enums, `command` adds local requests, and `cause` adds reasons for a refusal. `compat` is the entry
+//!   point of 0.1.
+//! - `status` defines the status types, and `report` fills them in. `options` holds the settings.
 
 mod authority;
 mod cause;
@@ -71,7 +90,7 @@ pub struct Replica<S: Store> {
     reloaded: bool,
     /// Actions of the current step's successful transactions, other than effects.
     actions: Vec<Action>,
-    /// Earliest time for the next probe commit after a store failure.
+    /// Earliest time for the next *probe*: an empty commit that tests whether a failed store has recovered.
     probe_at: Moment,
 }
 
@@ -313,7 +332,7 @@ impl<S: Store> Replica<S> {
         self.core.documents.memory()
     }
 
-    /// Sets the memory budget in bytes for the writer's built documents. The default is half of
+    /// Sets the memory budget in bytes for the replica's own built documents. The default is half of
     /// [`crate::limits::DOCUMENTS_BYTES_MAX`].
     ///
     /// History indexes take about half as much memory. Their budget is half of `bytes_max` or
@@ -354,7 +373,7 @@ impl<S: Store> Replica<S> {
         self.core.screener.clone()
     }
 
-    /// Returns a read handle that can be used concurrently with the writer.
+    /// Returns a read handle that other threads can use while the replica commits.
     pub fn store_reader(&self) -> Arc<dyn StoreRead> {
         self.store.reader()
     }

@@ -4,7 +4,7 @@ use crate::charter::{Draft, VerifiedStatement};
 use crate::entry::Put;
 use crate::id::{ChangeHash, DocumentName};
 
-/// A local request about one space. The reply is [`Reply::Done`] unless stated.
+/// A local request about one space. The reply is [`Reply::Done`](super::Reply::Done) unless stated.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Command {
@@ -19,7 +19,7 @@ pub enum Command {
         /// The quarantined change.
         change: ChangeHash,
     },
-    /// Lists the removed keys, as [`Reply::Members`].
+    /// Lists the removed keys, as [`Reply::Members`](super::Reply::Members).
     FormerMembers,
     /// Creates, refreshes or removes this node's expiring entry.
     PutEntry(Put),

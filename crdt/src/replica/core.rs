@@ -65,7 +65,8 @@ pub(super) struct Core {
     pub(super) timeline: Timeline,
     /// Number of the last commit.
     commit: u64,
-    /// Arrival number of the last stored delta.
+    /// Arrival number of the last stored delta. Deltas are numbered in the order in which this node stores them, and
+    /// each document's deltas are served in that order.
     pub(super) arrival: u64,
     /// Set from a failed commit until the next successful one: the store may show data that is not durable.
     pub(super) commit_uncertain: bool,

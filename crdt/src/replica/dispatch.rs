@@ -211,7 +211,7 @@ impl Core {
         }
     }
 
-    /// Passes a peer's greeting in a space to membership.
+    /// Notifies the failure detector that a peer's `Hello` named this space.
     pub(super) fn greeted(&mut self, step: &mut Step<'_>, space: SpaceId, peer: AuthorKey) {
         if let Some(since) = self.anti_entropy.peers().get(&peer).map(|known| known.since) {
             self.membership().on_greeting(step, space, peer, since);

@@ -15,7 +15,7 @@ use crate::id::{AuthorKey, Position, SpaceId};
 use crate::presence::{Progress, Reason, Sighting, State};
 use crate::time::Moment;
 
-/// A read-only view of the components that status requests describe.
+/// Read-only references to the components that status requests describe.
 pub(super) struct Reporter<'a> {
     pub(super) own: AuthorKey,
     pub(super) options: &'a Options,

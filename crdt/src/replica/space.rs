@@ -42,8 +42,11 @@ pub(super) struct Space {
     pub(super) topic: Topic,
     pub(super) charter: Charter,
     pub(super) items: Items,
+    /// The failure detector.
     pub(super) presence: Presence,
+    /// The schedule for sending membership views.
     pub(super) views: ViewSchedule,
+    /// Return routes for write confirmations.
     pub(super) routes: Routes,
     /// Number of existing documents.
     pub(super) documents: u64,
@@ -53,9 +56,10 @@ pub(super) struct Space {
     pub(super) bytes: u64,
     /// Size of the stored fork proofs in bytes, not included in `bytes`.
     pub(super) proof_bytes: u64,
-    /// This node's invitation ticket, until a member witnesses the join.
+    /// This node's invitation ticket, until a member approves the join.
     pub(super) ticket: Option<Box<Ticket>>,
     pub(super) join_refused: Option<String>,
+    /// This node's current incarnation. If `None`, the next write creates one, and with it a new actor.
     pub(super) own: Option<OwnIncarnation>,
     /// Errors for the first few records that were unreadable when the space was loaded.
     pub(super) faults: Vec<StoreError>,

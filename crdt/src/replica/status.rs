@@ -28,7 +28,7 @@ pub struct Status {
     pub position: Position,
     /// Number of deltas waiting for a dependency.
     pub orphans: usize,
-    /// Statistics of the writer's document cache.
+    /// Statistics of the replica's document cache.
     pub built: Built,
     /// True if another process is using this node's identity.
     pub has_twin: bool,
@@ -63,12 +63,12 @@ pub struct SpaceReport {
     pub bytes_max: Option<u64>,
     /// Items fingerprint: equal on nodes that hold the same changes.
     pub fingerprint: u64,
-    /// Documents with more objects than advised, and their object counts. Covers only documents that the writer has
+    /// Documents with more objects than advised, and their object counts. Covers only documents that the replica has
     /// built.
     pub large: BTreeMap<DocumentName, usize>,
 }
 
-/// This node's view of one member.
+/// The status of one member, as this node sees it.
 #[derive(Clone, Debug)]
 pub struct MemberReport {
     /// The member's entry in the charter.

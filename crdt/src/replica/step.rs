@@ -25,7 +25,7 @@ pub(super) struct Step<'s> {
     pub(super) actions: Vec<Action>,
     /// Documents whose record must be rewritten.
     pub(super) touched: BTreeMap<(SpaceId, DocumentName), Touch>,
-    /// Unsigned local changes. Each document's run becomes one delta at the end of the step.
+    /// Unsigned local changes. Each document's changes become one delta at the end of the step.
     pub(super) runs: BTreeMap<(SpaceId, DocumentName), Run>,
     /// Documents whose quarantine must be reviewed.
     pub(super) unreviewed: BTreeSet<(SpaceId, DocumentName)>,

@@ -1,4 +1,6 @@
 //! Creates, joins and leaves spaces, and admits other nodes through invites.
+//!
+//! A member *witnesses* a join: it checks the new node's ticket and signs the statement that makes the node a member.
 
 use crate::address::Address;
 use crate::charter::{Genesis, Invite, JoinRefused, JoinRequest, Label, StatementBody, Ticket};

@@ -1,6 +1,16 @@
 //! Fork proofs: stores and spreads them, so that every node cuts an equivocating actor at the same sequence number
 //! (invariant 6).
 //!
+//! - An actor's *cut* is the sequence number of its earliest proven fork in a document. Its changes from there on are
+//!   quarantined on both branches, along with their descendants.
+//! - A *pin* is the actor's last change that a revocation accepted, if that is at or after the cut. The branch that
+//!   leads to the pin stays in the view.
+//! - *Recovery* re-issues this node's own edits that depended on a cut change (`reissue`), then drops a local branch
+//!   that lost to a pin (`evict`).
+//!
+//! For example, an actor signs changes 1, 2, 3a, 4a and also 3b, 4b. The cut is 3, so every node shows only 1 and 2. If
+//! a revocation accepted 4b, that is the pin: 3b and 4b are shown, and a node that has 3a and 4a evicts them.
+//!
 //! A new proof is sent to every connected member. A member that missed it receives it after sending a change that the
 //! proof cuts. Anti-entropy ensures that this happens: this node's items omit cut changes, so it requests them.
 

@@ -1,5 +1,8 @@
 //! Readmission of changes that a revocation excluded, and the single-use actors that readmission and fork recovery
 //! write with.
+//!
+//! To readmit a change, this node writes an empty change that depends on it. A review keeps every late change that a
+//! change in the view depends on.
 
 use std::num::NonZeroU64;
 

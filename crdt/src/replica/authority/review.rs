@@ -1,10 +1,14 @@
 //! Document review: quarantines or restores changes according to the charter's removals and the proven forks.
 //!
-//! A *late* change is one that its author's removal does not accept. It stays in history and is replicated like any
-//! other, because a member may turn out to have built on it. A review only adds or removes its quarantine row.
+//! A removal accepts the changes that its issuer had seen. An actor's *cutoff* is its last accepted sequence number in
+//! a document, and its changes after that are *late*. A late change stays in history and is replicated like any other,
+//! because a member may turn out to have built on it. A review only adds or removes its quarantine row.
+//!
+//! For example, with a cutoff of 5, changes 6 and 7 are quarantined. If a member's change that depends on 6 then
+//! arrives, 6 returns to the view and 7 stays in quarantine.
 //!
 //! A document is reviewed before this node writes to it (invariant 15), at the end of a step that admitted a late
-//! change, and by a background sweep after the removals change.
+//! change, and by the *sweep*, a background scan of the space after its removals change.
 
 mod evaluate;
 pub(crate) mod state;
@@ -180,6 +184,7 @@ impl Core {
             let mut row =
                 excluded.get(&change).map_or_else(|| QuarantineRecord::of_what_rests(None), |why| why.row());
             row.since = old.as_ref().map_or(Some(step.now.wall), |old| old.since);
+            // Keep a row that records a validation failure or the outcome of a re-issue.
             let stays = |old: &QuarantineRecord| {
                 is_invalid(old) || *old == row || (old.is_forked() && row.is_forked())
             };

@@ -1,5 +1,7 @@
 //! Charter statements: inserts local and remote ones, and applies their effects on membership, review and the gossip
 //! key.
+//!
+//! A correctly signed statement is *void* if the charter's rules give it no effect.
 
 use super::gossip_key::{KeyMismatch, KeyOffer};
 use crate::budget::{Offence, Usage};
@@ -80,6 +82,7 @@ impl Core {
             match statement {
                 Ok(statement) if statement.space == space => {
                     let charter = self.spaces.get(&space).map(|held| &held.charter);
+                    // A peer that may not sync can deliver only a few statements; see `Charter::may_bring`.
                     if charter.is_some_and(|charter| {
                         !charter.syncs_with(from)
                             && (!charter.may_bring(from, &statement) || charter.is_excess_removal(&statement))
@@ -171,6 +174,7 @@ impl Core {
             space.refresh_key(&mut self.rng, &self.screener);
             space.review.restart();
         }
+        // The grants behind this node's rights changed, so its next write needs a new incarnation.
         if space.charter.revision() > 0 && space.charter.titles_of(own) != titles {
             space.own = None;
         }

@@ -1,7 +1,8 @@
-//! The writer's document cache: history indexes, built views, orphans and the validation queue.
+//! The replica's document cache: history indexes, built views, orphans and the validation queue. Reader threads have a
+//! separate cache.
 //!
-//! All of it can be rebuilt from the store, and [`Documents::reload`] is the only way to do so. This module neither
-//! writes to the store nor reads the charter.
+//! After a failed commit, [`Documents::reload`] resets all of it to match the store. This module neither writes to the
+//! store nor reads the charter.
 
 mod scan;
 mod validation_queue;
@@ -21,7 +22,7 @@ use crate::store::{StoreError, StoreRead};
 use crate::time::Moment;
 use crate::view::{Built, DocumentKey, LargeDocuments, ViewCache, WriterView};
 
-/// Interval between idle evictions. Each evicts the views and history indexes unused since the previous one.
+/// Interval between idle evictions; see `Documents::drop_idle`.
 const DROP_IDLE_EVERY: Duration = Duration::from_secs(15);
 
 /// Estimated memory use of a replica's caches, in bytes. It excludes the store.
@@ -35,7 +36,7 @@ pub struct Memory {
     pub views: usize,
 }
 
-/// The writer's in-memory state of all documents.
+/// The replica's in-memory state of all documents.
 pub(crate) struct Documents {
     histories: ViewCache<DocumentHistory>,
     views: ViewCache<WriterView>,
@@ -47,7 +48,7 @@ pub(crate) struct Documents {
     drop_idle_at: Moment,
 }
 
-/// Records which parts of a document were cached.
+/// Records whether a document's history and view were cached at some earlier point.
 pub(crate) struct Loaded {
     history: bool,
     view: bool,
@@ -98,7 +99,8 @@ impl Documents {
         Loaded { history: self.histories.holds(key), view: self.views.holds(key) }
     }
 
-    /// Drops the parts of a document that were not in memory `before`.
+    /// Evicts the history and the view unless they were already cached in `before`, so that background validation
+    /// leaves the cache as it found it.
     pub(crate) fn unload_since(&mut self, key: &DocumentKey, before: &Loaded) {
         if !before.view {
             self.views.remove(key);
@@ -108,7 +110,8 @@ impl Documents {
         }
     }
 
-    /// Forgets a space. Its cached documents are left to age out, which is safe because its index is never reused.
+    /// Drops the state of a space that this node has left. Its histories and views stay until they are evicted. That is
+    /// safe because they are keyed by the space's index, which is never reused.
     pub(crate) fn forget_space(&mut self, id: SpaceId, index: SpaceIndex) {
         self.large.forget(index);
         self.unblocked.retain(|delta| delta.delta().space != id);
@@ -169,6 +172,7 @@ impl Documents {
         self.views.resize(key, bytes);
     }
 
+    /// Records a document's number of Automerge objects, for the warning about large documents.
     pub(crate) fn note_objects(&mut self, key: &DocumentKey, objects: usize) {
         self.large.note(key, objects);
     }
@@ -236,7 +240,8 @@ impl Documents {
         self.histories.is_far_above_budget() || self.views.is_far_above_budget()
     }
 
-    /// Evicts down to the budget. Call it only when all changes are in the transaction.
+    /// Evicts down to the budget. An evicted document is reloaded from the store, so call this only when all changes
+    /// are in the transaction.
     pub(crate) fn trim(&mut self) {
         self.histories.trim();
         self.views.trim();
@@ -247,7 +252,8 @@ impl Documents {
         self.histories.bytes() > HISTORIES_SPARED_BYTES || self.views.bytes() > DOCUMENTS_SPARED_BYTES
     }
 
-    /// Evicts, when due, the documents that were not used since the last eviction.
+    /// Evicts, when due, the views and histories unused since the last idle eviction. Up to `DOCUMENTS_SPARED_BYTES` of
+    /// views and `HISTORIES_SPARED_BYTES` of histories stay cached even if idle.
     pub(crate) fn drop_idle(&mut self, now: Moment) {
         if now < self.drop_idle_at {
             return;
@@ -261,7 +267,7 @@ impl Documents {
         Memory { orphans: self.orphans.bytes(), histories: self.histories.bytes(), views: self.views.bytes() }
     }
 
-    /// Cache statistics. Reloading a history counts as a rebuild, because it takes as long.
+    /// Returns the cache statistics. Reloading a history counts as a rebuild, because it takes as long.
     pub(crate) fn built(&self) -> Built {
         self.views.built().with(Built { bytes: 0, ..self.histories.built() })
     }

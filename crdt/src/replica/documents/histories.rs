@@ -1,4 +1,8 @@
 //! Loads document histories, extends partial ones on demand, and saves summaries and snapshots of long ones.
+//!
+//! A long history is not read in full. It loads from its *summary*, a saved state of its index, and older changes are
+//! read when needed. Likewise, its view is built from a *snapshot* of the content and the changes after it. A *floor*
+//! is a prefix of the history that lies entirely in the view, so a review need not load it.
 
 use std::collections::BTreeMap;
 
@@ -103,7 +107,8 @@ impl Core {
         }
     }
 
-    /// Loads enough of a history to check `chunks` and to look up `hashes`.
+    /// Loads enough of a history to check `chunks` and to look up `hashes`. If the cached index is incomplete, reloads
+    /// the history without its summary, and finally in full.
     pub(crate) fn load_history_for(
         &mut self,
         step: &Step<'_>,
@@ -151,7 +156,8 @@ impl Core {
         }
         let invalid: Vec<_> =
             invalid.iter().filter_map(|hash| history.actor_of(hash).zip(history.seq_of(hash))).collect();
-        // A change past its cutoff is still shown if it is an ancestor of a valid head.
+        // A floor is safe if all its changes stay in the view: it contains no invalid change, and none of its heads is
+        // past a cutoff. Any other change past a cutoff stays, because an accepted head depends on it.
         let is_shown = |floor: &Floor| {
             let is_late_head = |(actor, cutoff): (_, &u64)| {
                 floor.tips.get(actor).is_some_and(|tip| tip.seq > *cutoff && floor.heads.contains(&tip.hash))

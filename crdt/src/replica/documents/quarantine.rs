@@ -107,6 +107,7 @@ impl Core {
         Ok(())
     }
 
+    /// Returns the author and time of a document's last change, or this node and the current time if unknown.
     pub(crate) fn last_touch(
         &self,
         step: &Step<'_>,

@@ -112,8 +112,8 @@ impl Core {
     /// Validates an announcement and schedules a sync with its sender to fetch the delta.
     ///
     /// An announcement replaces a delta that is too large for gossip, and carries its signature. It is forwarded only
-    /// if its author may write the document and it is new to this node, so the gossip key alone cannot forge or replay
-    /// one.
+    /// if its author may write the document and this node lacks the delta, so the gossip key alone is not enough to
+    /// forge or replay an announcement.
     fn take_announcement(
         &mut self,
         step: &mut Step<'_>,

@@ -28,11 +28,14 @@ const CREATED_CACHED_MAX: usize = 16;
 /// Time for which a new incarnation is attached to its deltas, so that every online member receives it at least once.
 const INCARNATION_INLINE: Duration = Duration::from_secs(60);
 
-/// Extends an actor's last stored delta if its tail was waiting for a dependency. Returns the row and its first
-/// sequence number.
+/// Extends an actor's last stored delta if its tail was waiting for a dependency. Returns the row's first sequence
+/// number and the extended row, or `None` if `new` needs a row of its own.
 ///
-/// `new` holds the changes after sequence number `known`, and may repeat that tail. The row keeps its arrival number,
-/// because changes that depend on its prefix arrived later and must be served after it.
+/// `known` is the actor's last admitted sequence number. `new` holds the changes after it, and may repeat the tail. For
+/// example, the row holds changes 1 to 4, of which 1 and 2 are admitted. With `new` = 3 to 5, it becomes 1 to 5.
+///
+/// The row keeps its arrival number, because changes that depend on its prefix arrived later and must be served after
+/// it.
 fn extend_pending_delta(
     known: u64,
     step: &Step<'_>,
@@ -166,7 +169,7 @@ impl Core {
     /// Ends the step: signs all pending local changes and writes the record of every changed document.
     pub(crate) fn finish(&mut self, step: &mut Step<'_>) -> Result<(), Refusal> {
         self.review_marked(step)?;
-        // Sign all runs back to back, so that the signing code and data stay in the CPU cache.
+        // Sign all deltas back to back, so that the signing code and data stay in the CPU cache.
         let runs = std::mem::take(&mut step.runs);
         let signed = runs.into_iter().map(|(place, run)| self.signed(place, run));
         for delta in signed.collect::<Result<Vec<_>, _>>()? {

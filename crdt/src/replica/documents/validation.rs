@@ -94,7 +94,7 @@ impl Core {
         self.load_history(step, space, &document.1)?;
         if let Some(history) = self.documents.history(document).filter(|history| takes_long(history)) {
             let may_shrink = building_bytes(history) / history.changes() <= SMALL_CHANGE_BYTES;
-            // The writer's budget is half of the total for built documents.
+            // The replica's budget is half of the total for built documents. Readers have the other half.
             let is_too_large = building_bytes(history) / 2 > self.documents.budget() as u64;
             let source = Source { store: &step.transaction, space: document.0, name: &document.1 };
             let is_too_large = is_too_large && !may_shrink && !source.has_snapshot()?;

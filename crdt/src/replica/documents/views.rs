@@ -1,4 +1,4 @@
-//! Builds the writer's view of a document and keeps it up to date with its history.
+//! Builds the replica's view of a document, which local edits use, and keeps it up to date with the history.
 
 use super::loads::WriteError;
 use super::loads::job::{Load, Part};
@@ -11,7 +11,8 @@ use crate::replica::effect::Refusal;
 use crate::replica::step::Step;
 use crate::view::{BuiltView, Effort, Size, WriterView};
 
-/// Maximum rebuilds of one document in one step. Writes that alternate with late changes would each need one.
+/// Maximum rebuilds of one document from a snapshot in one step. Writes that alternate with remote changes based on old
+/// versions would each need one.
 const REBUILDS_MAX: u32 = 2;
 
 impl Core {
@@ -61,6 +62,7 @@ impl Core {
         self.load(step, space, document)
     }
 
+    /// Applies the changes that the view lacks, and returns the invalid ones.
     fn refresh_view(
         &mut self,
         step: &mut Step<'_>,
@@ -82,6 +84,8 @@ impl Core {
             }
             let view = self.documents.view(&key).ok_or(Refusal::Internal)?;
             let source = Source { store: &step.transaction, space: key.0, name: document };
+            // Two cases move the work to a background load: a slow first build without a snapshot, and a long history
+            // whose refresh needs more effort than this step has left.
             let waits = effort == Effort::Brief && is_slow && is_new && !source.has_snapshot()?;
             let is_spent = effort == Effort::Brief
                 && step.rebuilds.get(&key).is_some_and(|count| *count >= REBUILDS_MAX);

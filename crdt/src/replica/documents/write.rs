@@ -114,11 +114,13 @@ impl Core {
         Ok(())
     }
 
-    /// Returns true if the size limits apply only to the live size, so that the history may exceed the limits of
-    /// release 0.1.0.
+    /// Returns true if the size limits apply only to the *live size*: the snapshot and the changes after it. The whole
+    /// history may then exceed the limits of release 0.1.0.
+    ///
+    /// This requires a history that uses snapshots and has reached half of a limit, and no member that runs 0.1.0.
     fn limits_live_size(&mut self, write: &Write) -> Result<bool, Refusal> {
         let held = *self.loaded_history(write.space, &write.document)?.shown();
-        // Once the history exceeds them, a member of unknown version must not block writes.
+        // Once the history exceeds the limits, a member of unknown version must not block writes.
         Ok(Size { changes: held.changes, bytes: held.bytes }.is_long()
             && percent_used(&held) >= 50
             && (!fits(&held)
@@ -171,7 +173,10 @@ impl Core {
         Ok(Written { heads, position: self.position(commit), changed, created })
     }
 
-    /// Applies the edit and returns the actor that it used. Builds the document first if the edit needs it.
+    /// Applies the edit and returns the actor that it used.
+    ///
+    /// Rebuilds the view and retries in three cases: the edit's base is older than the snapshot, a newer snapshot may
+    /// free capacity, or the fast path cannot handle the edit.
     fn edit(
         &mut self,
         step: &mut Step<'_>,
@@ -207,7 +212,7 @@ impl Core {
                     let below = source.floor(|floor| floor.seq(author) <= seq)?.held.changes;
                     self.build(step, write.space, &write.document, Some(trimmed.min(below + 1)))?;
                 }
-                // Changes since the snapshot count towards the limit until they are trimmed.
+                // Changes since the snapshot count towards the limit until a rebuild folds them into a new one.
                 Some(Err(EditError::Exhausted))
                     if may_trim && trimmed < changes && view.reach().is_none() =>
                 {
@@ -225,8 +230,8 @@ impl Core {
     /// are kept.
     fn edit_failed(&mut self, step: &mut Step<'_>, write: &Write, error: EditError) -> Refusal {
         let damaged = self.loaded_view(write.space, &write.document).is_ok_and(|view| view.is_damaged());
-        // A view built from before the snapshot exceeds the live size, and may have failed to extend further back. Drop
-        // it too.
+        // A view that was built from an older snapshot, for an old base, exceeds the live size and may have failed to
+        // reach that base. Drop it too.
         let reaches_back =
             self.loaded_view(write.space, &write.document).is_ok_and(|view| view.reach().is_some());
         if !damaged && !reaches_back {

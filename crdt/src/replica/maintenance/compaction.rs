@@ -1,8 +1,8 @@
 //! Compaction: merges adjacent deltas of one actor in one document, keeping the later signature.
 //!
-//! The later signature covers the whole run, because each change includes its predecessor's hash. Compaction therefore
-//! needs no trusted party. A merged delta is verified before it replaces its parts. A peer whose frontier lies inside a
-//! merged delta is served the remainder.
+//! The later signature covers the earlier changes too, because each change includes its predecessor's hash. Compaction
+//! therefore needs no trusted party. A merged delta is verified before it replaces its parts. A peer whose frontier
+//! lies inside a merged delta is served the remainder.
 //!
 //! A pass scans the documents that changed since the previous pass, one bounded slice per step. It runs immediately on
 //! request, and otherwise when the node is idle or the pass is overdue.

@@ -55,7 +55,7 @@ impl Membership<'_> {
             let space = *space;
             from = Bound::Excluded(space);
             let changes = held.presence.tick(now);
-            // A node sends no heartbeats until its join is witnessed, and then sends one immediately.
+            // A node sends no heartbeats until a member has approved its join, and then sends one immediately.
             let belongs = held.presence.belongs();
             if belongs {
                 // Must match the fingerprint in `facts`.
@@ -128,7 +128,8 @@ impl Membership<'_> {
             return Heartbeat::Ignored;
         }
         match space.presence.member(author) {
-            // Ignore a stale heartbeat, but correct its author if it is the sender.
+            // Ignore a stale heartbeat. If its author sent it directly, publish the newer one that this node has, so
+            // that the author raises its counter.
             Some(seen) if !seen.is_news(beacon.counter) => {
                 if from == author {
                     // The author's clock, and with it the counter, may have been set back.
@@ -180,7 +181,7 @@ impl Membership<'_> {
         }
     }
 
-    /// Handles a greeting, which shows that the peer still has the space.
+    /// Handles a greeting: the peer's `Hello` named this space, so the peer still has it.
     pub(crate) fn on_greeting(
         &mut self,
         step: &mut Step<'_>,
@@ -240,7 +241,7 @@ impl Membership<'_> {
         let now = step.now.monotonic;
         for change in changes {
             self.peers.want(now, self.spaces, change.author);
-            // Unless a heartbeat caused the change, neighbours may disagree, so compare views.
+            // Unless a heartbeat caused the change, neighbours may disagree, so compare membership views.
             if !change.is_doubt()
                 && change.reason != Reason::Heard
                 && let Some(held) = self.spaces.get_mut(&space)

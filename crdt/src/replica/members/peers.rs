@@ -30,7 +30,7 @@ pub(crate) struct Peers {
     budget: Budget,
     /// This node's own addresses.
     listening: Vec<Address>,
-    /// Membership changed; recompute peer roles and the connection policy.
+    /// Set when membership has changed, until `update_members` passes the change on.
     members_changed: bool,
     writes: WriteSchedule,
 }

@@ -118,9 +118,11 @@ impl Core {
         waits.ask_neighbours(step, &mut sessions);
     }
 
-    /// Reports which of the requested changes are durable here. Changes admitted in this step count, because the
-    /// response is sent after the commit. After a failed commit the store may show data that is not durable, so the
-    /// response is "busy".
+    /// Reports which of the requested changes are durable here. The first flag is for the whole space (`items`), and
+    /// one follows for each document.
+    ///
+    /// Changes admitted in this step count, because the response is sent after the commit. After a failed commit the
+    /// store may show data that is not durable, so the response is "busy".
     pub(crate) fn confirm(
         &mut self,
         step: &mut Step<'_>,

@@ -1,7 +1,10 @@
 //! The outbox for notices (one-way requests). Each peer has at most one in flight, and queued acknowledgements are
 //! batched.
 //!
-//! Delivery is best effort: the senders of confirmation requests and views repeat them.
+//! Delivery is best effort: the senders of confirmation requests and membership views repeat them.
+//!
+//! A node is *well connected* if it has enough connections to spare any one of them. It reports each change of that
+//! status to its peers, which close a surplus connection only if both ends can spare it.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,8 +17,8 @@ use crate::id::{AuthorKey, SpaceId};
 use crate::limits::SPACES_MAX;
 use crate::replica::step::Step;
 
-/// Maximum number of queued notices per peer, enough for a view and some heartbeats in every space. Further notices are
-/// dropped.
+/// Maximum number of queued notices per peer, enough for a membership view and some heartbeats in every space. Further
+/// notices are dropped.
 const QUEUED_MAX: usize = 2 * SPACES_MAX;
 
 /// Maximum attempts to notify a peer that this node's "well connected" status changed.
@@ -64,7 +67,7 @@ impl Outbox {
         }
     }
 
-    /// Drops the heartbeats queued in reply to the peer's previous view.
+    /// Drops the heartbeats queued in reply to the peer's previous membership view.
     pub(crate) fn drop_heartbeats(&mut self, peer: AuthorKey, of: SpaceId) {
         if let Some(queue) = self.0.get_mut(&peer) {
             queue
@@ -73,7 +76,7 @@ impl Outbox {
         }
     }
 
-    /// Returns true if a notice pushed now would be first in the queue.
+    /// Returns true if the peer accepts notices and has none queued. One may still be in flight.
     pub(crate) fn is_idle(&self, peer: AuthorKey) -> bool {
         self.0.get(&peer).is_some_and(|queue| queue.notices.is_empty())
     }

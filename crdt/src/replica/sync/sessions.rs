@@ -6,8 +6,8 @@
 //! A session starts on connect, when a dependency is missing, when a heartbeat shows a difference, and periodically. It
 //! can be interrupted at any point: fetched changes are kept, and the next session requests only the rest.
 //!
-//! A *run* is one actor's consecutive changes to one document, and an item summarises it. A *stranger* is a peer that
-//! is not a member of any space on this node.
+//! A *greeting* is the part of a `Hello` for one space: its statement and item fingerprints. A *stranger* is a peer
+//! that is not a member of any space on this node. The parent module defines *item*.
 
 mod backoff;
 mod fetch;
@@ -72,7 +72,15 @@ const FETCHES_MAX: usize = 2;
 /// progress even on a slow link.
 const TIME_SLICE: Duration = Duration::from_secs(60);
 
-/// One unit of work in a sync session.
+/// One unit of work in a sync session. In the usual order:
+///
+/// - `Join` asks the peer to approve this node's pending join.
+/// - `Hello` exchanges greetings, which determine the remaining tasks.
+/// - `Statements` pulls the charter statements that this node lacks, and `Push` sends those that the peer lacks.
+/// - `Reconcile` finds the items that differ.
+/// - `Fetch` pulls deltas. `FetchAgain` retries items whose deltas lacked dependencies, and `Round` fetches a document
+///   with too many items for one request.
+/// - `Offer` lists the items that the peer lacks, for it to fetch in its own session.
 pub(crate) enum Task {
     Hello,
     Join { space: SpaceId, request: Vec<u8> },
@@ -113,7 +121,8 @@ pub(crate) enum Goal {
     ProveFork(u64),
 }
 
-/// A request in flight, with the state needed to handle its response.
+/// A request in flight, with the state needed to handle its response. In `Fetch`, `goals` were requested at time `at`,
+/// and `rest` did not fit in the request.
 pub(crate) enum InFlight {
     Notice,
     Task(Task),
@@ -263,7 +272,7 @@ impl AntiEntropy {
     }
 }
 
-/// Returns true if this node has a join that is not witnessed yet.
+/// Returns true if this node has a join that no member has approved yet.
 fn is_joining(spaces: &Spaces) -> bool {
     spaces.values().any(|space| space.ticket.is_some())
 }

@@ -1,4 +1,4 @@
-//! Eviction of a fork's losing branch.
+//! Eviction of a fork's losing branch. The parent module defines *cut* and *pin*.
 //!
 //! A history holds only one branch per actor. If a revocation pins the other branch, the local one must be dropped
 //! before the pinned one can be fetched.

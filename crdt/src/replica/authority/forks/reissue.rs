@@ -1,5 +1,10 @@
 //! Re-issues this node's edits that another author's fork cut off (rule 13 of `docs/charter-rules.md`).
 //!
+//! A local change is *lost* if a fork put it in quarantine, usually because it depends on a cut change. A *re-issue* is
+//! a new change that repeats the edit without that dependency, and names the original in its commit message. For
+//! example, this node sets `/a` on top of change X, and X is then cut. The node sets `/a` again on top of X's surviving
+//! ancestors.
+//!
 //! Each lost change is handled once. Its quarantine row records the outcome and the values it wrote.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -26,8 +26,10 @@ pub(super) struct LostChange {
     operations: Option<Vec<Told>>,
 }
 
-/// Returns the `lost` changes in causal order. `honest` holds the cut changes whose overwrites count, and `whole` is a
-/// document that contains them.
+/// Returns the `lost` changes in causal order, without the operations that a later change in `honest` overwrote.
+///
+/// `honest` holds the lost changes and the other quarantined changes, except those of equivocators and those past a
+/// cutoff. `whole` is a document that contains all of them.
 pub(super) fn lost_edits(
     whole: &Document,
     history: &DocumentHistory,
@@ -62,6 +64,7 @@ pub(super) fn lost_edits(
             operations: (described.omitted == 0 && !described.told.is_empty()).then_some(described.told),
         });
     }
+    // Drop each lost operation at or below a path that a causally later change set or removed.
     for (path, writers) in writers {
         let is_below = |operation: &Told| operation.pointer.steps().starts_with(&path);
         if edits.iter().flat_map(|edit| edit.operations.iter().flatten()).any(is_below) {

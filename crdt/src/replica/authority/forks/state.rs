@@ -1,4 +1,4 @@
-//! Fork state of one space: cuts, unsent proofs and documents awaiting recovery.
+//! Fork state of one space: cuts, unsent proofs and documents awaiting recovery. The parent module defines the terms.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

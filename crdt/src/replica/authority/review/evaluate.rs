@@ -1,4 +1,6 @@
 //! Computes the changes to exclude from one document (rules 7 to 11 of `docs/charter-rules.md`).
+//!
+//! `review` defines *cutoff* and *late*, and `forks` defines *cut* and *pin*.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,6 +37,7 @@ impl Space {
                 );
             }
         }
+        // `cut`, `undecided` and `pinned` hold only the first change of each such branch. Its descendants are implied.
         let (mut cut, mut undecided, mut pinned, mut losers) =
             (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         for (actor, first) in
@@ -47,7 +50,8 @@ impl Space {
                     pinned.extend(after(first - 1));
                     cut.extend(after(pin.seq));
                 }
-                // This may be a prefix of the pinned branch, so keep fetching from its end.
+                // The local branch is shorter than the pin, so it may be a prefix of the pinned branch. Quarantine it,
+                // but keep it in the items so that fetching continues from its end.
                 Some(pin) if after(pin.seq - 1).is_none() => undecided.extend(after(first - 1)),
                 Some(_) => {
                     cut.extend(after(first - 1));

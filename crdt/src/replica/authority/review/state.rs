@@ -1,4 +1,7 @@
 //! Review state of one space: sweep progress and cached warrants.
+//!
+//! An actor's *warrant* lists the grants in the charter that authorise its writes. It determines which removals apply
+//! to the actor.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -148,7 +148,8 @@ impl ValidationQueue {
         }
     }
 
-    /// Takes the next slow document if a build is due. Returns no other until [`ValidationQueue::slow_build_finished`] is called.
+    /// Takes the next slow document if a build is due. Returns no other until [`ValidationQueue::slow_build_finished`]
+    /// is called.
     pub(crate) fn next_slow(&mut self, now: Moment) -> Option<DocumentKey> {
         self.slow_due().filter(|due| *due <= now)?;
         let document = self.slow.first()?;

@@ -1,7 +1,8 @@
 //! One space's expiring entries and their anti-entropy.
 //!
-//! A node that holds entries sends each neighbour a digest. Where two digests differ, each side sends its versions of
-//! those buckets, a page at a time. A space without entries causes no traffic and no wake-up.
+//! Entries are hashed into buckets, and a *digest* holds one hash per bucket. A node that holds entries sends each
+//! neighbour its digest. Each side then sends its entries in the buckets that differ, a page at a time. A space without
+//! entries causes no traffic and no wake-up.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

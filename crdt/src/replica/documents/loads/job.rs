@@ -15,9 +15,10 @@ use crate::view::{BuiltView, DocumentKey, Effort, Refreshed};
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Part {
     History,
-    /// A short history that is slow to build.
+    /// The view of a history that is too short for snapshots but slow to build.
     WholeView,
-    /// See [`BuiltView::reach`].
+    /// The view, built from a snapshot. `Some(n)` requires a snapshot of fewer than `n` changes; see
+    /// [`BuiltView::reach`].
     View(Option<u64>),
 }
 

@@ -43,7 +43,8 @@ impl Loads {
         self.queued.drain(..count).collect()
     }
 
-    /// Returns the effort that a step may spend on loading this document.
+    /// Returns `Effort::Brief` if a slow load of this document can run in the background, or `Effort::Full` if the step
+    /// must load it however long that takes.
     pub(crate) fn effort(&self, key: &DocumentKey) -> Effort {
         let has_capacity = self.is_enabled && self.documents.len() < DOCUMENTS_MAX;
         let may_wait = self

@@ -54,7 +54,7 @@ impl Core {
     /// Admits the stored deltas whose dependencies have arrived.
     pub(crate) fn admit_unblocked(&mut self, step: &mut Step<'_>) -> Result<(), StoreError> {
         while let Some(delta) = self.documents.take_unblocked() {
-            // The stored tail of an evicted fork branch must not replace the pinned branch again.
+            // Skip a pinned actor: the stored tail of its evicted branch would displace the pinned branch again.
             let sent = delta.delta();
             if self
                 .spaces
@@ -267,7 +267,7 @@ impl Core {
 struct Admission {
     admitted: Vec<(u64, ChangeHash)>,
     out_of_view: Vec<ChangeHash>,
-    /// True if at least one of the delta's changes is in history.
+    /// True if at least one of the delta's changes is in history, possibly from earlier.
     begun: bool,
     ended: Option<Misfit>,
 }

@@ -38,6 +38,7 @@ impl Group {
         self.merged.changes.get(at..).is_some_and(|rest| rest.starts_with(&stored.changes))
     }
 
+    /// Returns true if a fully admitted delta directly follows the group and fits, or is already contained in it.
     pub(super) fn takes(&self, actor: Actor, first_seq: u64, stored: &DeltaRecord) -> bool {
         if actor != self.actor || !Self::is_whole(&self.merged) || !Self::is_whole(stored) {
             return false;

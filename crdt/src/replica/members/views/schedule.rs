@@ -1,4 +1,6 @@
 //! Per-space schedule for sending membership views and reports of fetched changes to neighbours.
+//!
+//! Membership views go to one queued neighbour at a time. A *check* queues a few random neighbours.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -10,14 +12,15 @@ use crate::jitter::{between, shuffle};
 use crate::presence::{Presence, State, own_beacon_period};
 use crate::time::Moment;
 
-/// Delay before the first view of a series. Gossip often delivers the same information in the meantime.
+/// Delay before the first membership view is sent from an empty queue. Gossip often delivers the same information in
+/// the meantime.
 const DELAY: Duration = Duration::from_millis(200);
-/// Interval between views, so that the second neighbour need not repeat the first one's reply. It is shorter if the
-/// queue is long.
+/// Interval between membership views, so that the second neighbour need not repeat the first one's reply. It is shorter
+/// if the queue is long.
 const SPACING: Duration = Duration::from_millis(100);
 /// Approximate time to drain most of a long queue.
 const SERIES_TIME: Duration = Duration::from_secs(1);
-/// Number of random neighbours with which a check compares views.
+/// Number of random neighbours with which a check compares membership views.
 const CHECK_PEERS: usize = 2;
 /// Maximum delay before a requested check.
 const CHECK_DELAY_MAX: Duration = Duration::from_secs(2);
@@ -27,7 +30,7 @@ const CHECK_PERIOD_MIN: Duration = Duration::from_secs(60);
 /// Minimum interval between reports of fetched changes. Each report may start a sync at every neighbour.
 const FETCHED_SPACING: Duration = Duration::from_secs(2);
 
-/// The neighbours that are due a view. Each is queued at most once.
+/// The neighbours that are due a membership view. Each is queued at most once.
 #[derive(Default)]
 pub(crate) struct ViewSchedule {
     neighbours: BTreeSet<AuthorKey>,
@@ -39,7 +42,7 @@ pub(crate) struct ViewSchedule {
 }
 
 impl ViewSchedule {
-    /// Records that a peer has accepted this node as a member. Queues one view per connection.
+    /// Records that a peer has accepted this node as a member. Queues one membership view per connection.
     pub(crate) fn on_greeting(&mut self, now: Moment, peer: AuthorKey) {
         if self.neighbours.insert(peer) {
             self.enqueue(now, peer);
@@ -71,21 +74,21 @@ impl ViewSchedule {
         self.neighbours.clone()
     }
 
-    /// Schedules a comparison of views with a few random neighbours.
+    /// Schedules a comparison of membership views with a few random neighbours.
     pub(crate) fn check_soon(&mut self, now: Moment, rng: &mut ChaCha8Rng) {
         if !self.neighbours.is_empty() && self.check_at.is_none_or(|at| at > now + CHECK_DELAY_MAX) {
             self.check_at = Some(now + between(rng, CHECK_DELAY_MAX / 2, CHECK_DELAY_MAX));
         }
     }
 
-    /// Queues a view for every neighbour but `source`. It corrected this node, so the others are probably wrong too.
+    /// Queues every neighbour but `source`. That neighbour corrected this node, so the others are probably wrong too.
     pub(super) fn spread(&mut self, now: Moment, source: AuthorKey) {
         for peer in self.neighbours.clone().into_iter().filter(|peer| *peer != source) {
             self.enqueue(now, peer);
         }
     }
 
-    /// Returns the neighbour whose view is due, if any.
+    /// Returns the neighbour that is due a membership view, if any.
     pub(super) fn take_due(
         &mut self,
         now: Moment,

@@ -1,6 +1,7 @@
 //! Builds the chunk of deltas for one fetch response.
 //!
-//! A *run* is one actor's consecutive changes to one document.
+//! A request names items, each with the sequence number that the requester already has. A document's items are merged
+//! by arrival number, so that a delta usually follows its dependencies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +24,7 @@ pub(crate) const CHUNK_BYTES: usize = EXCHANGE_CHUNK_BYTES / 2;
 /// Maximum bytes of oversized deltas (above the requester's limit) skipped per response. Skipped deltas are read again
 /// for every response, so beyond this limit they are sent before the remaining documents.
 const OVERSIZED_BYTES_MAX: usize = 4 * EXCHANGE_CHUNK_BYTES;
-/// Maximum number of a document's runs merged for one response. Each holds one delta in memory.
+/// Maximum number of a document's items merged for one response. Each holds one delta in memory.
 const CURSORS_MAX: usize = 64;
 
 /// The contents of one fetch response.
@@ -45,7 +46,7 @@ pub(super) struct Chunk {
 }
 
 impl Chunk {
-    /// Adds a delta, and its actor's incarnation if the requester has none of the run yet.
+    /// Adds a delta, and its actor's incarnation if the requester has none of the item's changes yet.
     fn take(
         &mut self,
         step: &Step<'_>,
@@ -111,7 +112,8 @@ fn document_deltas(
     runs: &[(&Item, u64)],
     chunk: &mut Chunk,
 ) -> Result<(), StoreError> {
-    // One cursor per run, ordered by the arrival of its next delta.
+    // One cursor per item, keyed by the arrival number of its next delta. It holds the item, the last sequence number
+    // sent or already known, and that delta with its first sequence number.
     let mut cursors: BTreeMap<u64, (&Item, u64, u64, DeltaRecord)> = BTreeMap::new();
     let next = |item: &Item, after: u64| -> Result<Option<(u64, DeltaRecord)>, StoreError> {
         if after >= item.tip.seq {
@@ -125,7 +127,7 @@ fn document_deltas(
         if let Some((first_seq, delta)) = next(item, *after)? {
             cursors.insert(delta.arrival, (item, *after, first_seq, delta));
         }
-        // Keep the earliest runs, because later ones may depend on them. The requester fetches the rest next.
+        // Keep the earliest items, because later ones may depend on them. The requester fetches the rest next.
         if cursors.len() > CURSORS_MAX {
             until = cursors.pop_last().map_or(until, |(arrival, _)| until.min(arrival));
         }

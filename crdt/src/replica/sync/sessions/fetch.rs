@@ -52,7 +52,7 @@ impl Sessions<'_> {
     ) -> Option<(InFlight, Request)> {
         let items = &self.context.spaces.get(&space).filter(|_| !self.is_full(space))?.items;
         let peer_state = self.state.peers.get_mut(&peer)?;
-        // The runs depend on each other, so skip the whole document while any part of it is being fetched.
+        // A document's items depend on each other, so skip the round while any of them is being fetched.
         if let Some(first) = round.first()
             && let Some((item, by)) = self.state.fetching.range((space, first.first_of_document())..).next()
             && (item.0, item.1.document()) == (space, first.document())
@@ -103,12 +103,13 @@ impl Sessions<'_> {
         ))
     }
 
-    /// Plans the fetches that follow a response. `more` holds the goals of which the peer has more, `rest` those that
-    /// did not fit in the request, and `again` those whose deltas arrived without growing their document.
+    /// Plans the fetches that follow a response. `more` holds the goals for which the peer has further deltas, `rest`
+    /// those that did not fit in the request, and `again` those whose deltas arrived without adding to their document's
+    /// history.
     ///
     /// A response can be full of deltas whose dependencies did not fit, and repeating the request would return the same
     /// response. So `again` waits until another fetch has made progress. Every further request then either makes
-    /// progress or covers fewer runs.
+    /// progress or covers fewer items.
     ///
     /// The new tasks go to the back of the queue, so that a large space does not delay small ones.
     pub(crate) fn continue_fetch(
@@ -173,7 +174,7 @@ impl Sessions<'_> {
     }
 }
 
-/// Splits goals roughly in half at a document boundary, because a document's runs may depend on each other.
+/// Splits goals roughly in half at a document boundary, because a document's items may depend on each other.
 fn halves(mut goals: Goals) -> (Goals, Goals) {
     let middle = goals.len() / 2;
     let other = split_off_from(&mut goals, middle);

@@ -20,7 +20,8 @@ impl Sessions<'_> {
         let own = self.context.identity.key();
         let Some(peer) = self.state.peers.get_mut(&key) else { return };
         for space in self.context.spaces.values() {
-            // A removed key is served nothing, so its removal is pushed: to it, or by it if it removed itself.
+            // A removed node cannot sync, so the proof of its removal is pushed instead: to the peer if the peer was
+            // removed, or to a member if this node was.
             let removed = if space.charter.is_member(key) { own } else { key };
             if space.charter.is_removed(removed) && peer.pushed.insert(space.id) {
                 let ids = space.charter.proof_of_removal(removed).collect();
@@ -92,7 +93,8 @@ impl Sessions<'_> {
         for space in equal {
             peer.stalls.remove(&space);
         }
-        // Both sides start a session on connect. The lower key reconciles immediately, and the other waits.
+        // Both sides start a session on connect. In that first session the node with the lower key reconciles
+        // immediately, and the other waits.
         if !peer.greeting || own < key {
             peer.tasks.extend(tasks);
         } else if !tasks.is_empty() {

@@ -17,7 +17,7 @@ use crate::replica::step::Step;
 use crate::time::Moment;
 
 impl Sessions<'_> {
-    /// Returns a join task for each space whose join is not witnessed yet.
+    /// Returns a join task for each space whose join is not approved yet.
     pub(super) fn join_tasks(&self) -> Vec<Task> {
         let pending = self.context.spaces.values().filter_map(|space| space.ticket.as_deref());
         pending
@@ -93,7 +93,7 @@ impl Sessions<'_> {
             }
             Task::Fetch { space, goals } => self.fetch_request(peer, space, goals),
             Task::Round { space, round } => self.round_request(peer, space, round),
-            // These runs lacked dependencies. Retry after the queued fetches, and only if some fetch made progress.
+            // These items lacked dependencies. Retry after the queued fetches, and only if some fetch made progress.
             again @ Task::FetchAgain { .. } if self.state.peers.get(&peer)?.plans_fetch() => {
                 self.state.peers.get_mut(&peer)?.tasks.push_back(again);
                 None

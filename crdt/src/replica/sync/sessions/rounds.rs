@@ -1,9 +1,12 @@
-//! Fetch rounds, for a document with more wanted runs than fit in one request.
+//! Fetch rounds, for a document with more wanted items than fit in one request.
 //!
-//! Runs are ordered by hash, so any page of them may depend on the other pages. However, a response starts with the
-//! earliest runs of its page. Each *round* therefore probes every page once, then fetches the earliest runs of all
-//! pages together until they depend on a later run. The earliest missing delta is always among them, so every round
-//! makes progress.
+//! Items are ordered by hash, so any page of them may depend on the other pages. However, a response starts with the
+//! deltas that arrived first at the peer. The items that appear in it are the page's *early* items, and the rest are
+//! *late*. Each *round* probes every page once to find its early items, then fetches those of all pages together until
+//! they depend on a late one. The earliest missing delta is always among them, so every round makes progress.
+//!
+//! For example, 3,000 items take three probes of up to 1,024 items, and each probe yields up to 128 early ones. Those
+//! are requested together until the history stops growing. The items still missing go to the next round.
 
 use std::collections::BTreeSet;
 use std::mem::take;
@@ -12,7 +15,7 @@ use super::Goals;
 use crate::history::ItemKey;
 use crate::limits::FETCH_WANTS_MAX;
 
-/// Maximum number of runs per page that count as early. An honest response has fewer, and the limit ensures that
+/// Maximum number of items per page that count as early. An honest response has fewer, and the limit ensures that
 /// probing terminates.
 const EARLY_MAX: usize = FETCH_WANTS_MAX / 8;
 
@@ -43,7 +46,8 @@ impl Round {
         self.unprobed.keys().next().copied().filter(|_| !self.has_begun)
     }
 
-    /// Returns the runs to request next, or `None` at the end of the round.
+    /// Returns the items to request next, or `None` at the end of the round. Early items that exceed one request are
+    /// probed again.
     pub(super) fn next_page(&mut self) -> Option<Goals> {
         self.has_begun = true;
         if self.unprobed.is_empty() && self.early.len() > FETCH_WANTS_MAX {
@@ -57,8 +61,8 @@ impl Round {
         (!page.is_empty()).then_some(page)
     }
 
-    /// Classifies a page's runs as early or late, given the runs that had deltas in the response and whether the
-    /// document grew.
+    /// Classifies a page's items. After a probe, those in `received` are early. After probing has ended, the whole page
+    /// stays early for as long as the history grows.
     pub(crate) fn on_response(&mut self, page: Goals, received: &BTreeSet<ItemKey>, has_grown: bool) {
         self.has_grown |= has_grown;
         let early: BTreeSet<_> =

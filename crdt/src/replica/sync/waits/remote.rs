@@ -40,7 +40,7 @@ impl Waits {
             return None;
         }
         remote(waiter, peers).next()?;
-        // Neighbours get a head start if there are enough of them.
+        // If the connected peers alone could satisfy the wait, delay the first poll.
         let needs_all = !matches!(waiter.nodes, Nodes::Count(count) if count <= peers.len());
         Some(waiter.poll_at.unwrap_or(if needs_all { waiter.began } else { waiter.began + REPEAT.0 }))
     }

@@ -10,7 +10,8 @@ use crate::replica::input::{Nodes, RequestTicket};
 use crate::replica::space::Space;
 use crate::time::Moment;
 
-/// A local request that is waiting for confirmation from other nodes.
+/// A local request that is waiting for confirmation from other nodes. Its `holders` are the members that have
+/// confirmed.
 pub(super) struct Waiter {
     pub(super) ticket: RequestTicket,
     pub(super) space: SpaceId,
