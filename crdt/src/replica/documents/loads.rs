@@ -89,6 +89,7 @@ impl Core {
         match finished {
             Finished::History(record, loaded) => {
                 let (history, pending) = *loaded;
+                // Discard the loaded history if the document changed during the load, or is cached already.
                 let is_current =
                     record == Source { store: &step.transaction, space: key.0, name }.record()?;
                 if is_current
